@@ -28,7 +28,8 @@ const REQUEST: &[u8] =
 const ANSWER: &[u8] = &[b'x'; 200];
 const WATCH: &[u8] =
     b"GET /v3/watch HTTP/1.1\r\nHost: 127.0.0.1:2379\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n";
-const HEAD: Head<'static> = Head { status: 200, content_type: "application/json", headers: &[] };
+const HEAD: ResponseHead<'static> =
+    ResponseHead { status: 200, content_type: "application/json", headers: &[] };
 const WAITING: usize = 400;
 const TIME: Duration = Duration::from_secs(2);
 

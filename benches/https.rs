@@ -13,7 +13,7 @@ use std::{
 
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use smol::LocalExecutor;
-use solder_base::tls::{Listening, NO_CLOCK, Trust};
+use solder_base::tls::{FIXED_CLOCK, ServerTlsSettings, Trust};
 use solder_client::{
     client::{Client, Endpoint, Options, Security},
     rpc::PutRequest,
@@ -124,9 +124,10 @@ fn serve(data: std::path::PathBuf) -> u16 {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
         let chain = vec![params.self_signed(&key).expect("a certificate").der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let config = Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() }
-            .config(NO_CLOCK)
-            .expect("they fit");
+        let config =
+            ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy: Default::default() }
+                .config(FIXED_CLOCK)
+                .expect("they fit");
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         let mut options = member::Options::new(data);
         options.https.pin = Some([0; 32]);

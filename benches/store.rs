@@ -96,7 +96,7 @@ impl Bench {
         let backend = Arc::new(Lmdb::open(dir, &options).expect("a directory that no other process uses"));
         let mut store = Store::open(backend.clone(), Options::default()).expect("a sound database");
         if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("a fresh database");
+            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         }
         Bench { backend, store, flush_times: Vec::new() }
     }
@@ -140,7 +140,7 @@ impl Bench {
         let data = Command::Put(PutRequest { key, value, ..PutRequest::default() }).encode();
         let id = EntryId::new(1, self.store.applied().index.0 + 1);
         let payload = Payload::Command { id: ProposalId::default(), data };
-        self.store.apply_whole(&Entry { id, payload }).expect("a put");
+        self.store.apply_fully(&Entry { id, payload }).expect("a put");
     }
 
     fn get(&mut self, key: Bytes) {

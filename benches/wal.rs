@@ -16,7 +16,7 @@ use solder_base::types::{
     Bugs, ClusterId, Command as Asked, Entry, EntryId, Index, Membership, NodeId, Payload, ProposalId,
     PutRequest,
 };
-use solder_core::wal::{Directory, Known, Options, Record, Wal};
+use solder_core::wal::{Options, Record, StoreCheckpoint, Wal, WalDirectory};
 
 #[path = "../tests/support/sim_disk.rs"]
 pub mod sim_disk;
@@ -40,7 +40,7 @@ fn main() {
 }
 
 fn members() -> Membership {
-    Membership::of_voters([NodeId(1)])
+    Membership::from_voters([NodeId(1)])
 }
 
 fn options() -> Options {
@@ -54,7 +54,7 @@ fn options() -> Options {
 
 fn open<D: solder_core::wal::Disk>(disk: D) -> Wal<D> {
     let members = members();
-    let known = Known { applied: Index(0), catching_up: false, members: &members };
+    let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
     Wal::open(disk, options(), known, fastrand::Rng::with_seed(1)).expect("an empty disk").0
 }
 
@@ -75,7 +75,7 @@ fn group<D: solder_core::wal::Disk>(wal: &mut Wal<D>, index: u64, count: u64, me
     wal.write(&records, members).expect("room");
     wal.sync().expect("a good disk");
     wal.release(Index(index));
-    wal.secure_room().expect("space");
+    wal.ensure_spare().expect("space");
 }
 
 fn syncs_of_a_group() {
@@ -93,7 +93,7 @@ fn syncs_of_a_group() {
 
 fn at_the_device(device: &LoopDevice) {
     let path = device.mount.join("wal");
-    let mut wal = open(Directory::open(&path).expect("a directory"));
+    let mut wal = open(WalDirectory::open(&path).expect("a directory"));
     let members = members();
     // First, the file system must write what the creation of the files has left in its journal.
     group(&mut wal, 1, 1, &members);
@@ -117,7 +117,7 @@ fn at_the_device(device: &LoopDevice) {
 }
 
 fn times(place: &str, path: &Path) {
-    let mut wal = open(Directory::open(path).expect("a directory"));
+    let mut wal = open(WalDirectory::open(path).expect("a directory"));
     let members = members();
     let mut index = 1;
     for count in [1, TOGETHER] {

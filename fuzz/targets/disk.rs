@@ -10,7 +10,7 @@ use solder_base::types::{ClusterId, Index, Membership, NodeId};
 use solder_core::{
     snapshot::{self, RestoreOptions},
     store::LmdbOptions,
-    wal::{BLOCK, Directory, Inspector, Known, VERSION, peek},
+    wal::{BLOCK, Inspector, StoreCheckpoint, VERSION, WalDirectory, peek},
 };
 use tempfile::TempDir;
 
@@ -28,12 +28,12 @@ pub fn wal_records(data: &[u8]) {
     let segment = if how == 0 { bytes.to_vec() } else { segment_with(u32::from(how), bytes) };
     let scratch = scratch();
     fs::write(scratch.path().join("00.seg"), segment).expect("room in memory");
-    let mut disk = Directory::open_read_only(scratch.path()).expect("a directory");
+    let mut disk = WalDirectory::open_read_only(scratch.path()).expect("a directory");
     let mut records = 0u64;
-    let mut inspector = Inspector { found: &mut |_| records += 1, pause: &mut || () };
+    let mut inspector = Inspector { on_item: &mut |_| records += 1, pause: &mut || () };
     let seen = inspector.inspect(&mut disk);
-    let members = Membership::of_voters([NodeId(1)]);
-    let known = Known { applied: Index(0), catching_up: false, members: &members };
+    let members = Membership::from_voters([NodeId(1)]);
+    let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
     let Ok(Some((_, recovered))) = peek(&mut disk, known) else { return };
     let seen = seen.expect("a log that can be opened can be inspected");
     let last = recovered.entries.last().map_or(recovered.start, |entry| entry.id);
@@ -101,14 +101,14 @@ pub fn snapshot_stream(data: &[u8]) {
 fn options() -> RestoreOptions {
     RestoreOptions {
         cluster: ClusterId(5),
-        membership: Membership::of_voters([NodeId(1)]),
+        membership: Membership::from_voters([NodeId(1)]),
         members: Vec::new(),
         member: NodeId(1),
         bump_revision: 0,
         mark_compacted: false,
         skip_hash_check: false,
-        only_of: None,
-        own_keys: None,
+        source_cluster: None,
+        internal_keys: None,
         users: None,
         lmdb: LmdbOptions { map_bytes: 4 << 20, headroom_bytes: 0, ..LmdbOptions::default() },
         wal_segment_bytes: 3 * BLOCK as u32,

@@ -2,14 +2,17 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use solder_server::http::{BadChunk, Caller, Chunked, Guard, Own, decode_path, decode_query, parse_head};
+use solder_server::http::{
+    BadChunk, BoardIdentity, ChunkedDecoder, OriginGuard, RequestSource, decode_path, decode_query,
+    parse_head,
+};
 
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// A board without names or addresses.
 struct Nameless;
 
-impl Own for Nameless {
+impl BoardIdentity for Nameless {
     fn has_address(&self, _: IpAddr) -> bool {
         false
     }
@@ -35,14 +38,14 @@ pub fn http_head(data: &[u8]) {
     let (host, origin) = (head.header(data, "Host"), head.header(data, "origin"));
     assert!(host.into_iter().chain(origin).all(|value| !value.contains(&b'\n')), "{host:?} {origin:?}");
     for to in [Ipv4Addr::LOCALHOST, Ipv4Addr::new(10, 0, 0, 1)] {
-        let caller = Caller {
-            to: to.into(),
+        let caller = RequestSource {
+            local_ip: to.into(),
             is_tls: data.len().is_multiple_of(2),
             host,
             origin,
             user_agent: head.header(data, "user-agent"),
         };
-        if let Err(refusal) = Guard::new(&["board".to_owned()], &[]).check(&caller, &Nameless) {
+        if let Err(refusal) = OriginGuard::new(&["board".to_owned()], &[]).check(&caller, &Nameless) {
             assert!(refusal.status() == 403 && !refusal.to_string().is_empty());
         }
     }
@@ -64,14 +67,14 @@ pub fn http_chunked(data: &[u8]) {
 
 /// Returns the decoded data, the number of bytes consumed, and whether the body is complete.
 fn read(pieces: &[&[u8]]) -> Result<(Vec<u8>, usize, bool), BadChunk> {
-    let mut decoder = Chunked::default();
+    let mut decoder = ChunkedDecoder::default();
     let (mut data, mut consumed, mut ended) = (Vec::new(), 0, false);
     for piece in pieces {
         let mut rest = *piece;
         while !ended && !rest.is_empty() {
             let found = decoder.decode(rest)?;
             assert!(found.consumed > 0 || found.ended, "no progress at {rest:?}");
-            assert!(decoder.data_ahead() == 0 || !found.ended, "{decoder:?} has ended");
+            assert!(decoder.pending_data() == 0 || !found.ended, "{decoder:?} has ended");
             data.extend_from_slice(&rest[found.data]);
             consumed += found.consumed;
             ended = found.ended;

@@ -7,7 +7,7 @@ const FRAME_BYTES_MAX: u32 = 1 << 16;
 /// Decodes the first bytes of an unauthenticated peer: a certificate or a greeting. A greeting is also decoded with a valid
 /// checksum.
 pub fn peer_greeting(data: &[u8]) {
-    let _ = Validity::of(data);
+    let _ = Validity::parse(data);
     greeting(data);
     let mut good = data.to_vec();
     if let Ok(length) = Greeting::length(data) {

@@ -13,7 +13,7 @@ use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
     Term,
 };
-use solder_core::raft::{Envelope, Message, Node, Options, Refusal, Restored, Ticket};
+use solder_core::raft::{Envelope, InitialState, Message, Node, Options, RejectReason, WriteTicket};
 
 const ME: NodeId = NodeId(1);
 
@@ -26,7 +26,7 @@ const FOLLOWING: u8 = 0x20;
 
 struct Board {
     node: Node,
-    ticket: Option<Ticket>,
+    ticket: Option<WriteTicket>,
     applied: Option<Index>,
     /// The number of entries that the node may hold at most: the initial ones, those it received, and those it may have appended
     /// for requests and elections.
@@ -50,10 +50,10 @@ impl Board {
     /// does not know the membership yet. It may also be a candidate or leader, or be catching up.
     fn new(state: u8) -> Board {
         let mut membership = match state % 5 {
-            0 => Membership::of_voters([1, 2, 3].map(NodeId)),
-            1 => Membership::of_voters([1, 2].map(NodeId)),
-            2 => Membership::of_voters([ME]),
-            3 => Membership::of_voters([2, 3].map(NodeId)),
+            0 => Membership::from_voters([1, 2, 3].map(NodeId)),
+            1 => Membership::from_voters([1, 2].map(NodeId)),
+            2 => Membership::from_voters([ME]),
+            3 => Membership::from_voters([2, 3].map(NodeId)),
             _ => Membership::default(),
         };
         if state % 5 == 3 {
@@ -63,7 +63,7 @@ impl Board {
             .map(|index| Entry { id: EntryId::new(index.div_ceil(2), index), payload: Payload::Empty })
             .collect();
         let hard_state = HardState { term: Term(2), vote: None };
-        let restored = Restored { hard_state, membership, entries, ..Restored::default() };
+        let restored = InitialState { hard_state, membership, entries, ..InitialState::default() };
         let node = Node::new(options(), restored, fastrand::Rng::with_seed(u64::from(state)));
         let mut board = Board { node, ticket: None, applied: None, entries_max: 8 };
         if state & 0x08 != 0 {
@@ -113,9 +113,9 @@ impl Board {
             4 => drop(self.node.transfer_leader(Some(peer))),
             5 => {
                 self.node.peer_lost(peer);
-                self.node.peer_met(peer);
+                self.node.peer_connected(peer);
             }
-            6 => self.node.close((step & 1 == 0).then_some(Refusal::NoSpace)),
+            6 => self.node.set_reject_reason((step & 1 == 0).then_some(RejectReason::NoSpace)),
             _ => self.node.set_election_ticks(u32::from(step & 3) + 1),
         }
     }

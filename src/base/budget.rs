@@ -2,54 +2,49 @@
 //!
 //! A task that holds a share must not wait for another share, or two such tasks could deadlock.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::VecDeque,
-    future::poll_fn,
-    mem,
-    rc::Rc,
-    task::{Context, Poll, Waker},
-};
+use std::cell::{Cell, RefCell};
+use std::task::{Context, Poll, Waker};
+use std::{collections::VecDeque, future::poll_fn, mem, rc::Rc};
 
 pub struct Budget {
     bytes_max: usize,
     used: Cell<usize>,
-    waiting: RefCell<VecDeque<Waiting>>,
+    waiters: RefCell<VecDeque<Waiter>>,
     next_ticket: Cell<u64>,
 }
 
-struct Waiting {
+struct Waiter {
     ticket: u64,
     waker: Waker,
 }
 
 /// A reservation of bytes from a budget. Dropping it releases them.
-pub struct Share {
+pub struct BudgetPermit {
     budget: Rc<Budget>,
     bytes: usize,
 }
 
 impl Budget {
     pub fn new(bytes_max: usize) -> Rc<Budget> {
-        let (used, waiting, next_ticket) = Default::default();
-        Rc::new(Budget { bytes_max, used, waiting, next_ticket })
+        let (used, waiters, next_ticket) = Default::default();
+        Rc::new(Budget { bytes_max, used, waiters, next_ticket })
     }
 
     /// Waits for a share of `bytes`. A request larger than the whole budget is granted once nothing else is in use.
-    pub async fn share(self: &Rc<Budget>, bytes: usize) -> Share {
-        let mut place = Place { budget: self, ticket: None };
+    pub async fn acquire(self: &Rc<Budget>, bytes: usize) -> BudgetPermit {
+        let mut place = QueueGuard { budget: self, ticket: None };
         poll_fn(|context| place.poll(bytes, context)).await;
         self.grant(bytes)
     }
 
-    fn grant(self: &Rc<Budget>, bytes: usize) -> Share {
+    fn grant(self: &Rc<Budget>, bytes: usize) -> BudgetPermit {
         self.used.set(self.used() + bytes);
-        Share { budget: self.clone(), bytes }
+        BudgetPermit { budget: self.clone(), bytes }
     }
 
     /// Returns a share only if it is available without waiting.
-    pub fn try_share(self: &Rc<Budget>, bytes: usize) -> Option<Share> {
-        (self.has_room(bytes) && !self.is_wanted()).then(|| self.grant(bytes))
+    pub fn try_acquire(self: &Rc<Budget>, bytes: usize) -> Option<BudgetPermit> {
+        (self.has_capacity(bytes) && !self.has_waiters()).then(|| self.grant(bytes))
     }
 
     #[cfg(feature = "grpc")]
@@ -62,11 +57,11 @@ impl Budget {
     }
 
     /// Returns true if any task is waiting for a share.
-    pub fn is_wanted(&self) -> bool {
-        !self.waiting.borrow().is_empty()
+    pub fn has_waiters(&self) -> bool {
+        !self.waiters.borrow().is_empty()
     }
 
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_capacity(&self, bytes: usize) -> bool {
         let used = self.used.get();
         used == 0 || used + bytes <= self.bytes_max
     }
@@ -74,19 +69,19 @@ impl Budget {
     /// Wakes the first waiter. The queue must not be borrowed while a waker is woken or dropped, because during
     /// shutdown that can drop another waiting task.
     fn wake_first(&self) {
-        let first = self.waiting.borrow().front().map(|first| first.waker.clone());
+        let first = self.waiters.borrow().front().map(|first| first.waker.clone());
         first.into_iter().for_each(Waker::wake);
     }
 }
 
-impl Share {
+impl BudgetPermit {
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns true if any task is waiting for memory from this share's budget.
-    pub fn is_wanted(&self) -> bool {
-        self.budget.is_wanted()
+    pub fn has_waiters(&self) -> bool {
+        self.budget.has_waiters()
     }
 
     pub fn shrink_to(&mut self, bytes: usize) {
@@ -97,53 +92,53 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for BudgetPermit {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
 }
 
 /// A task's position in the wait queue. Dropping it removes the task from the queue.
-struct Place<'a> {
+struct QueueGuard<'a> {
     budget: &'a Budget,
     ticket: Option<u64>,
 }
 
-impl Place<'_> {
+impl QueueGuard<'_> {
     fn poll(&mut self, bytes: usize, context: &mut Context<'_>) -> Poll<()> {
-        let mut waiting = self.budget.waiting.borrow_mut();
+        let mut waiting = self.budget.waiters.borrow_mut();
         let is_first = waiting.front().is_none_or(|first| Some(first.ticket) == self.ticket);
-        if is_first && self.budget.has_room(bytes) {
+        if is_first && self.budget.has_capacity(bytes) {
             return Poll::Ready(());
         }
         let waker = context.waker().clone();
-        let before = match self.ticket {
+        let old_waker = match self.ticket {
             Some(ticket) => {
-                let own = waiting.iter_mut().find(|one| one.ticket == ticket);
-                Some(mem::replace(&mut own.expect("it has a place in the line").waker, waker))
+                let entry = waiting.iter_mut().find(|waiter| waiter.ticket == ticket);
+                Some(mem::replace(&mut entry.expect("it has a place in the line").waker, waker))
             }
             None => {
                 let ticket = self.budget.next_ticket.get();
                 self.budget.next_ticket.set(ticket + 1);
-                waiting.push_back(Waiting { ticket, waker });
+                waiting.push_back(Waiter { ticket, waker });
                 self.ticket = Some(ticket);
                 None
             }
         };
         drop(waiting);
-        drop(before);
+        drop(old_waker);
         Poll::Pending
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let mut waiting = self.budget.waiting.borrow_mut();
-        let place = waiting.iter().position(|one| one.ticket == ticket);
-        let own = place.and_then(|place| waiting.remove(place));
+        let mut waiting = self.budget.waiters.borrow_mut();
+        let place = waiting.iter().position(|waiter| waiter.ticket == ticket);
+        let entry = place.and_then(|place| waiting.remove(place));
         drop(waiting);
-        drop(own);
+        drop(entry);
         self.budget.wake_first();
     }
 }
@@ -160,17 +155,17 @@ mod tests {
     fn shares_are_given_in_order() {
         block_on(async {
             let budget = Budget::new(10);
-            let first = budget.share(6).await;
-            let mut large = pin!(budget.share(8));
+            let first = budget.acquire(6).await;
+            let mut large = pin!(budget.acquire(8));
             assert!(poll_once(large.as_mut()).await.is_none());
             // The small share would fit, but the large one came first.
-            let mut small = pin!(budget.share(1));
-            assert!(poll_once(small.as_mut()).await.is_none() && budget.is_wanted());
+            let mut small = pin!(budget.acquire(1));
+            assert!(poll_once(small.as_mut()).await.is_none() && budget.has_waiters());
             drop(first);
             assert!(poll_once(small.as_mut()).await.is_none());
             let large = poll_once(large.as_mut()).await.expect("there is room");
             assert_eq!(large.bytes(), 8);
-            assert!(poll_once(small.as_mut()).await.is_some() && !budget.is_wanted());
+            assert!(poll_once(small.as_mut()).await.is_some() && !budget.has_waiters());
         });
     }
 
@@ -178,8 +173,8 @@ mod tests {
     fn more_than_everything_is_given_alone() {
         block_on(async {
             let budget = Budget::new(10);
-            let first = budget.share(1).await;
-            let mut huge = pin!(budget.share(100));
+            let first = budget.acquire(1).await;
+            let mut huge = pin!(budget.acquire(100));
             assert!(poll_once(huge.as_mut()).await.is_none());
             drop(first);
             assert!(poll_once(huge.as_mut()).await.is_some());
@@ -192,28 +187,28 @@ mod tests {
         let budget = Budget::new(10);
         let executor = smol::LocalExecutor::new();
         block_on(executor.run(async {
-            let first = budget.share(10).await;
+            let first = budget.acquire(10).await;
             for _ in 0..50 {
                 let budget = budget.clone();
-                executor.spawn(async move { drop(budget.share(10).await) }).detach();
+                executor.spawn(async move { drop(budget.acquire(10).await) }).detach();
             }
-            while budget.waiting.borrow().len() < 50 {
+            while budget.waiters.borrow().len() < 50 {
                 futures_lite::future::yield_now().await;
             }
             drop(first);
         }));
         drop(executor);
-        assert_eq!((budget.used.get(), budget.waiting.borrow().len()), (0, 0));
+        assert_eq!((budget.used.get(), budget.waiters.borrow().len()), (0, 0));
     }
 
     #[test]
     fn a_task_that_gives_up_lets_the_next_one_in() {
         block_on(async {
             let budget = Budget::new(10);
-            let first = budget.share(6).await;
-            let mut gone = Box::pin(budget.share(10));
+            let first = budget.acquire(6).await;
+            let mut gone = Box::pin(budget.acquire(10));
             assert!(poll_once(gone.as_mut()).await.is_none());
-            let mut next = pin!(budget.share(4));
+            let mut next = pin!(budget.acquire(4));
             assert!(poll_once(next.as_mut()).await.is_none());
             drop(gone);
             assert!(poll_once(next.as_mut()).await.is_some());

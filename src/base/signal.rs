@@ -1,26 +1,17 @@
 //! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not Unix signals.
 
-use std::{
-    future::{Future, pending},
-    pin::Pin,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, Wake, Waker},
-    time::{Duration, Instant},
-};
+use std::future::{Future, pending};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use futures_lite::{
-    StreamExt as _,
-    future::{or, yield_now},
-    stream,
-};
-use smol::{
-    LocalExecutor,
-    channel::{Receiver, Sender, bounded},
-};
+use futures_lite::future::{or, yield_now};
+use futures_lite::{StreamExt as _, stream};
+use smol::LocalExecutor;
+use smol::channel::{Receiver, Sender, bounded};
 
 /// Lets one task wake another. If it is raised while no task waits, the next wait returns immediately. Several raises
 /// before a wait count as one.
@@ -39,22 +30,22 @@ impl Signal {
         Signal(sender, receiver)
     }
 
-    pub fn raise(&self) {
+    pub fn notify(&self) {
         // If the channel is full, the signal is raised already.
         let _ = self.0.try_send(());
     }
 
-    pub async fn raised(&self) {
+    pub async fn notified(&self) {
         // Both ends are in this struct, so the channel cannot be closed.
         let _ = self.1.recv().await;
     }
 }
 
-/// Waits until `due`, or forever if it is `None`. Always yields, even if `due` has passed. All tasks share the main
+/// Waits until `deadline`, or forever if it is `None`. Always yields, even if `deadline` has passed. All tasks share the main
 /// thread, so a loop on an expired deadline would otherwise block the whole member.
-pub async fn moment(due: Option<Instant>) {
-    match due {
-        Some(due) => drop(Timer::at(due).await),
+pub async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => drop(Timer::at(deadline).await),
         None => pending().await,
     }
     yield_now().await;
@@ -67,12 +58,12 @@ pub async fn returning<T>(event: impl Future, value: T) -> T {
 }
 
 /// Returns `None` if the work does not finish in time.
-pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+pub async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
     let timeout = async {
-        Timer::after(limit).await;
+        Timer::after(duration).await;
         None
     };
-    or(async { Some(work.await) }, timeout).await
+    or(async { Some(future.await) }, timeout).await
 }
 
 /// Runs all futures concurrently, and returns their results in the same order.
@@ -97,42 +88,43 @@ pub async fn finished<F: Future + Unpin>(job: &mut Option<F>) -> F::Output {
 
 /// Wraps a future so that it is polled only after its own waker has fired. It then costs almost nothing to race it
 /// against a future that is woken for every request.
-pub struct Apart<F> {
+pub struct PollOnWake<F> {
     future: Pin<Box<F>>,
-    alarm: Arc<Alarm>,
+    flag: Arc<WakeFlag>,
 }
 
-struct Alarm {
-    is_raised: AtomicBool,
-    outer: Mutex<Waker>,
+struct WakeFlag {
+    is_woken: AtomicBool,
+    task_waker: Mutex<Waker>,
 }
 
-impl<F> Apart<F> {
-    pub fn new(future: F) -> Apart<F> {
-        let alarm = Alarm { is_raised: AtomicBool::new(true), outer: Mutex::new(Waker::noop().clone()) };
-        Apart { future: Box::pin(future), alarm: alarm.into() }
+impl<F> PollOnWake<F> {
+    pub fn new(future: F) -> PollOnWake<F> {
+        let flag =
+            WakeFlag { is_woken: AtomicBool::new(true), task_waker: Mutex::new(Waker::noop().clone()) };
+        PollOnWake { future: Box::pin(future), flag: flag.into() }
     }
 }
 
-impl Wake for Alarm {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
-        if !self.is_raised.swap(true, Ordering::AcqRel) {
-            let outer = self.outer.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            outer.wake();
+        if !self.is_woken.swap(true, Ordering::AcqRel) {
+            let task_waker = self.task_waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            task_waker.wake();
         }
     }
 }
 
-impl<F: Future> Future for Apart<F> {
+impl<F: Future> Future for PollOnWake<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // Store the waker before checking the flag, so that a concurrent wake-up is not lost.
-        self.alarm.outer.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
-        if !self.alarm.is_raised.swap(false, Ordering::AcqRel) {
+        self.flag.task_waker.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
+        if !self.flag.is_woken.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
-        let waker = Waker::from(self.alarm.clone());
+        let waker = Waker::from(self.flag.clone());
         self.future.as_mut().poll(&mut Context::from_waker(&waker))
     }
 }
@@ -148,7 +140,7 @@ mod tests {
     #[test]
     fn a_future_apart_is_polled_only_when_it_was_woken() {
         let (polls, own, are_done) = (Cell::new(0), Cell::new(None::<Waker>), Cell::new(false));
-        let apart = Apart::new(poll_fn(|context| {
+        let apart = PollOnWake::new(poll_fn(|context| {
             own.set(Some(context.waker().clone()));
             if polls.replace(polls.get() + 1) == 0 { Poll::Pending } else { Poll::Ready(()) }
         }));
@@ -168,7 +160,7 @@ mod tests {
     fn waiting_for_the_past_lets_others_run() {
         let past = async {
             loop {
-                moment(Some(Instant::now())).await;
+                sleep_until(Some(Instant::now())).await;
             }
         };
         let other = async {

@@ -28,26 +28,14 @@ use solder_server::config;
 use self::commands::edge::gpio::{fail_safe, run_device};
 pub use self::commands::keys::txn::parse as parse_txn;
 // The other modules import the most common of these items from here, as in `use crate::{Output, Session, go}`.
-use self::{
-    commands::{
-        client,
-        cluster::{discovery, join, login, restore},
-        server::{check_config, serve, wal},
-        tools::demo,
-    },
-    output::{
-        Output, go, help,
-        print::{Answer, Format},
-        say,
-    },
-    support::{
-        argument_file, child,
-        failure::{Failure, Status},
-        flags,
-        session::{Globals, Session, bytes},
-        store, values,
-    },
-};
+use self::commands::cluster::{discovery, join, login, restore};
+use self::commands::server::{check_config, serve, wal};
+use self::commands::{client, tools::demo};
+use self::output::print::{Format, Response};
+use self::output::{Output, go, help, print_line};
+use self::support::error::{CliError, Status};
+use self::support::session::{GlobalArgs, Session, os_bytes};
+use self::support::{argument_file, child, flags, store, values};
 
 /// The commit that the executable was built from, if it is known.
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
@@ -55,9 +43,9 @@ static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
 /// Join Raspberry Pis into a cluster that shares devices, services and an etcd-compatible key-value store.
 #[derive(Parser)]
 #[command(name = "solder", version)]
-struct Arguments {
+struct Cli {
     #[command(flatten)]
-    globals: Globals,
+    globals: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -71,18 +59,18 @@ enum Command {
     /// Join a cluster using an invite URL
     ///
     /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd service on this board.
-    Join(join::Arguments),
+    Join(join::JoinArgs),
     /// Restore this board from a snapshot
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this board.
-    Restore(restore::Arguments),
+    Restore(restore::RestoreArgs),
     /// Continue with this board alone after the others are lost for good
     ///
     /// Use this as a last resort, when the cluster has no quorum. Writes that only the other boards have received are lost. The old
     /// data directory is kept as a backup. Solder must run as a systemd service on this board.
-    Recover(restore::recover::Arguments),
+    Recover(restore::recover::RecoverArgs),
     /// Log in to a cluster using a URL from 'solder access new'.
-    Login(login::Arguments),
+    Login(login::LoginArgs),
     /// Delete the credentials that 'solder login' saved.
     Logout,
     /// Validate the server's settings and show where each value comes from.
@@ -91,77 +79,77 @@ enum Command {
     ///
     /// The service calls this command. Run it yourself to debug a device's program.
     #[cfg(feature = "gpio")]
-    RunDevice(run_device::Arguments),
+    RunDevice(run_device::RunDeviceArgs),
     /// Drive outputs to their safe level after the server has crashed
     #[cfg(feature = "gpio")]
-    FailSafe(fail_safe::Arguments),
+    FailSafe(fail_safe::FailSafeArgs),
     /// Start a temporary cluster on this machine.
-    Demo(demo::Demo),
+    Demo(demo::DemoArgs),
     /// Bootstrap a new cluster with a discovery URL.
     #[command(subcommand)]
-    Discovery(discovery::Command),
+    Discovery(discovery::DiscoveryCommand),
     /// Inspect, verify or repair the write-ahead log.
     #[command(subcommand)]
-    Wal(wal::Command),
+    Wal(wal::WalCommand),
     #[command(flatten)]
-    Client(client::Command),
+    Client(client::ClientCommand),
     /// Print a shell completion script.
     #[command(alias = "completions")]
-    Completion(help::Completion),
+    Completion(help::CompletionArgs),
     /// Write man pages.
-    Man(help::Man),
+    Man(help::ManArgs),
 }
 
 /// The commands of etcdctl, for when the binary is called by that name.
 #[derive(Parser)]
 #[command(name = "etcdctl", version, about = "etcdctl's commands, by solder")]
-struct Etcdctl {
+struct EtcdctlCli {
     #[command(flatten)]
-    globals: Globals,
+    globals: GlobalArgs,
     #[command(subcommand)]
-    command: client::Command,
+    command: client::ClientCommand,
 }
 
 pub fn main(commit: Option<&'static str>) -> ExitCode {
     COMMIT.get_or_init(|| commit);
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if let Some(line) = failure.line {
+        Err(error) => {
+            if let Some(line) = error.message {
                 errln!("{line}");
             }
-            ExitCode::from(failure.status as u8)
+            ExitCode::from(error.status as u8)
         }
     }
 }
 
-fn parse_and_run() -> Result<(), Failure> {
+fn parse_and_run() -> Result<(), CliError> {
     let name = std::env::args_os().next().unwrap_or_default();
     let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
-    let command = values::read_as_settings(command(as_etcdctl));
-    let arguments = argument_file::expand(std::env::args_os().collect())?;
-    let arguments = flags::plain_dashes(arguments.into_iter(), &command);
-    let arguments = config::double_dashes(arguments).into_iter().skip(1);
-    let arguments = flags::plain_switches(arguments, &command);
-    let command = values::allow_dashes(command, &arguments);
+    let command = values::use_config_parsers(command(as_etcdctl));
+    let args = argument_file::expand(std::env::args_os().collect())?;
+    let args = flags::normalize_dashes(args.into_iter(), &command);
+    let args = config::normalize_args(args).into_iter().skip(1);
+    let args = flags::normalize_switches(args, &command);
+    let command = values::allow_dashes(command, &args);
     if as_etcdctl {
-        parse::<Etcdctl>(command, arguments, Status::Error)
+        parse::<EtcdctlCli>(command, args, Status::Error)
             .and_then(|parsed| client::run(parsed.command, parsed.globals, true))
     } else {
-        parse::<Arguments>(command, arguments, Status::BadConnection).and_then(run)
+        parse::<Cli>(command, args, Status::BadConnection).and_then(run)
     }
 }
 
 fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
-        help::grouped(flags::etcdctl_environment(Etcdctl::command()), "")
+        help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "")
     } else {
-        help::grouped(without_globals(Arguments::command()), help::GET_STARTED)
+        help::grouped(hide_global_flags(Cli::command()), help::GET_STARTED)
     }
 }
 
 /// Hides the flags for endpoints in the help of commands that do not connect to a server.
-fn without_globals(command: clap::Command) -> clap::Command {
+fn hide_global_flags(command: clap::Command) -> clap::Command {
     let globals = command.get_arguments().filter(|argument| argument.is_global_set());
     let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
     let hide = |command: clap::Command| command.args(&hidden);
@@ -174,28 +162,28 @@ fn without_globals(command: clap::Command) -> clap::Command {
         .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
 }
 
-fn run(arguments: Arguments) -> Result<(), Failure> {
-    match arguments.command {
-        Command::Serve(flags) => serve::run(&flags).map_err(Failure::daemon),
-        Command::Join(arguments) => join::run(arguments),
-        Command::Restore(arguments) => restore::run(&arguments),
-        Command::Recover(arguments) => restore::recover::run(&arguments),
-        Command::Login(given) => login::run(given, &arguments.globals),
+fn run(args: Cli) -> Result<(), CliError> {
+    match args.command {
+        Command::Serve(flags) => serve::run(&flags).map_err(CliError::daemon),
+        Command::Join(args) => join::run(args),
+        Command::Restore(args) => restore::run(&args),
+        Command::Recover(args) => restore::recover::run(&args),
+        Command::Login(login_args) => login::run(login_args, &args.globals),
         Command::Logout => login::logout(),
-        Command::CheckConfig(flags) => check_config::run(&flags).map_err(Failure::daemon),
+        Command::CheckConfig(flags) => check_config::run(&flags).map_err(CliError::daemon),
         #[cfg(feature = "gpio")]
-        Command::RunDevice(arguments) => run_device::run(&arguments),
+        Command::RunDevice(args) => run_device::run(&args),
         #[cfg(feature = "gpio")]
-        Command::FailSafe(arguments) => fail_safe::run(&arguments),
-        Command::Demo(arguments) => demo::run(arguments).map_err(Failure::daemon),
-        Command::Discovery(command) => discovery::run(command, arguments.globals),
-        Command::Wal(command) => wal::run(command).map_err(Failure::daemon),
-        Command::Client(command) => client::run(command, arguments.globals, false),
-        Command::Completion(arguments) => {
-            help::completion(&arguments, command(false));
+        Command::FailSafe(args) => fail_safe::run(&args),
+        Command::Demo(args) => demo::run(args).map_err(CliError::daemon),
+        Command::Discovery(command) => discovery::run(command, args.globals),
+        Command::Wal(command) => wal::run(command).map_err(CliError::daemon),
+        Command::Client(command) => client::run(command, args.globals, false),
+        Command::Completion(args) => {
+            help::completion(&args, command(false));
             Ok(())
         }
-        Command::Man(arguments) => help::man(&arguments, command(false)),
+        Command::Man(args) => help::man(&args, command(false)),
     }
 }
 
@@ -203,11 +191,11 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
 /// reports the error and fails with `status`.
 fn parse<T: clap::FromArgMatches>(
     command: clap::Command,
-    arguments: Vec<OsString>,
+    args: Vec<OsString>,
     status: Status,
-) -> Result<T, Failure> {
+) -> Result<T, CliError> {
     let name = OsString::from(command.get_name());
-    let matches = command.try_get_matches_from(std::iter::once(name).chain(arguments));
+    let matches = command.try_get_matches_from(std::iter::once(name).chain(args));
     let parsed = matches.and_then(|matches| T::from_arg_matches(&matches));
     parsed.map_err(|error| {
         if !error.use_stderr() {
@@ -215,16 +203,16 @@ fn parse<T: clap::FromArgMatches>(
             let _ = error.print();
             std::process::exit(0)
         }
-        let of = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-        let (flag, command) = (of(ContextKind::InvalidArg), of(ContextKind::InvalidSubcommand));
-        if let Some(reason) = flags::missing_command(&command) {
-            return Failure::new(status, format_args!("there is no command {command:?}: {reason}"));
+        let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+        let (flag, command) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidSubcommand));
+        if let Some(reason) = flags::unsupported_command(&command) {
+            return CliError::new(status, format_args!("there is no command {command:?}: {reason}"));
         }
-        match flags::missing(&flag) {
-            Some(reason) => Failure::new(status, format_args!("unknown flag {flag}: {reason}")),
+        match flags::unsupported_flag(&flag) {
+            Some(reason) => CliError::new(status, format_args!("unknown flag {flag}: {reason}")),
             None => {
                 eprint!("{}", error.render());
-                Failure::silent(status)
+                CliError::silent(status)
             }
         }
     })

@@ -2,7 +2,6 @@
 //! may change at any time.
 
 pub mod auth;
-pub mod join;
 pub mod mdns;
 pub mod member;
 pub mod peer;

@@ -14,8 +14,8 @@ use std::{
 };
 
 use rustls::{ServerConnection, StreamOwned};
-use solder_base::tls::{Clock, Listening};
-use solder_node::peer::{BoardTls, ListenerTls};
+use solder_base::tls::{Clock, ServerTlsSettings};
+use solder_node::peer::{HttpsIdentity, TlsIdentity};
 
 use super::board::Board;
 use crate::support::{server::Server, wait::until};
@@ -139,13 +139,16 @@ fn removed_board(data_dir: &Path) -> (SocketAddr, Arc<AtomicUsize>) {
     for file in ["ca.crt", "ca.key", "member.key", "member.crt"] {
         fs::copy(data_dir.join("tls").join(file), folder.path().join(file)).expect("room");
     }
-    let board = BoardTls::open(folder.path()).expect("readable").expect("it has a key");
-    let mut listener = ListenerTls::open(folder.path()).expect("it has a CA");
+    let board = TlsIdentity::open(folder.path()).expect("readable").expect("it has a key");
+    let mut listener = HttpsIdentity::open(folder.path()).expect("it has a CA");
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_secs();
     let request = listener.request(vec!["localhost".into(), "127.0.0.1".into()], now_s);
-    listener.keep(&board.certify_listener(&request).expect("it has the CA key")).expect("it fits");
-    let (chain, key) = listener.shown().expect("it was just made");
-    let listening = Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() };
+    listener
+        .install_certificate(&board.issue_https_certificate(&request).expect("it has the CA key"))
+        .expect("it fits");
+    let (chain, key) = listener.chain_and_key().expect("it was just made");
+    let listening =
+        ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy: Default::default() };
     let config = listening.config(Clock(SystemTime::now)).expect("they fit");
     let socket = TcpListener::bind("127.0.0.1:0").expect("a port");
     let (address, asked) = (socket.local_addr().expect("bound"), Arc::new(AtomicUsize::new(0)));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use solder_control::device::{Failsafe, Level, Rules};
+use solder_control::device::{Failsafe, Level, OutputRules};
 use solder_edge::{
-    devices::{Bias, Chips, Device, Drive, Kind, Source},
+    devices::{Bias, DeviceConfig, Drive, GpioBackend, HardwareKind, SensorSource},
     mqtt::Tls,
 };
 use solder_server::config;
@@ -19,13 +19,16 @@ fn a_device_has_a_table_in_the_file() {
     let text = "name = door\n[devices.lamp]\nline = pin11\nfailsafe = off\nfailsafe-after = 10\n\n[devices.'bell push']\nline = gpio27\n\
                 bias = pull up\nActive-Low = yes\ndebounce = 20ms\n";
     let found = devices(text).expect("readable").devices.expect("two devices");
-    assert_eq!((found.chips, found.is_all, found.devices.len()), (Chips::Kernel, false, 2));
+    assert_eq!((found.chips, found.allows_free_lines, found.devices.len()), (GpioBackend::Kernel, false, 2));
     let failsafe = Some(Failsafe { level: Level::OFF, after: Duration::from_secs(10) });
-    let rules = Rules { failsafe, ..Rules::default() };
-    let lamp = Device::plain("GPIO17", Kind::Output(Drive::PushPull));
-    assert_eq!(found.devices["lamp"], Device { rules, ..lamp });
-    let button = Device::plain("GPIO27", Kind::Input(Duration::from_millis(20)));
-    assert_eq!(found.devices["bell push"], Device { is_active_low: true, bias: Bias::PullUp, ..button });
+    let rules = OutputRules { failsafe, ..OutputRules::default() };
+    let lamp = DeviceConfig::new("GPIO17", HardwareKind::Output(Drive::PushPull));
+    assert_eq!(found.devices["lamp"], DeviceConfig { rules, ..lamp });
+    let button = DeviceConfig::new("GPIO27", HardwareKind::Input(Duration::from_millis(20)));
+    assert_eq!(
+        found.devices["bell push"],
+        DeviceConfig { is_active_low: true, bias: Bias::PullUp, ..button }
+    );
     let checked = config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""));
     let again = devices(&checked.expect("valid")).expect("valid, too").devices.expect("the same devices");
     assert_eq!(again.devices, found.devices);
@@ -90,17 +93,17 @@ fn a_device_can_be_a_program_or_a_pwm_channel() {
     let found =
         resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect("readable");
     let devices = found.devices.expect("three devices").devices;
-    let Kind::Command(program) = &devices["blinds"].kind else { panic!("{devices:?}") };
+    let HardwareKind::Program(program) = &devices["blinds"].kind else { panic!("{devices:?}") };
     assert_eq!(
-        (&*program.words.join("+"), program.time_limit),
+        (&*program.argv.join("+"), program.time_limit),
         ("/bin/blinds+--room+west", Duration::from_secs(10))
     );
     assert!(devices["blinds"].rules.failsafe.is_some());
-    let Kind::Sensor(sensor) = &devices["level"].kind else { panic!("{devices:?}") };
-    let Source::Program(program) = &sensor.source else { panic!("{sensor:?}") };
-    assert_eq!((&*program.words[0], program.time_limit), ("/bin/level", Duration::from_millis(500)));
+    let HardwareKind::Sensor(sensor) = &devices["level"].kind else { panic!("{devices:?}") };
+    let SensorSource::Program(program) = &sensor.source else { panic!("{sensor:?}") };
+    assert_eq!((&*program.argv[0], program.time_limit), ("/bin/level", Duration::from_millis(500)));
     // Programs that know only numbers find the channel by its line.
-    assert!(matches!(&devices["fan"].kind, Kind::Pwm(_)) && devices["fan"].line == "GPIO18");
+    assert!(matches!(&devices["fan"].kind, HardwareKind::Pwm(_)) && devices["fan"].line == "GPIO18");
 }
 
 /// A board must not lose its store and its other devices to such settings.
@@ -124,7 +127,7 @@ fn devices_that_cannot_work_as_written_are_warned_of() {
     assert_eq!(found.warnings, expected);
     let devices = found.devices.expect("six devices").devices;
     let initial = |name: &str| devices[name].rules.initial;
-    let half = Level::millionths(500_000);
+    let half = Level::from_millionths(500_000);
     assert_eq!([initial("lamp"), initial("fan"), initial("heater")], [Level::ON, half, half]);
     let failsafe = devices["lamp"].rules.failsafe;
     assert_eq!(failsafe.map(|failsafe| failsafe.level), Some(Level::ON));
@@ -185,17 +188,17 @@ fn check_config_tells_what_this_machine_does_not_have() {
 
 #[test]
 fn which_boards_have_devices() {
-    let chips = |line: &str| settings(line).devices.map(|devices| (devices.chips, devices.is_all));
+    let chips = |line: &str| settings(line).devices.map(|devices| (devices.chips, devices.allows_free_lines));
     let pair = |one: &str, other: &str| (one.to_owned(), other.to_owned());
     for (line, expected) in [
         ("", None),
         ("--gpio off --gpio-all", None),
-        ("--gpio auto", Some((Chips::Kernel, false))),
-        ("--gpio-all", Some((Chips::Kernel, true))),
-        ("--gpio simulated", Some((Chips::Simulated(vec![]), true))),
+        ("--gpio auto", Some((GpioBackend::Kernel, false))),
+        ("--gpio-all", Some((GpioBackend::Kernel, true))),
+        ("--gpio simulated", Some((GpioBackend::Simulated(vec![]), true))),
         (
             "--gpio simulated:GPIO22=GPIO27,pin3=pin5",
-            Some((Chips::Simulated(vec![pair("GPIO22", "GPIO27"), pair("GPIO2", "GPIO3")]), true)),
+            Some((GpioBackend::Simulated(vec![pair("GPIO22", "GPIO27"), pair("GPIO2", "GPIO3")]), true)),
         ),
     ] {
         assert_eq!(chips(line), expected, "{line}");

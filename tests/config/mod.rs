@@ -4,8 +4,8 @@ use std::{fs, path::Path, time::Duration};
 
 use clap::Parser;
 use solder_base::logging;
-use solder_node::member::{AutoCompaction, Autopilot};
-use solder_server::config::{self, Flags, Profile, Room, Settings, Surroundings};
+use solder_node::member::{AutoCompaction, AutopilotOptions};
+use solder_server::config::{self, DiskSpace, Flags, HostInfo, Profile, Settings};
 use tempfile::TempDir;
 
 use crate::support::{golden, runner};
@@ -24,27 +24,27 @@ struct Line {
 /// Parses a command line: words separated by blanks, without quotes.
 fn flags(line: &str) -> Flags {
     let words = ["solder", "serve"].into_iter().chain(line.split_whitespace());
-    let mut words = config::double_dashes(words.map(Into::into));
+    let mut words = config::normalize_args(words.map(Into::into));
     words.remove(1);
     Line::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).flags
 }
 
 /// A machine with these environment variables.
-fn machine(variables: &str) -> Surroundings {
+fn machine(variables: &str) -> HostInfo {
     let variables = variables.split_whitespace().map(|pair| pair.split_once('=').expect("NAME=value"));
-    Surroundings {
+    HostInfo {
         environment: variables.map(|(name, value)| (name.to_string(), value.to_string())).collect(),
-        directory: "/srv".into(),
+        current_dir: "/srv".into(),
         hostname: "board".into(),
         model: Some("Raspberry Pi 4 Model B Rev 1.4".into()),
         memory_bytes: Some(4 << 30),
         arch: "aarch64".into(),
         word_bits: 64,
-        room: |_| Some(Room { free_bytes: 100 << 30, database_bytes: 0 }),
+        disk_space: |_| Some(DiskSpace { free_bytes: 100 << 30, database_bytes: 0 }),
     }
 }
 
-fn resolve(line: &str, surroundings: &Surroundings) -> Result<Settings, String> {
+fn resolve(line: &str, surroundings: &HostInfo) -> Result<Settings, String> {
     config::resolve(&flags(line), surroundings).map_err(|error| error.to_string())
 }
 
@@ -275,7 +275,7 @@ fn a_url_to_join_by_may_be_in_a_file() {
 #[test]
 fn data_in_a_folder_named_tilde_is_found() {
     let directory = TempDir::new().expect("a temporary directory");
-    let here = |variables| Surroundings { directory: directory.path().into(), ..machine(variables) };
+    let here = |variables| HostInfo { current_dir: directory.path().into(), ..machine(variables) };
     for (variables, before) in
         [("HOME=/home/ann SOLDER_DATA_DIR=~/d", "~/d"), ("SOLDER_NAME=\"a\"", "\"a\".solder")]
     {
@@ -300,10 +300,10 @@ fn data_in_a_folder_named_tilde_is_found() {
 fn discovery_alone() {
     let alone = |given: &[(&'static str, &str)], variables: &str| {
         let given = given.iter().map(|(name, text)| (*name, Some(text.to_string())));
-        config::resolve(&Flags::of_discovery(given), &machine(variables)).expect("fine")
+        config::resolve(&Flags::for_discovery(given), &machine(variables)).expect("fine")
     };
     let plain = alone(&[], "");
-    assert!(plain.discovery_alone && plain.discovery_public);
+    assert!(plain.discovery_only && plain.discovery_public);
     assert_eq!(plain.data_dir, Path::new("/srv/solder-discovery"));
     assert_eq!(plain.listen_client, ["[::]:2379".parse().expect("an address")]);
     assert_eq!(plain.advertise_client_urls, ["http://[::]:2379"]);
@@ -313,13 +313,13 @@ fn discovery_alone() {
         &[("data-dir", "d"), ("listen-client-urls", "http://127.0.0.1:1")],
         "SOLDER_DISCOVERY_PUBLIC=false SOLDER_AUTO_COMPACTION_RETENTION=2h",
     );
-    assert!(told.discovery_alone && !told.discovery_public);
+    assert!(told.discovery_only && !told.discovery_public);
     assert_eq!((told.data_dir, told.listen_client.len()), ("/srv/d".into(), 1));
     assert_eq!(told.advertise_client_urls, ["http://127.0.0.1:1"]);
     assert_eq!(told.auto_compaction, Some(AutoCompaction::Periodic(Duration::from_secs(7200))));
     assert_eq!(alone(&[], "STATE_DIRECTORY=/var/lib/x").data_dir, Path::new("/var/lib/x"));
     let member = settings("");
-    assert!(!member.discovery_alone && !member.discovery_public);
+    assert!(!member.discovery_only && !member.discovery_public);
     assert!(settings("--discovery-public").discovery_public);
 }
 
@@ -341,20 +341,20 @@ fn quota_and_map() {
         ("--board=rpi-4b", 64, 2048 * MIB, 4096 * MIB),
         ("--board=rpi-4b", 32, 512 * MIB, 1024 * MIB),
     ] {
-        let settings = resolve(line, &Surroundings { word_bits, ..machine("") }).expect(line);
-        let found = (settings.quota_bytes, settings.budget.db_map_bytes_max);
+        let settings = resolve(line, &HostInfo { word_bits, ..machine("") }).expect(line);
+        let found = (settings.quota_bytes, settings.resources.db_map_bytes_max);
         assert_eq!(found, (Some(quota), map), "{line} with {word_bits} bits");
     }
-    let small_disk = Surroundings {
-        room: |data_dir| {
+    let small_disk = HostInfo {
+        disk_space: |data_dir| {
             assert_eq!(data_dir, Path::new("/srv/default.solder"));
-            Some(Room { free_bytes: 100 << 20, database_bytes: 20 << 20 })
+            Some(DiskSpace { free_bytes: 100 << 20, database_bytes: 20 << 20 })
         },
         ..machine("")
     };
     assert_eq!(resolve("--board=rpi-4b", &small_disk).expect("fine").quota_bytes, Some(60 * MIB));
     assert_eq!(resolve("", &small_disk).expect("fine").quota_bytes, Some(2048 * MIB));
-    let too_much = Surroundings { word_bits: 32, ..machine("") };
+    let too_much = HostInfo { word_bits: 32, ..machine("") };
     assert_eq!(
         resolve("--quota-backend-bytes=2147483648", &too_much).expect_err("32 bits"),
         "--quota-backend-bytes: 2147483648 is more than half of the database's map: the most is 536870912"
@@ -575,18 +575,18 @@ fn every_profile_resolves() {
     let directory = TempDir::new().expect("a temporary directory");
     let mut lines = String::new();
     for name in Profile::names() {
-        let description = Profile::named(name).expect("it is there").description;
+        let description = Profile::built_in(name).expect("it is there").description;
         assert!(!description.is_empty(), "{name}");
         lines += &format!("{name}: {description}\n");
         for word_bits in [32, 64] {
-            let machine = Surroundings { word_bits, ..machine("") };
+            let machine = HostInfo { word_bits, ..machine("") };
             let settings = resolve(&format!("--board {name}"), &machine).expect(name);
             let Settings { heartbeat_interval, election_timeout, quota_bytes, auto_compaction, .. } =
                 &settings;
             lines += &format!(
                 "  {word_bits} bits: heartbeat {heartbeat_interval:?}, election {election_timeout:?}, quota {quota_bytes:?}, \
                  {auto_compaction:?}\n    {:?}\n",
-                settings.budget
+                settings.resources
             );
             assert_eq!(
                 settings.auto_compaction,
@@ -594,14 +594,15 @@ fn every_profile_resolves() {
                 "{name}"
             );
             assert!(
-                settings.quota_bytes.is_some_and(|quota| quota <= settings.budget.db_map_bytes_max / 2),
+                settings.quota_bytes.is_some_and(|quota| quota <= settings.resources.db_map_bytes_max / 2),
                 "{name}"
             );
             let report = config::check(&flags(&format!("--board {name}")), &machine).expect(name);
             let path = file(&directory, &report);
             let told = resolve(&format!("--config-file {path}"), &machine).expect("what it says it reads");
             // Settings in a file count as chosen: a name that is taken is not changed, and the number of learners is kept.
-            let chosen = Autopilot { learners_max: settings.learners_max as u32, ..settings.autopilot };
+            let chosen =
+                AutopilotOptions { learners_max: settings.learners_max as u32, ..settings.autopilot };
             let settings = Settings { is_default_name: false, autopilot: chosen, ..settings };
             assert_eq!(told, settings, "{report}");
         }
@@ -619,7 +620,7 @@ fn a_custom_profile() {
     let path = file(&directory, "description = 'a box'\nmax-connections = 7\nflush-interval = '1m'\n");
     let settings = settings(&format!("--board {path} --flush-interval 2s"));
     assert_eq!(
-        (settings.budget.connections_max, settings.budget.flush_interval),
+        (settings.resources.connections_max, settings.resources.flush_interval),
         (7, Duration::from_secs(2))
     );
     assert_eq!(settings.board, Some(path));
@@ -639,8 +640,8 @@ fn check_config_reports_all_settings_and_their_sources() {
         "name = 'door'\nlisten-client-urls = ['http://127.0.0.1:2379', 'http://0.0.0.0:80']\n",
     );
     let line = format!("--config-file {path} --board auto --snapshot-count 5 --max-txn-ops 64");
-    let small_disk = Surroundings {
-        room: |_| Some(Room { free_bytes: 500 << 20, database_bytes: 0 }),
+    let small_disk = HostInfo {
+        disk_space: |_| Some(DiskSpace { free_bytes: 500 << 20, database_bytes: 0 }),
         ..machine("SOLDER_ELECTION_TIMEOUT=3000 SOLDER_CORS=*")
     };
     let mut told = String::from("$ solder check-config\n");

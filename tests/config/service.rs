@@ -108,11 +108,11 @@ fn what_the_service_manager_hears() {
 #[test]
 #[ignore = "what_the_service_manager_hears runs it in a process of its own"]
 fn speaks_to_the_service_manager() {
-    logging::start(logging::Options { level: logging::Level::Info, format: logging::Format::Console });
-    notify::starting(Duration::from_secs(5));
+    logging::init(logging::Options { level: logging::Level::Info, format: logging::Format::Console });
+    notify::extend_startup(Duration::from_secs(5));
     notify::ready("serving");
     let interval = notify::watchdog_interval().expect("there is a watchdog");
-    notify::alive();
+    notify::ping_watchdog();
     log::info!(target: "solder_server::run", "ping every {interval:?}");
     log::warn!(target: "another_crate", "two\nlines");
     log::info!(target: "another_crate", "nobody asked");

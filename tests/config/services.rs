@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use solder_edge::services::Check;
+use solder_edge::services::HealthCheck;
 use solder_server::config;
 use tempfile::TempDir;
 
@@ -21,8 +21,8 @@ fn a_service_has_a_table_in_the_file() {
     let web = &found["web"].instance;
     assert_eq!((web.port, web.tags.join("+")), (8080, "v2+blue".to_owned()));
     assert_eq!(found["web"].interval, Duration::from_secs(30));
-    let Check::Program(program) = &found["backup"].check else { panic!("{found:?}") };
-    assert_eq!((program.words.len(), program.time_limit), (2, Duration::from_secs(60)));
+    let HealthCheck::Program(program) = &found["backup"].check else { panic!("{found:?}") };
+    assert_eq!((program.argv.len(), program.time_limit), (2, Duration::from_secs(60)));
     let checked = config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""));
     assert_eq!(services(&checked.expect("valid")), Ok(found));
 
@@ -63,7 +63,7 @@ fn where_names_are_answered() {
     let dns = |line: &str| {
         let services = settings(line).services;
         let places: Vec<String> = services.dns.iter().map(ToString::to_string).collect();
-        format!("{}{}", places.join(" "), if services.announces { "" } else { " silent" })
+        format!("{}{}", places.join(" "), if services.mdns_enabled { "" } else { " silent" })
     };
     let with_service = format!("--config-file {}", file(&directory, "[service.web]\nport = 80"));
     for (line, expected) in [

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use solder_server::config::{Settings, Surroundings};
+use solder_server::config::{HostInfo, Settings};
 use tempfile::TempDir;
 
 use super::{machine, resolve};
@@ -18,7 +18,7 @@ fn root_with(stores: &[&str]) -> TempDir {
 
 fn start(root: &Path, flags: &str, variables: &str) -> Settings {
     let machine = machine(&format!("STATE_DIRECTORY={}/data {variables}", root.display()));
-    resolve(flags, &Surroundings { directory: root.into(), ..machine }).expect("valid settings")
+    resolve(flags, &HostInfo { current_dir: root.into(), ..machine }).expect("valid settings")
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Outcome, Revision, Term};
-use solder_core::lease::{self, Change, Lessor, Options, Renewal};
+use solder_core::lease::{self, LeaseChange, Lessor, Options, Renewal};
 
 use crate::support::seeds;
 
@@ -22,8 +22,8 @@ fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-fn granted(id: i64, ttl_s: i64) -> Change {
-    Change::Granted { id: LeaseId(id), ttl_s }
+fn granted(id: i64, ttl_s: i64) -> LeaseChange {
+    LeaseChange::Granted { id: LeaseId(id), ttl_s }
 }
 
 fn revoke(id: i64) -> Command {
@@ -35,9 +35,9 @@ fn record(leases: &[(i64, i64)]) -> Command {
     Command::LeaseCheckpoint { leases: leases.collect(), only_in: Some(TERM) }
 }
 
-fn recorded(command: &Command) -> Change {
+fn recorded(command: &Command) -> LeaseChange {
     match command {
-        Command::LeaseCheckpoint { leases, .. } => Change::Recorded(leases.clone()),
+        Command::LeaseCheckpoint { leases, .. } => LeaseChange::Checkpointed(leases.clone()),
         other => panic!("{other:?} records nothing"),
     }
 }
@@ -52,108 +52,108 @@ fn lessor() -> Lessor {
 #[test]
 fn a_lease_expires_on_time_and_is_revoked_once() {
     let mut lessor = lessor();
-    lessor.applied(&granted(1, 5), s(1));
-    lessor.applied(&granted(2, 4), s(3));
+    lessor.apply(&granted(1, 5), s(1));
+    lessor.apply(&granted(2, 4), s(3));
     assert_eq!(lessor.ids(), [LeaseId(1), LeaseId(2)]);
     assert_eq!(lessor.deadline(), Some(s(6)));
-    assert_eq!(lessor.due(s(6) - Duration::from_nanos(1)), []);
-    assert_eq!(lessor.due(s(6)), [revoke(1)]);
-    assert_eq!((lessor.due(s(6)), lessor.deadline()), (vec![], Some(s(7))));
-    lessor.applied(&Change::Revoked { id: LeaseId(1) }, s(6));
-    assert_eq!(lessor.time_left(LeaseId(1), s(6)), None);
-    assert_eq!(lessor.time_left(LeaseId(2), s(6)), Some((s(1), 4)));
+    assert_eq!(lessor.take_due(s(6) - Duration::from_nanos(1)), []);
+    assert_eq!(lessor.take_due(s(6)), [revoke(1)]);
+    assert_eq!((lessor.take_due(s(6)), lessor.deadline()), (vec![], Some(s(7))));
+    lessor.apply(&LeaseChange::Revoked { id: LeaseId(1) }, s(6));
+    assert_eq!(lessor.time_to_live(LeaseId(1), s(6)), None);
+    assert_eq!(lessor.time_to_live(LeaseId(2), s(6)), Some((s(1), 4)));
 }
 
 #[test]
 fn refused_proposals_are_repeated_and_those_with_unknown_outcome_are_not() {
     let mut lessor = lessor();
-    lessor.applied(&granted(1, 5), s(0));
-    assert_eq!(lessor.due(s(5)), [revoke(1)]);
-    lessor.refused(&revoke(1), ms(5100));
-    assert_eq!((lessor.due(ms(5099)), lessor.deadline()), (vec![], Some(ms(5100))));
-    assert_eq!(lessor.due(ms(5100)), [revoke(1)]);
-    assert_eq!((lessor.due(s(1000)), lessor.deadline()), (vec![], None));
+    lessor.apply(&granted(1, 5), s(0));
+    assert_eq!(lessor.take_due(s(5)), [revoke(1)]);
+    lessor.on_rejected(&revoke(1), ms(5100));
+    assert_eq!((lessor.take_due(ms(5099)), lessor.deadline()), (vec![], Some(ms(5100))));
+    assert_eq!(lessor.take_due(ms(5100)), [revoke(1)]);
+    assert_eq!((lessor.take_due(s(1000)), lessor.deadline()), (vec![], None));
     // A refusal from another term does not count.
-    lessor.refused(&Command::LeaseRevoke { id: LeaseId(1), only_in: Some(Term(2)) }, s(1001));
-    assert_eq!(lessor.due(s(2000)), []);
+    lessor.on_rejected(&Command::LeaseRevoke { id: LeaseId(1), only_in: Some(Term(2)) }, s(1001));
+    assert_eq!(lessor.take_due(s(2000)), []);
 }
 
 #[test]
 fn a_short_ttl_is_raised_to_the_minimum() {
-    assert_eq!([-1, 0, 1, 2, 3].map(|asked| lessor().ttl_s(asked)), [2, 2, 2, 2, 3]);
+    assert_eq!([-1, 0, 1, 2, 3].map(|asked| lessor().granted_ttl_s(asked)), [2, 2, 2, 2, 3]);
     assert_eq!([100, 1000, 1400].map(|election| lease::ttl_min_s(ms(election))), [1, 2, 3]);
 }
 
 #[test]
 fn a_renewal_writes_nothing() {
     let mut lessor = lessor();
-    lessor.applied(&granted(1, 5), s(0));
-    lessor.applied(&granted(2, 5000), s(0));
+    lessor.apply(&granted(1, 5), s(0));
+    lessor.apply(&granted(2, 5000), s(0));
     for second in (4..4000).step_by(4) {
         assert_eq!(lessor.keep_alive(LeaseId(1), s(second)), Renewal::Renewed(5));
         assert_eq!(lessor.keep_alive(LeaseId(2), s(second)), Renewal::Renewed(5000));
-        assert_eq!(lessor.due(s(second)), []);
+        assert_eq!(lessor.take_due(s(second)), []);
     }
-    assert_eq!(lessor.keep_alive(LeaseId(9), s(0)), Renewal::Unknown);
+    assert_eq!(lessor.keep_alive(LeaseId(9), s(0)), Renewal::NotFound);
 }
 
 /// etcd#15247: a client learns that its lease is gone only once that is true, and never that it lives when it may be revoked.
 #[test]
 fn an_expired_lease_is_not_renewed() {
     let mut lessor = lessor();
-    lessor.applied(&granted(1, 5), s(0));
+    lessor.apply(&granted(1, 5), s(0));
     assert_eq!(
         lessor.keep_alive(LeaseId(1), s(5)),
         Renewal::Expiring,
         "even before the revocation is proposed"
     );
-    assert_eq!(lessor.due(s(5)), [revoke(1)]);
+    assert_eq!(lessor.take_due(s(5)), [revoke(1)]);
     assert_eq!(lessor.keep_alive(LeaseId(1), s(5)), Renewal::Expiring);
     assert!(lessor.is_expiring(LeaseId(1), s(5)));
     lessor.demote();
     assert!(!lessor.is_expiring(LeaseId(1), s(5)));
-    assert_eq!(lessor.keep_alive(LeaseId(1), s(5)), Renewal::NotLeading);
-    assert_eq!((lessor.due(s(9)), lessor.deadline()), (vec![], None), "only the leader proposes");
+    assert_eq!(lessor.keep_alive(LeaseId(1), s(5)), Renewal::NotLeader);
+    assert_eq!((lessor.take_due(s(9)), lessor.deadline()), (vec![], None), "only the leader proposes");
 }
 
 #[test]
 fn long_leases_are_recorded_together() {
     let mut lessor = lessor();
-    lessor.applied(&granted(1, 300), s(0));
-    lessor.applied(&granted(2, 1000), s(10));
-    lessor.applied(&granted(3, 2000), s(60));
-    lessor.applied(&granted(4, 3000), s(100));
+    lessor.apply(&granted(1, 300), s(0));
+    lessor.apply(&granted(2, 1000), s(10));
+    lessor.apply(&granted(3, 2000), s(60));
+    lessor.apply(&granted(4, 3000), s(100));
     // Lease 1 expires before the first record is due.
-    assert_eq!(lessor.due(s(300)), [revoke(1)]);
+    assert_eq!(lessor.take_due(s(300)), [revoke(1)]);
     assert_eq!(lessor.deadline(), Some(s(310)));
     let first = record(&[(2, 700), (3, 1750)]);
-    assert_eq!(lessor.due(s(310)), std::slice::from_ref(&first));
+    assert_eq!(lessor.take_due(s(310)), std::slice::from_ref(&first));
     assert_eq!(lessor.deadline(), Some(s(400)));
-    lessor.applied(&recorded(&first), s(311));
-    assert_eq!(lessor.due(ms(400_500)), [record(&[(4, 2700)])], "rather too much than too little");
+    lessor.apply(&recorded(&first), s(311));
+    assert_eq!(lessor.take_due(ms(400_500)), [record(&[(4, 2700)])], "rather too much than too little");
     // A lease is recorded again as long as it has much time left.
-    assert_eq!(lessor.due(s(611)), [record(&[(2, 399), (3, 1449)])]);
+    assert_eq!(lessor.take_due(s(611)), [record(&[(2, 399), (3, 1449)])]);
 }
 
 #[test]
 fn renewing_a_recorded_lease_records_it_again() {
     let mut lessor = lessor();
-    lessor.applied(&granted(1, 1000), s(0));
+    lessor.apply(&granted(1, 1000), s(0));
     let less = record(&[(1, 700)]);
-    assert_eq!(lessor.due(s(300)), std::slice::from_ref(&less));
+    assert_eq!(lessor.take_due(s(300)), std::slice::from_ref(&less));
     // The record may be applied already, although this board does not know that yet.
     let full = record(&[(1, 1000)]);
-    assert_eq!(lessor.keep_alive(LeaseId(1), s(301)), Renewal::Record(1000, full.clone()));
-    lessor.applied(&recorded(&less), s(302));
-    assert_eq!(lessor.keep_alive(LeaseId(1), s(302)), Renewal::Record(1000, full.clone()));
-    lessor.applied(&recorded(&full), s(303));
-    lessor.applied(&recorded(&full), s(303));
+    assert_eq!(lessor.keep_alive(LeaseId(1), s(301)), Renewal::NeedsCheckpoint(1000, full.clone()));
+    lessor.apply(&recorded(&less), s(302));
+    assert_eq!(lessor.keep_alive(LeaseId(1), s(302)), Renewal::NeedsCheckpoint(1000, full.clone()));
+    lessor.apply(&recorded(&full), s(303));
+    lessor.apply(&recorded(&full), s(303));
     assert_eq!(lessor.keep_alive(LeaseId(1), s(304)), Renewal::Renewed(1000));
     // A refused record does not count.
-    assert_eq!(lessor.due(s(604)), [record(&[(1, 700)])]);
-    lessor.refused(&record(&[(1, 700)]), ms(604_100));
-    assert_eq!(lessor.due(ms(604_100)), [record(&[(1, 700)])]);
-    lessor.refused(&record(&[(1, 700)]), ms(604_200));
+    assert_eq!(lessor.take_due(s(604)), [record(&[(1, 700)])]);
+    lessor.on_rejected(&record(&[(1, 700)]), ms(604_100));
+    assert_eq!(lessor.take_due(ms(604_100)), [record(&[(1, 700)])]);
+    lessor.on_rejected(&record(&[(1, 700)]), ms(604_200));
     assert_eq!(lessor.keep_alive(LeaseId(1), ms(604_150)), Renewal::Renewed(1000));
 }
 
@@ -161,10 +161,10 @@ fn renewing_a_recorded_lease_records_it_again() {
 fn a_new_leader_counts_from_the_recorded_times() {
     let mut lessor = Lessor::new(Options::default());
     lessor.restore([(LeaseId(1), 5, None), (LeaseId(2), 1000, Some(7)), (LeaseId(3), 6, Some(100))]);
-    assert_eq!((lessor.due(s(50)), lessor.deadline()), (vec![], None));
+    assert_eq!((lessor.take_due(s(50)), lessor.deadline()), (vec![], None));
     lessor.promote(TERM, s(100));
     assert_eq!(lessor.ids(), [LeaseId(1), LeaseId(3), LeaseId(2)]);
-    let left = [1, 2, 3].map(|id| lessor.time_left(LeaseId(id), s(100)).expect("it is there").0);
+    let left = [1, 2, 3].map(|id| lessor.time_to_live(LeaseId(id), s(100)).expect("it is there").0);
     assert_eq!(left, [s(5), s(7), s(6)], "at most the full TTL");
     // In a new term, the count starts again.
     lessor.promote(Term(4), s(103));
@@ -175,12 +175,12 @@ fn a_new_leader_counts_from_the_recorded_times() {
 fn at_most_a_thousand_revocations_a_second() {
     let mut lessor = lessor();
     for id in 1..=2500 {
-        lessor.applied(&granted(id, 10), s(0));
+        lessor.apply(&granted(id, 10), s(0));
     }
     let (mut now, mut revoked) = (s(10), 0);
     while let Some(deadline) = lessor.deadline() {
         now = now.max(deadline);
-        let due = lessor.due(now);
+        let due = lessor.take_due(now);
         assert!(!due.is_empty() && due.len() <= 100, "{} at {now:?}", due.len());
         revoked += due.len();
     }
@@ -199,7 +199,7 @@ fn the_largest_number_of_leases() {
     assert_eq!(lessor.ids().len(), 65_536);
     let long = (1..=65_536).filter(|id| 100 + id % 1000 > 300).count();
     assert_eq!(
-        lessor.due(s(350)).len(),
+        lessor.take_due(s(350)).len(),
         100 + long.div_ceil(1000),
         "a ration of revocations, and what to record"
     );
@@ -210,15 +210,18 @@ fn the_effects_of_commands_on_leases() {
     let revision = Revision(1);
     let grant = Command::LeaseGrant { id: LeaseId(1), ttl_s: 2 }.encode();
     let done = Outcome::LeaseGranted { revision, id: LeaseId(1), ttl_s: 2 };
-    assert_eq!(Change::of(&grant, &done), Some(granted(1, 2)));
+    assert_eq!(LeaseChange::from_applied(&grant, &done), Some(granted(1, 2)));
     assert_eq!(
-        Change::of(&revoke(1).encode(), &Outcome::LeaseRevoked { revision }),
-        Some(Change::Revoked { id: LeaseId(1) })
+        LeaseChange::from_applied(&revoke(1).encode(), &Outcome::LeaseRevoked { revision }),
+        Some(LeaseChange::Revoked { id: LeaseId(1) })
     );
     let full = record(&[(1, 2)]);
-    assert_eq!(Change::of(&full.encode(), &Outcome::LeasesCheckpointed { revision }), Some(recorded(&full)));
-    let refused = Outcome::Refused(solder_base::types::Error::LeaseNotFound);
-    assert_eq!(Change::of(&revoke(1).encode(), &refused), None);
+    assert_eq!(
+        LeaseChange::from_applied(&full.encode(), &Outcome::LeasesCheckpointed { revision }),
+        Some(recorded(&full))
+    );
+    let refused = Outcome::Rejected(solder_base::types::Error::LeaseNotFound);
+    assert_eq!(LeaseChange::from_applied(&revoke(1).encode(), &refused), None);
 }
 
 #[test]
@@ -287,9 +290,9 @@ impl Board {
         let rng = fastrand::Rng::with_seed(seed);
         let options = Options {
             checkpoint_interval: s(30),
-            checkpoint_together: s(5),
+            checkpoint_window: s(5),
             checkpoint_leases_max: 3,
-            revokes_per_pace_max: 2,
+            revoke_rate_max: 2,
             ..Options::default()
         };
         let mut lessor = Lessor::new(options);
@@ -345,7 +348,7 @@ impl Board {
     }
 
     fn propose_due(&mut self) {
-        for command in self.lessor.due(self.now) {
+        for command in self.lessor.take_due(self.now) {
             if let Command::LeaseRevoke { id, only_in } = &command {
                 assert_eq!(*only_in, Some(self.term));
                 assert!(
@@ -366,7 +369,7 @@ impl Board {
     /// Adds the command to the log, or refuses it at once.
     fn propose(&mut self, command: Command, renewed: Option<Duration>) {
         if self.rng.u8(..10) == 0 {
-            self.lessor.refused(&command, self.now + ms(100));
+            self.lessor.on_rejected(&command, self.now + ms(100));
         } else {
             self.log.push_back((command, renewed));
         }
@@ -380,7 +383,7 @@ impl Board {
                 assert_eq!((ttl_s, recorded), (recorded_ttl_s, None));
                 self.promise(id, self.now, ttl_s);
             }
-            Renewal::Record(ttl_s, command) => {
+            Renewal::NeedsCheckpoint(ttl_s, command) => {
                 let until = self.now + s(ttl_s as u64);
                 self.at_most.insert(id, until);
                 self.propose(command, Some(until));
@@ -412,19 +415,19 @@ impl Board {
             }
             Command::LeaseRevoke { id, only_in } => {
                 if self.store.remove(id).is_none() {
-                    return self.lessor.refused(&command, self.now + s(60));
+                    return self.lessor.on_rejected(&command, self.now + s(60));
                 }
                 self.seen.revoked += usize::from(only_in.is_some());
                 self.promised.remove(id);
                 self.at_most.remove(id);
-                Change::Revoked { id: *id }
+                LeaseChange::Revoked { id: *id }
             }
             command => {
                 self.record(command, renewed);
                 recorded(command)
             }
         };
-        self.lessor.applied(&change, self.now);
+        self.lessor.apply(&change, self.now);
     }
 
     fn record(&mut self, command: &Command, renewed: Option<Duration>) {
@@ -457,7 +460,7 @@ impl Board {
             *promised = self.now + promised.saturating_sub(crashed);
             // The time between two records is granted twice. A short lease gets its whole time again.
             let given_twice =
-                (self.options.checkpoint_interval + self.options.checkpoint_together).min(s(*ttl_s as u64));
+                (self.options.checkpoint_interval + self.options.checkpoint_window).min(s(*ttl_s as u64));
             let at_most = self.at_most.get_mut(id).expect("it was granted");
             let left = at_most.saturating_sub(crashed);
             *at_most = self.now + (left + given_twice + SLACK).min(s(*ttl_s as u64));

@@ -48,10 +48,10 @@ fn write_sample() {
     let options = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
     let lmdb: Arc<dyn Backend> = Arc::new(Lmdb::open(scratch.path(), &options).expect("a new database"));
     let mut store = Store::open(lmdb.clone(), self::options()).expect("a new store");
-    store.init(ClusterId(0x50_1d), Membership::of_voters([NodeId(1)])).expect("room");
+    store.init(ClusterId(0x50_1d), Membership::from_voters([NodeId(1)])).expect("room");
     for (index, payload) in (1..).zip(payloads()) {
         let entry = Entry { id: EntryId::new(3, index), payload };
-        store.apply_whole(&entry).expect("it is well-formed");
+        store.apply_fully(&entry).expect("it is well-formed");
     }
     while let Some(job) = store.start_flush(Index(u64::MAX)) {
         store.finish_flush(job.run(&*lmdb)).expect("room");
@@ -151,7 +151,7 @@ fn the_database_of_0_1_0_goes_on() {
     let mut write = |store: &mut Store, command: Command| {
         index = index.next();
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        store.apply_whole(&Entry { id: EntryId { term: Term(3), index }, payload }).expect("applied");
+        store.apply_fully(&Entry { id: EntryId { term: Term(3), index }, payload }).expect("applied");
         while let Some(job) = store.start_flush(Index(u64::MAX)) {
             store.finish_flush(job.run(&*lmdb)).expect("room");
         }
@@ -175,7 +175,7 @@ fn the_database_of_0_1_0_goes_on() {
         assert_eq!(value(&store, revision), expected(version), "at {revision}");
     }
     write(&mut store, Command::Compact { revision: Revision(200) });
-    assert!(store.is_removed(Revision(200)));
+    assert!(store.is_gc_done(Revision(200)));
     drop(store);
     let store = Store::open(lmdb, self::options()).expect("it was written above");
     for (revision, version) in [(200, 196), (201, 197), (303, 299)] {

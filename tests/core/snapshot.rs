@@ -14,7 +14,7 @@ use solder_base::types::*;
 use solder_core::{
     snapshot::*,
     store::{self, *},
-    wal::{self, Directory, Known, Record, Wal},
+    wal::{self, Record, StoreCheckpoint, Wal, WalDirectory},
 };
 use tempfile::TempDir;
 
@@ -36,7 +36,7 @@ struct Board {
 
 impl Board {
     fn new() -> Board {
-        Board::over(Arc::new(Twin::new()))
+        Board::over(Arc::new(SimBackend::new()))
     }
 
     fn over(backend: Arc<dyn Backend>) -> Board {
@@ -44,7 +44,7 @@ impl Board {
         let options = store::Options { flush_pages_max: 64, ..store::Options::default() };
         let mut store = Store::open(backend.clone(), options).expect("it opens");
         if !store.is_initialised() {
-            store.init(ClusterId(0xc1), Membership::of_voters([NodeId(1)])).expect("room");
+            store.init(ClusterId(0xc1), Membership::from_voters([NodeId(1)])).expect("room");
         }
         Board { backend, store }
     }
@@ -56,7 +56,7 @@ impl Board {
     fn payload(&mut self, payload: Payload) -> Entry {
         let id = EntryId { term: Term(3), index: self.store.applied().index.next() };
         let entry = Entry { id, payload };
-        self.store.apply_whole(&entry).expect("applied");
+        self.store.apply_fully(&entry).expect("applied");
         entry
     }
 
@@ -139,7 +139,7 @@ fn told_and_disarmed() -> Board {
 fn take(store: &Store, cursor: &mut SnapshotCursor, pieces: usize, bytes: usize) -> (Vec<u8>, bool) {
     let mut stream = Vec::new();
     for _ in 0..pieces {
-        match next_piece(store, cursor, bytes).expect("readable") {
+        match next_chunk(store, cursor, bytes).expect("readable") {
             Some(piece) => {
                 assert!(piece.len() <= bytes);
                 stream.extend(piece);
@@ -167,14 +167,14 @@ fn with_sha(mut stream: Vec<u8>) -> Vec<u8> {
 fn options(member: u64) -> RestoreOptions {
     RestoreOptions {
         cluster: ClusterId(0xc2),
-        membership: Membership::of_voters([NodeId(member)]),
+        membership: Membership::from_voters([NodeId(member)]),
         members: vec![(NodeId(member), b"the new one".into())],
         member: NodeId(member),
         bump_revision: 0,
         mark_compacted: false,
         skip_hash_check: false,
-        only_of: None,
-        own_keys: None,
+        source_cluster: None,
+        internal_keys: None,
         users: None,
         lmdb: ROOMY,
         wal_segment_bytes: wal::Options::SEGMENT_BYTES_MIN,
@@ -199,7 +199,7 @@ impl Scene {
         self.dir.path().join("data")
     }
 
-    fn restore(&self, options: &RestoreOptions) -> Result<Restored, SnapshotError> {
+    fn restore(&self, options: &RestoreOptions) -> Result<RestoreReport, SnapshotError> {
         let rng = fastrand::Rng::with_seed(1);
         restore(&self.file, &self.data(), options, rng, |dir| {
             assert_eq!(fs::read_dir(dir)?.count(), 0, "it is empty still");
@@ -212,7 +212,7 @@ impl Scene {
     }
 }
 
-fn told_hash(store: &Store, revision: i64) -> HashAt {
+fn told_hash(store: &Store, revision: i64) -> RevisionHash {
     let mut cursor = store.hash_at(Revision(revision)).expect("not compacted");
     loop {
         if let Some(hash) = store.hash(&mut cursor, LIMITS).expect("readable") {
@@ -224,7 +224,7 @@ fn told_hash(store: &Store, revision: i64) -> HashAt {
 /// Everything that clients can see of a store.
 fn seen(store: &Store) -> String {
     let (compacted, revision) = (store.compacted().0.max(1), store.revision().0);
-    let hashes: Vec<HashAt> = (compacted..=revision).map(|at| told_hash(store, at)).collect();
+    let hashes: Vec<RevisionHash> = (compacted..=revision).map(|at| told_hash(store, at)).collect();
     let history = store.history(KeyRev::new(compacted, 0), &KeyRange::all(), LIMITS).expect("readable");
     let leases: BTreeMap<LeaseId, (Lease, Vec<Bytes>)> = store
         .leases()
@@ -248,7 +248,7 @@ fn a_restored_store_equals_the_saved_one() {
     let mut other = Board::lmdb(&scene.data().join("db"));
     assert_eq!(seen(&other.store), seen(&board.store));
     assert_eq!(other.store.cluster(), ClusterId(0xc2));
-    assert_eq!(*other.store.membership(), Membership::of_voters([NodeId(9)]));
+    assert_eq!(*other.store.membership(), Membership::from_voters([NodeId(9)]));
     assert_eq!(other.store.members().expect("readable"), [(NodeId(9), b"the new one".into())]);
     assert_eq!(other.store.alarms().count(), 0);
     assert_eq!(other.store.receive_mark(), None);
@@ -275,7 +275,7 @@ fn users_are_restored_and_members_are_not() {
     scene.restore(&options(5)).expect("it is whole");
     let rows = Board::lmdb(&scene.data().join("db")).store.members().expect("readable");
     let ids: Vec<NodeId> = rows.iter().map(|(id, _)| *id).collect();
-    assert_eq!(ids.last(), Some(&USERS));
+    assert_eq!(ids.last(), Some(&USERS_ROW));
     assert!(ids.len() == 1 + options(5).members.len(), "{ids:?}");
     let users = AuthState::decode(&rows[ids.len() - 1].1).expect("a row of users");
     assert_eq!((users.revision, users.users.contains_key("alice")), (2, true));
@@ -289,14 +289,14 @@ fn with_the_ca_members_of_the_old_cluster_are_excluded() {
     let change = MembershipChange::Remove(NodeId(5));
     board.payload(Payload::Membership { id: ProposalId::default(), change, info: Bytes::new() });
     let scene = Scene::new(&file_of(&board.store));
-    let of = |cluster| RestoreOptions { only_of: Some(ClusterId(cluster)), ..options(9) };
+    let of = |cluster| RestoreOptions { source_cluster: Some(ClusterId(cluster)), ..options(9) };
     let error = scene.restore(&of(0xc5)).expect_err("of another cluster").to_string();
     assert!(error.contains("is a snapshot of cluster c1, but the CA belongs to cluster c5"), "{error}");
     assert!(scene.nothing_is_left());
     scene.restore(&of(0xc1)).expect("it is whole");
     let store = Board::lmdb(&scene.data().join("db")).store;
     let removed = [NodeId(1), NodeId(5), NodeId(1 << 63)].into();
-    assert_eq!(*store.membership(), Membership { removed, ..Membership::of_voters([NodeId(9)]) });
+    assert_eq!(*store.membership(), Membership { removed, ..Membership::from_voters([NodeId(9)]) });
 }
 
 /// An access that was revoked since the backup stays revoked.
@@ -311,15 +311,15 @@ fn the_clusters_own_keys_can_be_those_of_the_store_before() {
     board.delete(KeyRange::single("/_solder/access/lost"));
     board.apply(&lease(51));
     board.put("/_solder/access/new", "2", 51);
-    let own = OwnKeys::of_store(&board.store).expect("readable");
+    let own = InternalKeys::from_store(&board.store).expect("readable");
     assert_eq!((own.rows.len(), own.leases.len()), (2, 1));
-    for (own, added) in [(own, 1), (OwnKeys::default(), 0)] {
+    for (own, added) in [(own, 1), (InternalKeys::default(), 0)] {
         let scene = Scene::new(&file);
-        let options = RestoreOptions { own_keys: Some(own.clone()), ..options(9) };
+        let options = RestoreOptions { internal_keys: Some(own.clone()), ..options(9) };
         let restored = scene.restore(&options).expect("it is whole");
         assert_eq!(restored.revision, Revision(saved.0 + added));
         let store = Board::lmdb(&scene.data().join("db")).store;
-        assert_eq!(OwnKeys::of_store(&store).expect("readable"), own);
+        assert_eq!(InternalKeys::from_store(&store).expect("readable"), own);
         let leases = store.leases().expect("readable");
         assert!(!leases.iter().any(|(id, _)| *id == LeaseId(50)), "{leases:?}");
         assert!(leases.iter().any(|(id, _)| *id == LeaseId(7)), "a client's: {leases:?}");
@@ -334,9 +334,9 @@ fn the_clusters_own_keys_can_be_those_of_the_store_before() {
 fn the_restored_log_begins_where_the_store_ends() {
     let board = told();
     let scene = Scene::new(&file_of(&board.store));
-    let Restored { applied, .. } = scene.restore(&options(9)).expect("it is whole");
-    let members = Membership::of_voters([NodeId(9)]);
-    let known = Known { applied: applied.index, catching_up: false, members: &members };
+    let RestoreReport { applied, .. } = scene.restore(&options(9)).expect("it is whole");
+    let members = Membership::from_voters([NodeId(9)]);
+    let known = StoreCheckpoint { applied: applied.index, catching_up: false, members: &members };
     let open = |cluster, member| {
         let wal = wal::Options {
             segment_bytes: wal::Options::SEGMENT_BYTES_MIN,
@@ -344,7 +344,7 @@ fn the_restored_log_begins_where_the_store_ends() {
             member: NodeId(member),
             bugs: Bugs::default(),
         };
-        let disk = Directory::open(scene.data().join("wal")).expect("it is there");
+        let disk = WalDirectory::open(scene.data().join("wal")).expect("it is there");
         Wal::open(disk, wal, known, fastrand::Rng::with_seed(2))
     };
     assert!(matches!(open(0xc1, 9), Err(wal::WalError::Foreign { .. })));
@@ -359,7 +359,7 @@ fn the_restored_log_begins_where_the_store_ends() {
     let (_, recovered) = open(0xc2, 9).expect("whole");
     assert_eq!((recovered.start, recovered.entries), (applied, vec![next]));
 
-    let log = solder_core::replica::boot::Log {
+    let log = solder_core::replica::boot::RecoveredLog {
         hard_state: recovered.hard_state,
         start: recovered.start,
         entries: Vec::new(),
@@ -389,7 +389,7 @@ fn a_snapshot_is_one_state_whatever_happens_meanwhile() {
                 break;
             }
             if cursor.remaining_bytes() == 0 {
-                assert!(next_piece(&board.store, &mut cursor, bytes).expect("readable").is_none());
+                assert!(next_chunk(&board.store, &mut cursor, bytes).expect("readable").is_none());
             }
             board.put("a", vec![n as u8; 10], 7);
             board.delete(KeyRange::single(format!("many/{n}").as_bytes()));
@@ -443,7 +443,7 @@ fn a_stream_that_was_not_pinned_ends_with_an_error() {
     board.compact(board.store.revision().0);
     board.flush();
     let error = loop {
-        match next_piece(&board.store, &mut cursor, 64) {
+        match next_chunk(&board.store, &mut cursor, 64) {
             Ok(piece) => assert!(piece.is_some(), "it ended as if it were whole"),
             Err(error) => break error,
         }
@@ -459,7 +459,7 @@ fn every_wrong_byte_is_detected() {
     let refused = |bytes: &[u8], skip: bool, what: &str| {
         fs::write(&scene.file, bytes).expect("room");
         match verify(&scene.file, skip) {
-            Err(SnapshotError::Broken { .. } | SnapshotError::Version { .. }) => {}
+            Err(SnapshotError::Corrupt { .. } | SnapshotError::Version { .. }) => {}
             other => panic!("{what}: {other:?}"),
         }
     };
@@ -582,7 +582,7 @@ fn an_interrupted_restore_starts_again() {
     fs::create_dir_all(partial.join("made/wal")).expect("room");
     fs::create_dir_all(data.join("db")).expect("room");
     fs::write(partial.join("RESTORING"), "db\nwal\nmember.toml\n").expect("room");
-    assert!(!forget_unfinished(&data, false), "it is not whole");
+    assert!(!clean_up_unfinished(&data, false), "it is not whole");
     fs::write(data.join("mine"), "x").expect("room");
     let error = scene.restore(&options(9)).expect_err("that was not there before");
     assert!(matches!(error, SnapshotError::Exists { .. }), "{error}");
@@ -593,7 +593,7 @@ fn an_interrupted_restore_starts_again() {
     // Only the last step was missing.
     fs::create_dir_all(partial.join("made")).expect("room");
     fs::write(partial.join("RESTORING"), "db\nwal\nmember.toml\n").expect("room");
-    assert!(forget_unfinished(&data, true) && !partial.exists());
+    assert!(clean_up_unfinished(&data, true) && !partial.exists());
 }
 
 fn names(dir: &Path) -> Vec<String> {
@@ -666,7 +666,7 @@ fn a_store_that_catches_up_has_no_snapshot() {
     assert!(refused(store.history(now, &KeyRange::all(), LIMITS)));
     assert!(refused(store.hash_at(Revision(0))) && refused(store.hash(&mut hash, LIMITS)));
     assert!(refused(SnapshotCursor::begin(store)));
-    while !refused(next_piece(store, &mut snapshot, 1 << 20)) {
+    while !refused(next_chunk(store, &mut snapshot, 1 << 20)) {
         assert!(snapshot.remaining_bytes() > 0, "it ended as if it were whole");
     }
     assert!(board.store.start_defragment().is_none());
@@ -706,9 +706,9 @@ impl Left {
             member: NodeId(1),
             bugs: Bugs::default(),
         };
-        let members = Membership::of_voters([NodeId(1)]);
-        let known = Known { applied: Index(0), catching_up: false, members: &members };
-        let disk = Directory::open(dir).expect("room");
+        let members = Membership::from_voters([NodeId(1)]);
+        let known = StoreCheckpoint { applied: Index(0), catching_up: false, members: &members };
+        let disk = WalDirectory::open(dir).expect("room");
         let (mut wal, _) = Wal::open(disk, options, known, fastrand::Rng::with_seed(1)).expect("a new log");
         let state = HardState { term: begins.term, vote: Some(NodeId(1)) };
         let mut records = vec![Record::HardState(state), Record::LogStart(begins)];
@@ -740,12 +740,12 @@ fn a_snapshot_without_a_server() {
     for members in [&[][..], &[5, 6]] {
         let left = Left::new(members);
         let (before, out) = (left.files(), left.scene.dir.path().join("out"));
-        let summary = save_offline(&left.scene.data(), &out, Content::Whole).expect("it can be read");
+        let summary = save_offline(&left.scene.data(), &out, SnapshotScope::Full).expect("it can be read");
         assert!(fs::read(&out).expect("there") == left.expected, "{members:?}");
         assert_eq!(verify(&out, false).expect("whole"), summary);
         assert!(left.files() == before, "{members:?}: nothing was changed");
         assert!(matches!(
-            save_offline(&left.scene.data(), &out, Content::Whole),
+            save_offline(&left.scene.data(), &out, SnapshotScope::Full),
             Err(SnapshotError::Exists { .. })
         ));
     }
@@ -756,11 +756,11 @@ fn a_directory_that_cannot_be_saved_is_not_changed() {
     let left = Left::new(&[]);
     let (data, out) = (left.scene.data(), left.scene.dir.path().join("out"));
     let board = Board::lmdb(&data.join("db"));
-    let error = save_offline(&data, &out, Content::Whole).expect_err("it is in use");
+    let error = save_offline(&data, &out, SnapshotScope::Full).expect_err("it is in use");
     assert!(matches!(error, SnapshotError::Store(StoreError::InUse { .. })), "{error}");
     drop(board);
     let nowhere = left.scene.dir.path().join("nowhere");
-    let error = save_offline(&nowhere, &out, Content::Whole).expect_err("there is nothing").to_string();
+    let error = save_offline(&nowhere, &out, SnapshotScope::Full).expect_err("there is nothing").to_string();
     assert!(error.contains("is it a data directory?") && !nowhere.exists(), "{error}");
     assert!(!out.exists());
 
@@ -768,7 +768,7 @@ fn a_directory_that_cannot_be_saved_is_not_changed() {
     let base = TransferBase { applied: EntryId::new(3, 1000), ..TransferBase::default() };
     board.store.receive_begin(base).expect("room");
     drop(board);
-    let error = save_offline(&data, &out, Content::Whole).expect_err("it is catching up").to_string();
+    let error = save_offline(&data, &out, SnapshotScope::Full).expect_err("it is catching up").to_string();
     assert!(error.contains("catching up") && !out.exists(), "{error}");
 }
 
@@ -783,10 +783,10 @@ fn the_bytes_of_a_snapshot() {
          read both"
     );
     let summary = verify(Path::new(SAMPLE), false).expect("it is whole");
-    let Summary { cluster, applied, revision, compacted, total_keys, leases, .. } = summary;
+    let SnapshotSummary { cluster, applied, revision, compacted, total_keys, leases, .. } = summary;
     assert_eq!((cluster, applied), (ClusterId(0xc1), EntryId::new(3, 17)));
     assert_eq!((revision, compacted, total_keys, leases), (Revision(11), Revision(7), 7, 2));
-    let mut reader = Reader::open(Path::new(SAMPLE), false).expect("it is there");
+    let mut reader = BlockReader::open(Path::new(SAMPLE), false).expect("it is there");
     let Some(Block::Head(head)) = reader.next_block().expect("whole") else { panic!("the head comes first") };
     assert_eq!(head.alarms, [(NodeId(u64::MAX), AlarmKind::NoSpace)]);
     assert_eq!(head.membership.learners, [NodeId(1 << 63)].into());

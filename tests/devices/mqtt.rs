@@ -374,9 +374,9 @@ fn devices_are_published_by_tls() {
     let folder = tempfile::TempDir::new().expect("a temporary directory");
     certify(folder.path(), vec!["127.0.0.1".to_owned()]);
     let file = |name: &str| folder.path().join(name);
-    let shown = tls::Listening {
-        chain: tls::certificates(&file("cert.pem")).expect("a certificate"),
-        key: tls::key(&file("key.pem")).expect("a key"),
+    let shown = tls::ServerTlsSettings {
+        chain: tls::read_certificates(&file("cert.pem")).expect("a certificate"),
+        key: tls::read_private_key(&file("key.pem")).expect("a key"),
         client_authorities: Vec::new(),
         policy: Default::default(),
     };

@@ -8,8 +8,11 @@ use std::{
 use async_io::block_on;
 use solder_base::types::{Bytes, Command, MemberRow, NodeId};
 use solder_node::{
-    join::{JoinUrl, Way},
-    peer::{BoardTls, JoinAnswer, JoinRequest, Joiner, ListedMember, MemberList, Pass, PeerUrl},
+    member::join::{Discovery, JoinUrl},
+    peer::{
+        JoinClient, JoinCredentials, JoinRequest, JoinResponse, ListedMember, MemberList, PeerUrl,
+        TlsIdentity,
+    },
 };
 use tempfile::TempDir;
 
@@ -83,9 +86,9 @@ fn a_used_invitation_can_still_be_revoked() {
 
 /// A newcomer that gets an answer but is interrupted before it has stored it.
 struct Newcomer {
-    tls: BoardTls,
+    tls: TlsIdentity,
     host: PeerUrl,
-    pass: Pass,
+    pass: JoinCredentials,
     name: String,
     peer_url: String,
     board: Bytes,
@@ -94,21 +97,21 @@ struct Newcomer {
 
 impl Newcomer {
     fn new(folder: &Path, url: &str, address: &str) -> Newcomer {
-        let JoinUrl { way, token, secret, .. } = JoinUrl::parse(url).expect("an invitation");
-        let Way::Members { hosts, pin } = way else { panic!("{way:?}") };
+        let JoinUrl { discovery, token, secret, .. } = JoinUrl::parse(url).expect("an invitation");
+        let Discovery::Members { hosts, pin } = discovery else { panic!("{discovery:?}") };
         Newcomer {
-            tls: BoardTls::make(folder).expect("room for keys"),
+            tls: TlsIdentity::open_or_create(folder).expect("room for keys"),
             host: hosts[0].clone(),
-            pass: Pass { token, secret, pin: Some(pin) },
+            pass: JoinCredentials { token, secret, ca_fingerprint: Some(pin) },
             name: "new".to_owned(),
             peer_url: format!("https://{address}"),
             board: Bytes::default(),
-            level: Command::level_known(),
+            level: Command::supported_level(),
         }
     }
 
     /// Sends the request from board 1, where nothing else runs.
-    fn asks(&self, site: &Site) -> JoinAnswer {
+    fn asks(&self, site: &Site) -> JoinResponse {
         let request = JoinRequest {
             name: self.name.clone(),
             is_default_name: true,
@@ -120,9 +123,9 @@ impl Newcomer {
             level: self.level,
         };
         let joined = site.net().at_home(1, || {
-            let joiner = Joiner::new().expect("a thread");
+            let joiner = JoinClient::new().expect("a thread");
             block_on(async {
-                let reached = joiner.reach(&self.host).await?;
+                let reached = joiner.connect(&self.host).await?;
                 joiner.join(reached, &self.pass, &request, Duration::from_secs(20)).await
             })
         });
@@ -147,7 +150,7 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
     let mut welcomed: Vec<(NodeId, String)> = Vec::new();
     for _ in 0..3 {
         let answer = newcomer.asks(&site);
-        let JoinAnswer::Welcome { member, name, member_list, .. } = answer else { panic!("{answer:?}") };
+        let JoinResponse::Welcome { member, name, member_list, .. } = answer else { panic!("{answer:?}") };
         welcomed.push((member, name));
         // Members are identified by their keys, so every member in the list needs one, and the newcomer must have its own.
         let rows = rows(&member_list);
@@ -160,10 +163,12 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
     assert_listed(&site, &twice, "1 of 2");
     // Another board with another key becomes another member, and gets another name.
     let other = Newcomer::new(&scratch.path().join("two"), &twice, &here.replace("2380", "2390"));
-    let JoinAnswer::Welcome { member, name, .. } = other.asks(&site) else { panic!("there is one use left") };
+    let JoinResponse::Welcome { member, name, .. } = other.asks(&site) else {
+        panic!("there is one use left")
+    };
     assert!(member != welcomed[0].0 && name == "new-0002", "{member} {name}");
     let third = Newcomer::new(&scratch.path().join("three"), &twice, &here.replace("2380", "2391"));
-    let JoinAnswer::Refused { why } = third.asks(&site) else {
+    let JoinResponse::Refused { why } = third.asks(&site) else {
         panic!("an invitation for two boards has admitted three")
     };
     assert!(why.contains("as many boards as it is for"), "{why}");
@@ -190,13 +195,13 @@ fn invalid_requests_of_a_newcomer_are_refused() {
         (Newcomer { level: 1, ..again() }, "install the newer build on this board"),
     ] {
         let answer = bad.asks(&site);
-        let JoinAnswer::Refused { why } = &answer else { panic!("{answer:?}") };
+        let JoinResponse::Refused { why } = &answer else { panic!("{answer:?}") };
         assert!(why.contains(word), "{why}");
     }
     assert_eq!(site.members(0).len(), 1);
     assert_listed(&site, &url, " 0");
     let answer = good.asks(&site);
-    assert!(matches!(answer, JoinAnswer::Welcome { .. }), "{answer:?}");
+    assert!(matches!(answer, JoinResponse::Welcome { .. }), "{answer:?}");
 }
 
 /// A board gets its old name again if it has the same hardware, unless a member with this hardware still runs.
@@ -211,8 +216,8 @@ fn a_board_gets_its_old_name_again() {
         let plain = Newcomer::new(&scratch.path().join(key), &url, &here);
         Newcomer { name: "n3".to_owned(), board, ..plain }
     };
-    let name_of = |answer: JoinAnswer| {
-        let JoinAnswer::Welcome { name, member_list, .. } = answer else { panic!("{answer:?}") };
+    let name_of = |answer: JoinResponse| {
+        let JoinResponse::Welcome { name, member_list, .. } = answer else { panic!("{answer:?}") };
         let board =
             rows(&member_list).into_iter().find(|(_, row)| row.name == "n3").map(|(_, row)| row.board);
         (name, board.expect("there is one"))

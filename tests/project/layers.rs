@@ -17,7 +17,16 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     (
         "node/member",
-        &[&["board"], &["threads"], &["engine"], &["requests"], &["trust"], &["join"], &["access"], &["startup"]],
+        &[
+            &["board"],
+            &["threads"],
+            &["engine"],
+            &["requests"],
+            &["trust"],
+            &["join"],
+            &["access"],
+            &["startup"],
+        ],
     ),
     ("edge", &[&["programs"], &["devices", "services"], &["mqtt", "pigpio", "dns"]]),
     ("server", &[&["http"], &["api"], &["config"], &["run"]]),
@@ -40,7 +49,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
 fn layers_import_only_what_is_below_them() {
     let mut violations = Vec::new();
     for (folder, layers) in LAYERS {
-        let layer = |name: &str| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(layers.len());
+        let layer =
+            |name: &str| layers.iter().position(|layer| layer.contains(&name)).unwrap_or(layers.len());
         let edges = edges(folder);
         assert!(!edges.is_empty(), "found no imports between the subfolders of src/{folder}");
         let upward = edges.into_iter().filter(|(from, to)| layer(from) <= layer(to));

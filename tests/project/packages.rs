@@ -57,7 +57,7 @@ fn unit_scripts_and_settings_agree() {
         assert!(purge.contains(&trace), "{trace}");
     }
     // Commands take the directories from the unit, and the variables from here.
-    assert!(read("src/cli/support/unit/settings.rs").contains("\"/etc/default/solder\""));
+    assert!(read("src/cli/support/systemd/settings.rs").contains("\"/etc/default/solder\""));
 }
 
 #[test]

@@ -16,8 +16,8 @@ pub const STORE_BUGS: [Bug; 17] = [
     Bug::BatchesShareBlock,
     Bug::MarksIgnored,
     Bug::CompactPastTransfer,
-    Bug::DemoteTheLiving,
-    Bug::OldVotes,
+    Bug::DemoteReachableVoter,
+    Bug::RollbackIgnored,
     Bug::RelayUncommitted,
     Bug::CommitUnmatched,
 ];

@@ -13,7 +13,7 @@ use std::{
     sync::{Arc, RwLock, RwLockReadGuard},
 };
 
-use super::{Backend, Inspect, Row, Rows, Snapshot, StoreError, Table, Transaction, Usage, Work};
+use super::{Backend, CopyCheck, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody, Usage};
 
 const PAGE_BYTES: u32 = 4096;
 
@@ -27,7 +27,7 @@ pub enum Fault {
 }
 
 #[derive(Clone, Default)]
-pub struct Twin {
+pub struct SimBackend {
     inner: Arc<RwLock<Inner>>,
 }
 
@@ -39,15 +39,15 @@ struct Inner {
 
 type Tables = [BTreeMap<Vec<u8>, Vec<u8>>; Table::ALL.len()];
 
-impl Twin {
-    pub fn new() -> Twin {
-        Twin::default()
+impl SimBackend {
+    pub fn new() -> SimBackend {
+        SimBackend::default()
     }
 
     /// Another database with the current content of this one.
-    pub fn copy(&self) -> Twin {
+    pub fn copy(&self) -> SimBackend {
         let tables = self.inner.read().expect("no panic while it is held").tables.clone();
-        Twin { inner: Arc::new(RwLock::new(Inner { tables, fault: None })) }
+        SimBackend { inner: Arc::new(RwLock::new(Inner { tables, fault: None })) }
     }
 
     /// Makes every commit fail in this way, until it is set again.
@@ -56,12 +56,12 @@ impl Twin {
     }
 }
 
-impl Backend for Twin {
+impl Backend for SimBackend {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
         Ok(Box::new(SimReadTxn { inner: self.inner.read().expect("no panic while it is held") }))
     }
 
-    fn write(&self, work: &mut Work<'_>) -> Result<(), StoreError> {
+    fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
         let mut inner = self.inner.write().expect("no panic while it is held");
         let fault = inner.fault;
         let mut txn = SimWriteTxn { tables: &mut inner.tables, undo: Vec::new() };
@@ -72,7 +72,7 @@ impl Backend for Twin {
         done
     }
 
-    fn secure(&self) -> Result<(), StoreError> {
+    fn reserve_space(&self) -> Result<(), StoreError> {
         match self.inner.read().expect("no panic while it is held").fault {
             Some(fault @ Fault::Full) => Err(fault.error()),
             _ => Ok(()),
@@ -96,7 +96,7 @@ impl Backend for Twin {
         self.inner.read().expect("no panic while it is held").fault.map_or(Ok(()), |fault| Err(fault.error()))
     }
 
-    fn adopt_copy(&self, check: &mut Inspect<'_>) -> Result<(), StoreError> {
+    fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
         check(&*self.read()?)
     }
 }

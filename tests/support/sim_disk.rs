@@ -286,7 +286,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn settle(&mut self, slot: Slot) -> io::Result<()> {
+    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
         self.sync(slot)?;
         let mut state = self.state();
         let file = state.file(slot)?;

@@ -30,7 +30,7 @@ const SOCKET: &str = "/run/dbus/system_bus_socket";
 const SOCKET_VARIABLE: &str = "DBUS_SYSTEM_BUS_ADDRESS";
 
 /// D-Bus's default timeout.
-const ANSWER_MAX: Duration = Duration::from_secs(25);
+const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Avahi's messages have a few hundred bytes, so a longer one is invalid.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
@@ -39,7 +39,7 @@ const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 const SIGNALS_MAX: usize = 64;
 
 const CALL: u8 = 1;
-const ANSWER: u8 = 2;
+const REPLY: u8 = 2;
 const ERROR: u8 = 3;
 const SIGNAL: u8 = 4;
 
@@ -52,9 +52,9 @@ const HEADER_BYTES: usize = 16;
 pub enum Error {
     /// The connection cannot be used any more.
     #[from]
-    Lost(io::Error),
+    Connection(io::Error),
     /// The called service has returned an error of this name.
-    Refused { name: String, text: String },
+    Remote { name: String, text: String },
 }
 
 /// The method of a call.
@@ -78,18 +78,18 @@ impl<'a> Method<'a> {
 pub struct Message {
     kind: u8,
     /// In a reply, the serial of its call.
-    answers: u32,
+    reply_serial: u32,
     pub path: String,
     pub interface: String,
     pub name: String,
-    error: String,
+    error_name: String,
     body: Vec<u8>,
     is_big_endian: bool,
 }
 
 impl Message {
     pub fn body(&self) -> Reader<'_> {
-        Reader { bytes: &self.body, at: 0, is_big_endian: self.is_big_endian }
+        Reader { bytes: &self.body, offset: 0, is_big_endian: self.is_big_endian }
     }
 }
 
@@ -103,26 +103,26 @@ pub struct Bus {
 
 impl Bus {
     /// Connects to the system's bus.
-    pub async fn open() -> io::Result<Bus> {
+    pub async fn connect() -> io::Result<Bus> {
         let path = match env::var(SOCKET_VARIABLE) {
-            Ok(address) => path_of(&address).ok_or_else(|| invalid("its address is no unix:path=.."))?,
+            Ok(address) => socket_path(&address).ok_or_else(|| invalid("its address is no unix:path=.."))?,
             Err(_) => SOCKET.into(),
         };
-        Bus::over(Async::<UnixStream>::connect(path).await?).await
+        Bus::authenticate(Async::<UnixStream>::connect(path).await?).await
     }
 
-    async fn over(mut socket: Async<UnixStream>) -> io::Result<Bus> {
+    async fn authenticate(mut socket: Async<UnixStream>) -> io::Result<Bus> {
         socket.write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
         let (mut line, mut byte) = (Vec::new(), [0]);
         while !line.starts_with(b"OK ") || !line.ends_with(b"\r\n") {
             if line.ends_with(b"\r\n") {
-                let is_asked = line == b"DATA\r\n";
+                let is_challenge = line == b"DATA\r\n";
                 line.clear();
-                if !is_asked {
+                if !is_challenge {
                     return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the bus refuses this user"));
                 }
             }
-            within(ANSWER_MAX, socket.read_exact(&mut byte)).await.ok_or_else(timed_out)??;
+            within(TIMEOUT, socket.read_exact(&mut byte)).await.ok_or_else(timed_out)??;
             line.push(byte[0]);
             if line.len() > MESSAGE_BYTES_MAX {
                 return Err(invalid("its greeting has no end"));
@@ -130,54 +130,54 @@ impl Bus {
         }
         socket.write_all(b"BEGIN\r\n").await?;
         let mut bus = Bus { socket, received: Vec::new(), signals: VecDeque::new(), serial: 0 };
-        match bus.call(of_bus("Hello"), Body::default()).await {
+        match bus.call(bus_method("Hello"), Body::default()).await {
             Ok(_) => Ok(bus),
-            Err(Error::Lost(error)) => Err(error),
-            Err(Error::Refused { text, .. }) => Err(io::Error::other(text)),
+            Err(Error::Connection(error)) => Err(error),
+            Err(Error::Remote { text, .. }) => Err(io::Error::other(text)),
         }
     }
 
     /// Subscribes to signals.
-    pub async fn listen(&mut self, rule: &str) -> Result<(), Error> {
-        self.call(of_bus("AddMatch"), Body::default().text(rule)).await.map(drop)
+    pub async fn add_match(&mut self, rule: &str) -> Result<(), Error> {
+        self.call(bus_method("AddMatch"), Body::default().text(rule)).await.map(drop)
     }
 
     /// Returns true if a running service owns this name.
-    pub async fn has(&mut self, name: &str) -> Result<bool, Error> {
-        let answer = self.call(of_bus("NameHasOwner"), Body::default().text(name)).await?;
-        Ok(answer.body().u32()? != 0)
+    pub async fn name_has_owner(&mut self, name: &str) -> Result<bool, Error> {
+        let reply = self.call(bus_method("NameHasOwner"), Body::default().text(name)).await?;
+        Ok(reply.body().u32()? != 0)
     }
 
     /// Starts a service unless it is running. Other calls never do that.
-    pub async fn start(&mut self, name: &str) -> Result<(), Error> {
-        self.call(of_bus("StartServiceByName"), Body::default().text(name).u32(0)).await.map(drop)
+    pub async fn start_service(&mut self, name: &str) -> Result<(), Error> {
+        self.call(bus_method("StartServiceByName"), Body::default().text(name).u32(0)).await.map(drop)
     }
 
     pub async fn call(&mut self, method: Method<'_>, body: Body) -> Result<Message, Error> {
         self.serial += 1;
         let (message, serial) = (encode_call(self.serial, method, &body), self.serial);
-        let answer = async {
+        let reply = async {
             self.socket.write_all(&message).await?;
             loop {
                 let message = self.receive().await?;
                 match message.kind {
-                    ANSWER | ERROR if message.answers == serial => return Ok(message),
+                    REPLY | ERROR if message.reply_serial == serial => return Ok(message),
                     SIGNAL if self.signals.len() == SIGNALS_MAX => return Err(invalid("too many signals")),
                     SIGNAL => self.signals.push_back(message),
                     _ => {}
                 }
             }
         };
-        let answer = within(ANSWER_MAX, answer).await.ok_or_else(timed_out)??;
-        if answer.kind == ERROR {
-            let text = answer.body().text().unwrap_or_default();
-            return Err(Error::Refused { name: answer.error, text });
+        let reply = within(TIMEOUT, reply).await.ok_or_else(timed_out)??;
+        if reply.kind == ERROR {
+            let text = reply.body().text().unwrap_or_default();
+            return Err(Error::Remote { name: reply.error_name, text });
         }
-        Ok(answer)
+        Ok(reply)
     }
 
     /// The next signal. Cancel-safe.
-    pub async fn signal(&mut self) -> io::Result<Message> {
+    pub async fn next_signal(&mut self) -> io::Result<Message> {
         loop {
             if let Some(signal) = self.signals.pop_front() {
                 return Ok(signal);
@@ -192,8 +192,8 @@ impl Bus {
     async fn receive(&mut self) -> io::Result<Message> {
         let mut bytes = [0; 1024];
         loop {
-            if let Some((message, length)) = decode(&self.received)? {
-                self.received.drain(..length);
+            if let Some((message, message_bytes)) = decode(&self.received)? {
+                self.received.drain(..message_bytes);
                 return Ok(message);
             }
             let count = self.socket.read(&mut bytes).await?;
@@ -206,23 +206,23 @@ impl Bus {
 }
 
 fn timed_out() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", ANSWER_MAX.as_secs()))
+    io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", TIMEOUT.as_secs()))
 }
 
-fn of_bus(name: &str) -> Method<'_> {
+fn bus_method(name: &str) -> Method<'_> {
     let bus = "org.freedesktop.DBus";
     Method { service: bus, path: "/org/freedesktop/DBus", interface: bus, name }
 }
 
 /// The first path in `unix:path=/run/dbus/system_bus_socket,guid=..;tcp:..`.
-fn path_of(address: &str) -> Option<String> {
+fn socket_path(address: &str) -> Option<String> {
     let options = address.split(';').filter_map(|address| address.strip_prefix("unix:"));
     let mut options = options.flat_map(|options| options.split(','));
     options.find_map(|option| option.strip_prefix("path=")).map(Into::into)
 }
 
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("D-Bus: {what}"))
+fn invalid(problem: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("D-Bus: {problem}"))
 }
 
 /// The arguments of a call.
@@ -234,15 +234,15 @@ pub struct Body {
 
 impl Body {
     pub fn i32(self, number: i32) -> Body {
-        self.with("i", 4, &number.to_le_bytes())
+        self.append("i", 4, &number.to_le_bytes())
     }
 
     pub fn u32(self, number: u32) -> Body {
-        self.with("u", 4, &number.to_le_bytes())
+        self.append("u", 4, &number.to_le_bytes())
     }
 
     pub fn u16(self, number: u16) -> Body {
-        self.with("q", 2, &number.to_le_bytes())
+        self.append("q", 2, &number.to_le_bytes())
     }
 
     pub fn text(mut self, text: &str) -> Body {
@@ -252,18 +252,18 @@ impl Body {
     }
 
     /// Appends an empty array of byte arrays.
-    pub fn no_bytes(self) -> Body {
-        self.with("aay", 4, &[0; 4])
+    pub fn empty_byte_arrays(self) -> Body {
+        self.append("aay", 4, &[0; 4])
     }
 
     /// Appends a byte array.
     pub fn bytes(self, bytes: &[u8]) -> Body {
-        let mut body = self.with("ay", 4, &length(bytes.len()));
+        let mut body = self.append("ay", 4, &length_prefix(bytes.len()));
         body.bytes.extend_from_slice(bytes);
         body
     }
 
-    fn with(mut self, signature: &str, size: usize, bytes: &[u8]) -> Body {
+    fn append(mut self, signature: &str, size: usize, bytes: &[u8]) -> Body {
         self.signature.push_str(signature);
         align(&mut self.bytes, size);
         self.bytes.extend_from_slice(bytes);
@@ -277,18 +277,18 @@ fn align(bytes: &mut Vec<u8>, size: usize) {
 
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
     align(bytes, 4);
-    bytes.extend_from_slice(&length(text.len()));
+    bytes.extend_from_slice(&length_prefix(text.len()));
     bytes.extend_from_slice(text.as_bytes());
     bytes.push(0);
 }
 
-fn length(bytes: usize) -> [u8; 4] {
+fn length_prefix(bytes: usize) -> [u8; 4] {
     u32::try_from(bytes).expect("messages are short").to_le_bytes()
 }
 
 fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
     let mut message = vec![b'l', CALL, NO_AUTO_START, 1];
-    message.extend_from_slice(&length(body.bytes.len()));
+    message.extend_from_slice(&length_prefix(body.bytes.len()));
     message.extend_from_slice(&serial.to_le_bytes());
     message.extend_from_slice(&[0; 4]);
     let fields = [
@@ -309,7 +309,7 @@ fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
         message.extend_from_slice(body.signature.as_bytes());
         message.push(0);
     }
-    let fields = length(message.len() - HEADER_BYTES);
+    let fields = length_prefix(message.len() - HEADER_BYTES);
     message[12..HEADER_BYTES].copy_from_slice(&fields);
     align(&mut message, 8);
     message.extend_from_slice(&body.bytes);
@@ -322,49 +322,49 @@ fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
         return Ok(None);
     }
     let mut message = Message { kind: received[1], is_big_endian: received[0] == b'B', ..Message::default() };
-    let number = |at| Reader { bytes: received, at, is_big_endian: message.is_big_endian }.size();
+    let number = |offset| Reader { bytes: received, offset, is_big_endian: message.is_big_endian }.size();
     let (body, fields) = (number(4)?, number(12)?);
-    let begins = (HEADER_BYTES + fields).next_multiple_of(8);
-    if begins + body > MESSAGE_BYTES_MAX {
+    let body_start = (HEADER_BYTES + fields).next_multiple_of(8);
+    if body_start + body > MESSAGE_BYTES_MAX {
         return Err(invalid("a message is too long"));
     }
-    let Some(whole) = received.get(..begins + body) else { return Ok(None) };
-    let header = &whole[..HEADER_BYTES + fields];
-    let mut reader = Reader { bytes: header, at: HEADER_BYTES, is_big_endian: message.is_big_endian };
-    while reader.at < reader.bytes.len() {
+    let Some(frame) = received.get(..body_start + body) else { return Ok(None) };
+    let header = &frame[..HEADER_BYTES + fields];
+    let mut reader = Reader { bytes: header, offset: HEADER_BYTES, is_big_endian: message.is_big_endian };
+    while reader.offset < reader.bytes.len() {
         reader.align(8);
         let code = reader.u8()?;
         match (code, reader.signature()?.as_str()) {
             (1, "o") => message.path = reader.text()?,
             (2, "s") => message.interface = reader.text()?,
             (3, "s") => message.name = reader.text()?,
-            (4, "s") => message.error = reader.text()?,
-            (5, "u") => message.answers = reader.u32()?,
+            (4, "s") => message.error_name = reader.text()?,
+            (5, "u") => message.reply_serial = reader.u32()?,
             (_, "s" | "o") => drop(reader.text()?),
             (_, "u") => drop(reader.u32()?),
             (_, "g") => drop(reader.signature()?),
             (code, kind) => return Err(invalid(&format!("field {code} is a {kind:?}"))),
         }
     }
-    message.body = whole[begins..].to_vec();
-    Ok(Some((message, whole.len())))
+    message.body = frame[body_start..].to_vec();
+    Ok(Some((message, frame.len())))
 }
 
 /// Reads the values of a message in order.
 pub struct Reader<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
     is_big_endian: bool,
 }
 
 impl Reader<'_> {
     fn align(&mut self, size: usize) {
-        self.at = self.at.next_multiple_of(size);
+        self.offset = self.offset.next_multiple_of(size);
     }
 
     fn take(&mut self, count: usize) -> io::Result<&[u8]> {
-        let taken = self.at.checked_add(count).and_then(|end| self.bytes.get(self.at..end));
-        self.at = self.at.saturating_add(count);
+        let taken = self.offset.checked_add(count).and_then(|end| self.bytes.get(self.offset..end));
+        self.offset = self.offset.saturating_add(count);
         taken.ok_or_else(|| invalid("a message ends too early"))
     }
 
@@ -391,7 +391,7 @@ impl Reader<'_> {
     }
 
     /// Reads a variant that holds a string or an object path. Property values are variants.
-    pub fn any_text(&mut self) -> io::Result<String> {
+    pub fn variant_text(&mut self) -> io::Result<String> {
         match self.signature()?.as_str() {
             "s" | "o" => self.text(),
             other => Err(invalid(&format!("a text was expected, not {other:?}"))),
@@ -399,7 +399,7 @@ impl Reader<'_> {
     }
 
     /// Reads a variant that holds a boolean. Any other type reads as false.
-    pub fn any_bool(&mut self) -> io::Result<bool> {
+    pub fn variant_bool(&mut self) -> io::Result<bool> {
         Ok(self.signature()? == "b" && self.u32()? != 0)
     }
 
@@ -442,12 +442,15 @@ mod tests {
     fn signals_in_both_byte_orders() {
         for is_big_endian in [false, true] {
             let bytes = signal(is_big_endian);
-            for length in 0..bytes.len() {
-                assert_eq!(decode(&bytes[..length]).expect("no error"), None, "{length} bytes");
+            for message_bytes in 0..bytes.len() {
+                assert_eq!(decode(&bytes[..message_bytes]).expect("no error"), None, "{message_bytes} bytes");
             }
             let two = [&bytes[..], &bytes[..]].concat();
-            let (message, length) = decode(&two).expect("a message").expect("all of it");
-            assert_eq!((length, message.name.as_str(), message.answers), (bytes.len(), "State", 9));
+            let (message, message_bytes) = decode(&two).expect("a message").expect("all of it");
+            assert_eq!(
+                (message_bytes, message.name.as_str(), message.reply_serial),
+                (bytes.len(), "State", 9)
+            );
             let mut body = message.body();
             assert_eq!((body.u32().ok(), body.text().ok()), (Some(2), Some("fine!".into())));
             assert!(body.u32().is_err(), "there is no more");
@@ -457,9 +460,10 @@ mod tests {
     #[test]
     fn calls() {
         let method = Method { service: "a.B", path: "/", interface: "a.C", name: "Go" };
-        let call = encode_call(1, method, &Body::default().i32(-1).u16(2380).text("hall").no_bytes());
-        let (message, length) = decode(&call).expect("a message").expect("all of it");
-        assert_eq!((message.kind, length), (CALL, call.len()));
+        let call =
+            encode_call(1, method, &Body::default().i32(-1).u16(2380).text("hall").empty_byte_arrays());
+        let (message, message_bytes) = decode(&call).expect("a message").expect("all of it");
+        assert_eq!((message.kind, message_bytes), (CALL, call.len()));
         assert_eq!([message.path, message.interface, message.name], ["/", "a.C", "Go"]);
         let body = b"\xff\xff\xff\xff\x4c\x09\0\0\x04\0\0\0hall\0\0\0\0\0\0\0\0";
         assert_eq!(message.body, body);
@@ -472,7 +476,8 @@ mod tests {
         let call = encode_call(1, method, &Body::default().u16(7).bytes(&[10, 0, 0, 7]));
         let (message, _) = decode(&call).expect("a message").expect("all of it");
         assert_eq!(message.body, b"\x07\0\0\0\x04\0\0\0\x0a\0\0\x07");
-        let property = |body: &[u8]| Message { body: body.to_vec(), ..Message::default() }.body().any_text();
+        let property =
+            |body: &[u8]| Message { body: body.to_vec(), ..Message::default() }.body().variant_text();
         assert_eq!(property(b"\x01s\0\0\x06\0\0\0active\0").ok().as_deref(), Some("active"));
         assert!(property(b"\x01u\0\0\x06\0\0\0").is_err());
     }
@@ -497,7 +502,7 @@ mod tests {
 
     #[test]
     fn addresses_of_the_bus() {
-        let path = |address| path_of(address);
+        let path = |address| socket_path(address);
         assert_eq!(path("unix:path=/run/bus,guid=12"), Some("/run/bus".into()));
         assert_eq!(path("tcp:host=h;unix:guid=1,path=/b"), Some("/b".into()));
         assert_eq!(path("unix:abstract=/b"), None);

@@ -37,11 +37,11 @@ enum State {
 
 /// Reads a chunked body.
 #[derive(Clone, Debug)]
-pub struct Chunked {
+pub struct ChunkedDecoder {
     state: State,
     /// The size of the current chunk as far as it is read, then the bytes that are left of it.
-    left: u64,
-    ignored: u32,
+    remaining: u64,
+    ignored_bytes: u32,
 }
 
 /// The bytes are not a valid chunked body.
@@ -50,7 +50,7 @@ pub struct BadChunk;
 
 /// The result of one call to `decode`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Decoded {
     /// Bytes of the input that are processed, data included.
     pub consumed: usize,
     /// Where in the input the data is.
@@ -59,50 +59,50 @@ pub struct Piece {
     pub ended: bool,
 }
 
-impl Default for Chunked {
-    fn default() -> Chunked {
-        Chunked { state: State::Size(0), left: 0, ignored: 0 }
+impl Default for ChunkedDecoder {
+    fn default() -> ChunkedDecoder {
+        ChunkedDecoder { state: State::Size(0), remaining: 0, ignored_bytes: 0 }
     }
 }
 
-impl Chunked {
+impl ChunkedDecoder {
     /// Decodes until the end of the first run of data, the end of the body, or the end of the input.
-    pub fn decode(&mut self, input: &[u8]) -> Result<Piece, BadChunk> {
+    pub fn decode(&mut self, input: &[u8]) -> Result<Decoded, BadChunk> {
         let mut at = 0;
         while self.state != State::Ended {
             if self.state == State::Data {
-                let end = at + usize::try_from(self.left).unwrap_or(usize::MAX).min(input.len() - at);
+                let end = at + usize::try_from(self.remaining).unwrap_or(usize::MAX).min(input.len() - at);
                 if end > at {
-                    self.take((end - at) as u64);
-                    return Ok(Piece { consumed: end, data: at..end, ended: false });
+                    self.consume_data((end - at) as u64);
+                    return Ok(Decoded { consumed: end, data: at..end, ended: false });
                 }
             }
             let Some(&byte) = input.get(at) else { break };
             self.state = self.step(byte)?;
             at += 1;
         }
-        Ok(Piece { consumed: at, data: at..at, ended: self.state == State::Ended })
+        Ok(Decoded { consumed: at, data: at..at, ended: self.state == State::Ended })
     }
 
-    /// The number of data bytes that come next. The caller may read them directly and report it with [`Chunked::take`].
-    pub fn data_ahead(&self) -> u64 {
-        if self.state == State::Data { self.left } else { 0 }
+    /// The number of data bytes that come next. The caller may read them directly and report it with [`ChunkedDecoder::consume_data`].
+    pub fn pending_data(&self) -> u64 {
+        if self.state == State::Data { self.remaining } else { 0 }
     }
 
     /// Tells the decoder that the caller has read this many data bytes directly.
-    pub fn take(&mut self, bytes: u64) {
-        assert!(self.state == State::Data && bytes <= self.left, "took {bytes} bytes of data: {self:?}");
-        self.left -= bytes;
-        if self.left == 0 {
+    pub fn consume_data(&mut self, bytes: u64) {
+        assert!(self.state == State::Data && bytes <= self.remaining, "took {bytes} bytes of data: {self:?}");
+        self.remaining -= bytes;
+        if self.remaining == 0 {
             self.state = State::DataCr;
         }
     }
 
     fn step(&mut self, byte: u8) -> Result<State, BadChunk> {
         match (self.state, byte) {
-            (State::Size(digits), _) => self.size(digits, byte),
+            (State::Size(digits), _) => self.step_size(digits, byte),
             (State::Extension, b'\r') => Ok(State::SizeLf),
-            (State::SizeLf, b'\n') if self.left == 0 => Ok(State::TrailerStart),
+            (State::SizeLf, b'\n') if self.remaining == 0 => Ok(State::TrailerStart),
             (State::SizeLf, b'\n') => Ok(State::Data),
             (State::DataCr, b'\r') => Ok(State::DataLf),
             (State::DataLf, b'\n') => Ok(State::Size(0)),
@@ -117,21 +117,21 @@ impl Chunked {
         }
     }
 
-    fn size(&mut self, digits: u8, byte: u8) -> Result<State, BadChunk> {
+    fn step_size(&mut self, digits: u8, byte: u8) -> Result<State, BadChunk> {
         let digit = match byte {
             b';' if digits > 0 => return Ok(State::Extension),
             b'\r' if digits > 0 => return Ok(State::SizeLf),
             _ => char::from(byte).to_digit(16).filter(|_| digits < SIZE_DIGITS_MAX).ok_or(BadChunk)?,
         };
-        // `left` is 0 here, because the previous chunk was read completely.
-        self.left = self.left * 16 + u64::from(digit);
+        // `remaining` is 0 here, because the previous chunk was read completely.
+        self.remaining = self.remaining * 16 + u64::from(digit);
         Ok(State::Size(digits + 1))
     }
 
     /// Skips a byte of an extension or trailer, and continues in `state`.
     fn ignore(&mut self, byte: u8, state: State) -> Result<State, BadChunk> {
-        self.ignored += 1;
+        self.ignored_bytes += 1;
         let is_text = byte == b'\t' || (byte >= b' ' && byte != 0x7f);
-        if is_text && self.ignored <= IGNORED_BYTES_MAX { Ok(state) } else { Err(BadChunk) }
+        if is_text && self.ignored_bytes <= IGNORED_BYTES_MAX { Ok(state) } else { Err(BadChunk) }
     }
 }

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 /// Typographic quotation marks: the opening mark, the marks that may close it, and the ASCII mark that they stand for.
-const TYPOGRAPHIC: [(char, &[char], char); 7] = [
+const TYPOGRAPHIC_QUOTES: [(char, &[char], char); 7] = [
     ('“', &['”', '“'], '"'),
     ('„', &['“', '”'], '"'),
     ('”', &['”'], '"'),
@@ -36,55 +36,55 @@ pub fn typographic_flag(word: &str) -> Option<&str> {
 }
 
 /// Strips surrounding whitespace, and quotation marks if there is one at each end.
-pub fn bare(text: &str) -> &str {
+pub fn unquote(text: &str) -> &str {
     let text = text.trim_matches(is_blank);
     let inner = text.strip_prefix(is_quote).and_then(|text| text.strip_suffix(is_quote));
-    inner.map_or(text, bare)
+    inner.map_or(text, unquote)
 }
 
 /// Cleans up a URL that was pasted from mail, a chat program or a terminal. Removes line breaks, whitespace, quotation
 /// marks, angle brackets and a final full stop, and decodes escapes such as `%23` for `#`.
-pub fn plain_url(text: &str) -> String {
-    let is_foreign =
+pub fn clean_url(text: &str) -> String {
+    let is_noise =
         |char: char| is_blank(char) || is_quote(char) || char.is_control() || "<>\\".contains(char);
-    let mut plain: String = text.chars().filter(|char| !is_foreign(*char)).collect();
+    let mut cleaned: String = text.chars().filter(|char| !is_noise(*char)).collect();
     for (code, char) in [("%23", "#"), ("%2f", "/"), ("%3a", ":"), ("%2c", ","), ("%5b", "["), ("%5d", "]")] {
-        plain = plain.replace(code, char).replace(&code.to_ascii_uppercase(), char);
+        cleaned = cleaned.replace(code, char).replace(&code.to_ascii_uppercase(), char);
     }
-    plain.trim_matches(['.', ',', ';', '(', ')']).to_owned()
+    cleaned.trim_matches(['.', ',', ';', '(', ')']).to_owned()
 }
 
 /// Splits a list at commas. Strips whitespace and quotation marks from each item, and skips empty items.
-pub fn items(list: &str) -> impl Iterator<Item = &str> {
+pub fn split_commas(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(|item| item.trim_matches(|char| is_blank(char) || is_quote(char)))
         .filter(|item| !item.is_empty())
 }
 
 /// Splits a list of URLs or hosts at commas, semicolons, spaces and line breaks.
-pub fn words(list: &str) -> impl Iterator<Item = &str> {
-    list.split(|char| ",;".contains(char) || is_blank(char)).flat_map(items)
+pub fn split_words(list: &str) -> impl Iterator<Item = &str> {
+    list.split(|char| ",;".contains(char) || is_blank(char)).flat_map(split_commas)
 }
 
 /// Replaces typographic quotation marks: `put k “a b”` becomes `put k "a b"`. Only marks around a word are replaced,
 /// and none inside `"..."` or `'...'`. Special whitespace between words becomes a plain space.
-pub fn straight_quotes(line: &str) -> Cow<'_, str> {
+pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
     if line.is_ascii() {
         return Cow::Borrowed(line);
     }
-    let mut plain = String::with_capacity(line.len());
+    let mut cleaned = String::with_capacity(line.len());
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
-        let begins_word = plain.ends_with([' ', '\t', '(', '=', '[', ',']) || plain.is_empty();
+        let begins_word = cleaned.ends_with([' ', '\t', '(', '=', '[', ',']) || cleaned.is_empty();
         if begins_word && let Some((quoted, after)) = take_quoted(rest) {
-            plain += &quoted;
+            cleaned += &quoted;
             rest = after;
         } else {
-            plain.push(if is_blank(first) && first != '\t' { ' ' } else { first });
+            cleaned.push(if is_blank(first) && first != '\t' { ' ' } else { first });
             rest = &rest[first.len_utf8()..];
         }
     }
-    Cow::Owned(plain)
+    Cow::Owned(cleaned)
 }
 
 /// If `rest` starts with quoted text, returns that text with ASCII quotation marks, and the remainder.
@@ -101,7 +101,7 @@ fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
         let (quoted, after) = rest.split_at(end + 2);
         return Some((Cow::Borrowed(quoted), after));
     }
-    let (_, closing, mark) = TYPOGRAPHIC.iter().find(|(opening, ..)| *opening == first)?;
+    let (_, closing, mark) = TYPOGRAPHIC_QUOTES.iter().find(|(opening, ..)| *opening == first)?;
     let ends_word =
         |after: &str| after.is_empty() || after.starts_with(|char| is_blank(char) || "),]#".contains(char));
     // Some editors replace only one of the two marks.
@@ -129,15 +129,15 @@ mod tests {
             "\"'10s'\"",
             "‘10s’\u{200b}",
         ] {
-            assert_eq!(bare(text), "10s", "{text:?}");
+            assert_eq!(unquote(text), "10s", "{text:?}");
         }
         for text in ["it's", "5\"", "“a", "a b", "", "\""] {
-            assert_eq!(bare(text), text);
+            assert_eq!(unquote(text), text);
         }
         let list = "“http://a:1”, 'http://b:1',, \"c\"";
-        assert_eq!(items(list).collect::<Vec<_>>(), ["http://a:1", "http://b:1", "c"]);
+        assert_eq!(split_commas(list).collect::<Vec<_>>(), ["http://a:1", "http://b:1", "c"]);
         let list = "http://a:1; “http://b:1” 'c',\n d";
-        assert_eq!(words(list).collect::<Vec<_>>(), ["http://a:1", "http://b:1", "c", "d"]);
+        assert_eq!(split_words(list).collect::<Vec<_>>(), ["http://a:1", "http://b:1", "c", "d"]);
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
             ("put k “a", "put k “a"),
             ("put k \"a \\\" “b” \"", "put k \"a \\\" “b” \""),
         ] {
-            assert_eq!(straight_quotes(line), expected, "{line}");
+            assert_eq!(straighten_quotes(line), expected, "{line}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::bare;
+use super::unquote;
 
 /// Default units for a number without a unit. Each setting chooses its own.
 pub const MILLISECOND: Duration = Duration::from_millis(1);
@@ -11,7 +11,7 @@ pub const HOUR: Duration = Duration::from_secs(3600);
 
 /// The names of each unit, and its length in nanoseconds. There are no months and years, because their length varies.
 /// Letter case is ignored, so `M` is a minute.
-const NANOS: [(&[&str], u64); 8] = [
+const UNITS: [(&[&str], u64); 8] = [
     (&["ns", "nsec"], 1),
     (&["us", "µs", "μs", "usec"], 1_000),
     (&["ms", "msec", "msecs", "millis", "millisecond", "milliseconds"], 1_000_000),
@@ -22,72 +22,72 @@ const NANOS: [(&[&str], u64); 8] = [
     (&["w", "week", "weeks"], 604_800_000_000_000),
 ];
 
-const RIGHT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
+const HINT: &str = "write for example 500ms, 10s, 1h30m or 2 days";
 
 /// Parses a duration. `unit` applies to a number without a unit. The error quotes the value and gives an example. As in
 /// Go, the longest duration is 292 years.
-pub fn duration(given: &str, unit: Duration) -> Result<Duration, String> {
-    let text = bare(given);
-    let wrong = |what: &str| format!("{text:?} {what}: {RIGHT}");
+pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
+    let text = unquote(input);
+    let invalid = |problem: &str| format!("{text:?} {problem}: {HINT}");
     if text.contains(',') {
-        return Err(wrong("has a comma, which may mean two things"));
+        return Err(invalid("has a comma, which may mean two things"));
     }
     if text.starts_with(['-', '\u{2212}']) {
-        return Err(wrong("is negative"));
+        return Err(invalid("is negative"));
     }
     let lower = text.to_lowercase();
     let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
     let mut nanos = 0_u128;
     loop {
-        let (number, after) = split(rest, |char| !char.is_ascii_digit() && char != '.');
-        let (name, after) = split(after.trim_start(), |char| !char.is_alphabetic());
-        let is_whole_text = name.is_empty() && after.is_empty() && nanos == 0;
-        let scale = match NANOS.iter().find(|(names, _)| names.contains(&name)) {
+        let (number, after) = split_at_first(rest, |char| !char.is_ascii_digit() && char != '.');
+        let (name, after) = split_at_first(after.trim_start(), |char| !char.is_alphabetic());
+        let is_plain_number = name.is_empty() && after.is_empty() && nanos == 0;
+        let scale = match UNITS.iter().find(|(names, _)| names.contains(&name)) {
             Some((_, scale)) => u128::from(*scale),
-            None if is_whole_text => unit.as_nanos(),
+            None if is_plain_number => unit.as_nanos(),
             None if name.is_empty() && !number.is_empty() => {
-                return Err(wrong("has a number without a unit"));
+                return Err(invalid("has a number without a unit"));
             }
-            None => return Err(wrong("is not a duration")),
+            None => return Err(invalid("is not a duration")),
         };
-        let part = scaled(number, scale).ok_or_else(|| wrong("is not a duration"))?;
+        let part = scale_decimal(number, scale).ok_or_else(|| invalid("is not a duration"))?;
         nanos = nanos.saturating_add(part);
         rest = after.trim_start();
         if rest.is_empty() {
             break;
         }
     }
-    let nanos = i64::try_from(nanos).map_err(|_| wrong("is more than 292 years"))?;
+    let nanos = i64::try_from(nanos).map_err(|_| invalid("is more than 292 years"))?;
     Ok(Duration::from_nanos(nanos as u64))
 }
 
-fn split(text: &str, ends: impl Fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(ends).unwrap_or(text.len()))
+fn split_at_first(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(is_end).unwrap_or(text.len()))
 }
 
 /// `number` times `scale`, rounded down; `number` may have a fraction. `None`: it is not a number.
-pub(super) fn scaled(number: &str, scale: u128) -> Option<u128> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let is_digits = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
-    if !is_digits || whole.len() + fraction.len() == 0 {
+pub(super) fn scale_decimal(number: &str, scale: u128) -> Option<u128> {
+    let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let is_digits = integer.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
+    if !is_digits || integer.len() + fraction.len() == 0 {
         return None;
     }
-    let whole: u128 = if whole.is_empty() { 0 } else { whole.parse().unwrap_or(u128::MAX) };
+    let integer: u128 = if integer.is_empty() { 0 } else { integer.parse().unwrap_or(u128::MAX) };
     // Beyond 15 digits a fraction is less than a nanosecond or a byte of any unit.
     let digits = &fraction[..fraction.len().min(15)];
     let part: u128 = if digits.is_empty() { 0 } else { digits.parse().ok()? };
-    Some(whole.saturating_mul(scale).saturating_add(part * scale / 10_u128.pow(digits.len() as u32)))
+    Some(integer.saturating_mul(scale).saturating_add(part * scale / 10_u128.pow(digits.len() as u32)))
 }
 
 /// Rounds up to whole seconds, for leases and invitations.
-pub fn whole_seconds(duration: Duration) -> i64 {
-    let seconds = duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0));
+pub fn ceil_seconds(value: Duration) -> i64 {
+    let seconds = value.as_secs().saturating_add(u64::from(value.subsec_nanos() > 0));
     i64::try_from(seconds).unwrap_or(i64::MAX)
 }
 
 /// The shortest form in whole units: `1h30m`, `1m30s` for 90 s, `0s`.
-pub fn write_duration(duration: Duration) -> String {
-    let mut nanos = duration.as_nanos();
+pub fn write_duration(value: Duration) -> String {
+    let mut nanos = value.as_nanos();
     let mut text = String::new();
     for (unit, scale) in [("h", 3_600_000_000_000_u128), ("m", 60_000_000_000), ("s", 1_000_000_000)]
         .into_iter()
@@ -138,17 +138,17 @@ mod tests {
             ("0.3333333333333333333h", Duration::from_nanos(1_199_999_999_999)),
             ("2562047h", Duration::from_secs(2_562_047 * 3600)),
         ] {
-            assert_eq!(duration(text, SECOND), Ok(expected), "{text:?}");
+            assert_eq!(parse_duration(text, SECOND), Ok(expected), "{text:?}");
         }
-        assert_eq!(duration("100", MILLISECOND), Ok(ms(100)));
-        assert_eq!(duration("1", HOUR), Ok(ms(3_600_000)));
-        assert_eq!(duration("1s", HOUR), Ok(ms(1000)));
+        assert_eq!(parse_duration("100", MILLISECOND), Ok(ms(100)));
+        assert_eq!(parse_duration("1", HOUR), Ok(ms(3_600_000)));
+        assert_eq!(parse_duration("1s", HOUR), Ok(ms(1000)));
     }
 
     #[test]
     fn what_is_refused_comes_with_an_example() {
         let long = "9".repeat(99);
-        for (text, what) in [
+        for (text, problem) in [
             ("", "is not a duration"),
             ("h", "is not a duration"),
             (".s", "is not a duration"),
@@ -164,7 +164,7 @@ mod tests {
             ("2562048h", "is more than 292 years"),
             (&long, "is more than 292 years"),
         ] {
-            assert_eq!(duration(text, SECOND), Err(format!("{text:?} {what}: {RIGHT}")));
+            assert_eq!(parse_duration(text, SECOND), Err(format!("{text:?} {problem}: {HINT}")));
         }
     }
 
@@ -172,7 +172,7 @@ mod tests {
     fn what_is_written_is_read() {
         for nanos in [0, 1, 999, 1_000, 1_500_000, 90_000_000_000, 3_600_000_000_000, 5_400_000_000_001] {
             let time = Duration::from_nanos(nanos);
-            assert_eq!(duration(&write_duration(time), SECOND), Ok(time));
+            assert_eq!(parse_duration(&write_duration(time), SECOND), Ok(time));
         }
     }
 }

@@ -11,27 +11,27 @@ enum Encoding {
 }
 
 /// Reads one line at a time, because a user may be typing them.
-pub struct Lines<R> {
+pub struct LineReader<R> {
     input: R,
     /// Unknown until something was read.
     encoding: Option<Encoding>,
     /// The last line ended with a carriage return; a newline that follows belongs to it.
-    after_return: bool,
+    after_cr: bool,
     /// The number of the last line that was read. The first line has number 1.
-    number: usize,
+    line_number: usize,
 }
 
 /// One line without its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
-    pub text: String,
+    pub content: String,
     /// The input ended without a final line ending.
-    pub is_cut: bool,
+    pub is_unterminated: bool,
 }
 
-impl<R: BufRead> Lines<R> {
-    pub fn new(input: R) -> Lines<R> {
-        Lines { input, encoding: None, after_return: false, number: 0 }
+impl<R: BufRead> LineReader<R> {
+    pub fn new(input: R) -> LineReader<R> {
+        LineReader { input, encoding: None, after_cr: false, line_number: 0 }
     }
 
     /// Returns the next line, or `None` at the end of the input. An error message includes the line number.
@@ -39,18 +39,18 @@ impl<R: BufRead> Lines<R> {
     pub fn next(&mut self) -> Result<Option<Line>, String> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
-            None => self.detect().map_err(|error| format!("cannot read the input: {error}"))?,
+            None => self.detect_encoding().map_err(|error| format!("cannot read the input: {error}"))?,
         };
-        self.number += 1;
+        self.line_number += 1;
         let mut units = Vec::new();
-        let is_cut = loop {
-            let unit = self.unit(encoding).map_err(|error| match error.kind() {
+        let is_unterminated = loop {
+            let unit = self.read_code_unit(encoding).map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof => {
-                    format!("line {}: the text ends in the middle of a character", self.number)
+                    format!("line {}: the text ends in the middle of a character", self.line_number)
                 }
                 _ => format!("cannot read the input: {error}"),
             })?;
-            let after_return = std::mem::replace(&mut self.after_return, unit == Some(u16::from(b'\r')));
+            let after_return = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
             match unit {
                 None => break true,
                 Some(0x0a) if after_return => {}
@@ -58,30 +58,31 @@ impl<R: BufRead> Lines<R> {
                 Some(unit) => units.push(unit),
             }
         };
-        if is_cut && units.is_empty() {
+        if is_unterminated && units.is_empty() {
             return Ok(None);
         }
-        let text = match encoding {
+        let decoded = match encoding {
             Encoding::Utf8 => {
                 String::from_utf8(units.iter().map(|unit| *unit as u8).collect()).map_err(|error| {
-                    let good = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()])
-                        .into_owned();
+                    let valid =
+                        String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()])
+                            .into_owned();
                     format!(
-                        "line {}: what follows {good:?} is not UTF-8: save the file in the encoding UTF-8",
-                        self.number
+                        "line {}: what follows {valid:?} is not UTF-8: save the file in the encoding UTF-8",
+                        self.line_number
                     )
                 })?
             }
             _ => String::from_utf16(&units).map_err(|_| {
-                format!("line {}: not UTF-16: save the file in the encoding UTF-8", self.number)
+                format!("line {}: not UTF-16: save the file in the encoding UTF-8", self.line_number)
             })?,
         };
-        Ok(Some(Line { text, is_cut }))
+        Ok(Some(Line { content: decoded, is_unterminated }))
     }
 
     /// Detects the encoding by the byte-order mark, which is skipped, or by the zero bytes of ASCII in UTF-16.
-    fn detect(&mut self) -> io::Result<Encoding> {
-        let (encoding, mark_bytes) = match self.input.fill_buf()? {
+    fn detect_encoding(&mut self) -> io::Result<Encoding> {
+        let (encoding, bom_bytes) = match self.input.fill_buf()? {
             [0xef, 0xbb, 0xbf, ..] => (Encoding::Utf8, 3),
             [0xff, 0xfe, ..] => (Encoding::Utf16Little, 2),
             [0xfe, 0xff, ..] => (Encoding::Utf16Big, 2),
@@ -89,48 +90,48 @@ impl<R: BufRead> Lines<R> {
             [0, second, ..] if *second != 0 => (Encoding::Utf16Big, 0),
             _ => (Encoding::Utf8, 0),
         };
-        self.input.consume(mark_bytes);
+        self.input.consume(bom_bytes);
         self.encoding = Some(encoding);
         Ok(encoding)
     }
 
     /// A byte of UTF-8, or two of UTF-16. `None`: the input has ended.
-    fn unit(&mut self, encoding: Encoding) -> io::Result<Option<u16>> {
-        let Some(first) = self.byte()? else { return Ok(None) };
+    fn read_code_unit(&mut self, encoding: Encoding) -> io::Result<Option<u16>> {
+        let Some(first) = self.read_byte()? else { return Ok(None) };
         if encoding == Encoding::Utf8 {
             return Ok(Some(first.into()));
         }
-        let second = self.byte()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let second = self.read_byte()?.ok_or(io::ErrorKind::UnexpectedEof)?;
         Ok(Some(match encoding {
             Encoding::Utf16Big => u16::from_be_bytes([first, second]),
             _ => u16::from_le_bytes([first, second]),
         }))
     }
 
-    fn byte(&mut self) -> io::Result<Option<u8>> {
+    fn read_byte(&mut self) -> io::Result<Option<u8>> {
         (&mut self.input).bytes().next().transpose()
     }
 }
 
 /// Decodes a whole file, and normalizes its line endings to `\n`.
-pub fn text(bytes: &[u8]) -> Result<String, String> {
-    let mut lines = Lines::new(bytes);
-    let mut text = String::with_capacity(bytes.len());
+pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    let mut lines = LineReader::new(bytes);
+    let mut decoded = String::with_capacity(bytes.len());
     while let Some(line) = lines.next()? {
-        text += &line.text;
-        if !line.is_cut {
-            text.push('\n');
+        decoded += &line.content;
+        if !line.is_unterminated {
+            decoded.push('\n');
         }
     }
-    Ok(text)
+    Ok(decoded)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        text.encode_utf16().flat_map(to_bytes).collect()
+    fn utf16(decoded: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        decoded.encode_utf16().flat_map(to_bytes).collect()
     }
 
     #[test]
@@ -147,21 +148,23 @@ mod tests {
             utf16(TEXT, u16::to_le_bytes),
             utf16(&windows, u16::to_be_bytes),
         ] {
-            assert_eq!(text(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
+            assert_eq!(decode_text(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
         }
         for kept in ["", "a", "a\nb", "\n", "\n\n\na"] {
-            assert_eq!(text(kept.as_bytes()).as_deref(), Ok(kept));
+            assert_eq!(decode_text(kept.as_bytes()).as_deref(), Ok(kept));
         }
     }
 
     #[test]
     fn other_encodings_are_named_with_their_line() {
-        let error = text(b"a\nname = 'K\xfcche'\n").expect_err("cp1252");
+        let error = decode_text(b"a\nname = 'K\xfcche'\n").expect_err("cp1252");
         assert_eq!(
             error,
             "line 2: what follows \"name = 'K\" is not UTF-8: save the file in the encoding UTF-8"
         );
-        assert!(text(b"\xff\xfea\0\n").expect_err("half a character").contains("middle of a character"));
-        assert!(text(b"\xff\xfe\0\xd8\n\0").expect_err("half a pair").contains("line 1: not UTF-16"));
+        assert!(
+            decode_text(b"\xff\xfea\0\n").expect_err("half a character").contains("middle of a character")
+        );
+        assert!(decode_text(b"\xff\xfe\0\xd8\n\0").expect_err("half a pair").contains("line 1: not UTF-16"));
     }
 }

@@ -20,10 +20,10 @@ mod path;
 pub mod percent;
 mod url;
 
-pub use cleanup::{bare, items, plain_url, straight_quotes, typographic_flag, words};
-pub use duration::{HOUR, MILLISECOND, SECOND, duration, whole_seconds, write_duration};
-pub use lines::{Line, Lines, text};
-pub use number::{bytes, hexadecimal, switch, whole};
-pub use path::{home, path};
+pub use cleanup::{clean_url, split_commas, split_words, straighten_quotes, typographic_flag, unquote};
+pub use duration::{HOUR, MILLISECOND, SECOND, ceil_seconds, parse_duration, write_duration};
+pub use lines::{Line, LineReader, decode_text};
+pub use number::{parse_bool, parse_integer, parse_size, strip_hex_prefix};
+pub use path::{expand_home, home};
 pub use percent::percent_encode;
 pub use url::Url;

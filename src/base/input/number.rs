@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{bare, duration::scaled};
+use super::{duration::scale_decimal, unquote};
 
 /// Each unit is 1024 times the one before, in any spelling, as in systemd.
 const UNITS: [&[&str]; 5] = [
@@ -14,52 +14,52 @@ const UNITS: [&[&str]; 5] = [
 ];
 
 /// Parses an integer within `range`. The error says what is wrong, and the caller adds what the number is for.
-pub fn whole(given: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
-    let text = bare(given);
-    let (least, most) = range.into_inner();
+pub fn parse_integer(input: &str, range: RangeInclusive<i64>) -> Result<i64, String> {
+    let text = unquote(input);
+    let (min, max) = range.into_inner();
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        let right = if most == i64::MAX { "like 10".into() } else { format!("from {least} to {most}") };
-        return Err(format!("{text:?} is not a whole number {right}"));
+        let hint = if max == i64::MAX { "like 10".into() } else { format!("from {min} to {max}") };
+        return Err(format!("{text:?} is not a whole number {hint}"));
     }
-    let beyond = if text.starts_with('-') { i128::MIN } else { i128::MAX };
-    match text.parse::<i128>().unwrap_or(beyond) {
-        number if number < least.into() => Err(format!("{text} is too small, the least is {least}")),
-        number if number > most.into() => Err(format!("{text} is too large, the most is {most}")),
+    let saturated = if text.starts_with('-') { i128::MIN } else { i128::MAX };
+    match text.parse::<i128>().unwrap_or(saturated) {
+        number if number < min.into() => Err(format!("{text} is too small, the least is {min}")),
+        number if number > max.into() => Err(format!("{text} is too large, the most is {max}")),
         number => Ok(number as i64),
     }
 }
 
 /// Returns the digits of a hexadecimal ID, without an optional `0x` prefix.
-pub fn hexadecimal(given: &str) -> &str {
-    let text = bare(given);
+pub fn strip_hex_prefix(input: &str) -> &str {
+    let text = unquote(input);
     text.strip_prefix("0x").or(text.strip_prefix("0X")).unwrap_or(text)
 }
 
 /// Parses a size in bytes: `4096`, `64MB`, `1.5 GiB`. Units are powers of 1024.
-pub fn bytes(given: &str) -> Result<i64, String> {
-    const RIGHT: &str = "write for example 64MB or 1.5GB";
-    let text = bare(given);
-    let wrong = || format!("{text:?} is not a number of bytes: {RIGHT}");
+pub fn parse_size(input: &str) -> Result<i64, String> {
+    const HINT: &str = "write for example 64MB or 1.5GB";
+    let text = unquote(input);
+    let invalid = || format!("{text:?} is not a number of bytes: {HINT}");
     if text.contains(',') {
-        return Err(format!("{text:?} has a comma, which may mean two things: {RIGHT}"));
+        return Err(format!("{text:?} has a comma, which may mean two things: {HINT}"));
     }
     let lower = text.to_ascii_lowercase();
     let (number, unit) =
         lower.split_at(lower.find(|char: char| char.is_ascii_alphabetic()).unwrap_or(lower.len()));
-    let power = UNITS.iter().position(|names| names.contains(&unit)).ok_or_else(wrong)?;
+    let power = UNITS.iter().position(|names| names.contains(&unit)).ok_or_else(invalid)?;
     let (sign, number) = match number.strip_prefix('-') {
         Some(number) => (-1, number),
         None => (1, number.strip_prefix('+').unwrap_or(number)),
     };
-    let bytes = scaled(number.trim_end(), 1 << (10 * power)).ok_or_else(wrong)?;
-    let bytes = i128::try_from(bytes).ok().and_then(|bytes| i64::try_from(sign * bytes).ok());
-    bytes.ok_or_else(|| format!("{text:?} is more bytes than there can be: {RIGHT}"))
+    let size = scale_decimal(number.trim_end(), 1 << (10 * power)).ok_or_else(invalid)?;
+    let size = i128::try_from(size).ok().and_then(|size| i64::try_from(sign * size).ok());
+    size.ok_or_else(|| format!("{text:?} is more bytes than there can be: {HINT}"))
 }
 
 /// Parses `true`, `yes`, `on`, `1`, their opposites, and their first letters, as Go and systemd accept them.
-pub fn switch(given: &str) -> Option<bool> {
-    match bare(given).to_ascii_lowercase().as_str() {
+pub fn parse_bool(input: &str) -> Option<bool> {
+    match unquote(input).to_ascii_lowercase().as_str() {
         "1" | "t" | "true" | "y" | "yes" | "on" => Some(true),
         "0" | "f" | "false" | "n" | "no" | "off" => Some(false),
         _ => None,
@@ -91,7 +91,7 @@ mod tests {
             ("0.3333333333333333333333K", 341),
             ("9223372036854775807", i64::MAX),
         ] {
-            assert_eq!(bytes(text), Ok(expected), "{text}");
+            assert_eq!(parse_size(text), Ok(expected), "{text}");
         }
         for text in [
             "",
@@ -109,15 +109,15 @@ mod tests {
             "６４MB",
             "9".repeat(99).as_str(),
         ] {
-            let error = bytes(text).expect_err(text);
+            let error = parse_size(text).expect_err(text);
             assert!(error.ends_with("write for example 64MB or 1.5GB"), "{error}");
         }
     }
 
     #[test]
     fn whole_numbers_within_a_range() {
-        assert_eq!(whole(" “128” ", 1..=128), Ok(128));
-        assert_eq!(whole("+5", 1..=128), Ok(5));
+        assert_eq!(parse_integer(" “128” ", 1..=128), Ok(128));
+        assert_eq!(parse_integer("+5", 1..=128), Ok(5));
         for (text, expected) in [
             ("129", "129 is too large, the most is 128"),
             ("0", "0 is too small, the least is 1"),
@@ -128,14 +128,14 @@ mod tests {
             ("", "\"\" is not a whole number from 1 to 128"),
             ("-", "\"-\" is not a whole number from 1 to 128"),
         ] {
-            assert_eq!(whole(text, 1..=128), Err(expected.into()));
+            assert_eq!(parse_integer(text, 1..=128), Err(expected.into()));
         }
     }
 
     #[test]
     fn ids_with_and_without_a_prefix() {
         for text in ["7Fab", "0x7Fab", " “0X7Fab”"] {
-            assert_eq!(hexadecimal(text), "7Fab");
+            assert_eq!(strip_hex_prefix(text), "7Fab");
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
             ("perhaps", None),
             ("2", None),
         ] {
-            assert_eq!(switch(text), expected, "{text}");
+            assert_eq!(parse_bool(text), expected, "{text}");
         }
     }
 }

@@ -1,11 +1,7 @@
 //! Expands `~` where no shell has done so: `--data-dir=~/solder`, a setting, a variable.
 
-use std::{
-    env,
-    ffi::OsStr,
-    os::unix::ffi::OsStrExt as _,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
+use std::{env, ffi::OsStr, os::unix::ffi::OsStrExt as _};
 
 /// The home directory of the user that this process runs as.
 pub fn home() -> Option<PathBuf> {
@@ -13,20 +9,20 @@ pub fn home() -> Option<PathBuf> {
 }
 
 /// Replaces a leading `~` or `$HOME` with `home`. To name a directory that is called `~`, write `./~`.
-pub fn path(given: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, String> {
-    let given = given.as_ref();
-    let bytes = given.as_bytes();
-    let homes: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
-    let rest = homes.iter().find_map(|home| bytes.strip_prefix(*home));
-    let shown = given.display();
+pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<PathBuf, String> {
+    let input = input.as_ref();
+    let bytes = input.as_bytes();
+    let prefixes: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
+    let rest = prefixes.iter().find_map(|home| bytes.strip_prefix(*home));
+    let shown = input.display();
     let home =
         || home.ok_or_else(|| format!("{shown}: this user has no home directory: write the whole path"));
     match rest {
-        None if !bytes.starts_with(b"$") => Ok(given.into()),
+        None if !bytes.starts_with(b"$") => Ok(input.into()),
         Some(b"") => home().map(Path::to_path_buf),
         Some(rest @ [b'/', ..]) => {
-            let below = rest.iter().position(|byte| *byte != b'/').unwrap_or(rest.len());
-            Ok(home()?.join(OsStr::from_bytes(&rest[below..])))
+            let start = rest.iter().position(|byte| *byte != b'/').unwrap_or(rest.len());
+            Ok(home()?.join(OsStr::from_bytes(&rest[start..])))
         }
         _ => Err(format!(
             "{shown}: only ~/ and $HOME/ are known here: write the whole path, or ./{shown} for a file of that name"
@@ -40,7 +36,7 @@ mod tests {
 
     #[test]
     fn a_tilde_is_the_home_directory() {
-        let read = |text: &str| path(text, Some(Path::new("/home/ann")));
+        let read = |text: &str| expand_home(text, Some(Path::new("/home/ann")));
         for (text, expected) in [
             ("~/x", "/home/ann/x"),
             ("~", "/home/ann"),
@@ -59,6 +55,6 @@ mod tests {
         for other in ["~bob/x", "$HOMES/x", "$XDG_DATA_HOME/x", "$"] {
             assert!(read(other).expect_err(other).contains("write the whole path"));
         }
-        assert!(path("~/x", None).expect_err("no home").contains("has no home directory"));
+        assert!(expand_home("~/x", None).expect_err("no home").contains("has no home directory"));
     }
 }

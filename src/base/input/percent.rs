@@ -39,12 +39,12 @@ pub fn decode_query(query: &str) -> Result<Vec<(String, String)>, BadEscape> {
     pairs
         .map(|pair| {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Ok((decode_text(key)?, decode_text(value)?))
+            Ok((decode_form_value(key)?, decode_form_value(value)?))
         })
         .collect()
 }
 
-fn decode_text(text: &str) -> Result<String, BadEscape> {
+fn decode_form_value(text: &str) -> Result<String, BadEscape> {
     String::from_utf8(decode_path(&text.replace('+', " "))?).map_err(|_| BadEscape)
 }
 

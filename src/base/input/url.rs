@@ -1,9 +1,7 @@
 //! URLs of servers, with etcd's rules and error texts: a scheme, a host and a port, without a path.
 
-use std::{
-    fmt,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an IPv6 address in brackets. Names
 /// are resolved again at each attempt to connect.
@@ -26,13 +24,13 @@ impl fmt::Display for Url {
     }
 }
 
-const RIGHT: &str = "write for example http://192.168.1.20:2379";
+const HINT: &str = "write for example http://192.168.1.20:2379";
 
 impl Url {
     /// A URL that can be connected to.
     pub fn parse(text: &str) -> Result<Url, String> {
         match Url::parse_listen(text)? {
-            url if url.host.is_empty() => Err(format!("URL has no host: {text}: {RIGHT}")),
+            url if url.host.is_empty() => Err(format!("URL has no host: {text}: {HINT}")),
             url => Ok(url),
         }
     }
@@ -46,31 +44,31 @@ impl Url {
             "unix" | "unixs" => {
                 return Err(format!("unix sockets are not in this version of Solder: {text}"));
             }
-            _ => return Err(format!("URL scheme must be http or https: {text}: {RIGHT}")),
+            _ => return Err(format!("URL scheme must be http or https: {text}: {HINT}")),
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         if authority.contains(['/', '?', '#']) {
             return Err(format!("URL must not contain a path: {text}"));
         }
-        let form = || format!("URL address does not have the form \"host:port\": {text}: {RIGHT}");
-        let (host, port) = authority.rsplit_once(':').ok_or_else(form)?;
+        let malformed = || format!("URL address does not have the form \"host:port\": {text}: {HINT}");
+        let (host, port) = authority.rsplit_once(':').ok_or_else(malformed)?;
         let host = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
             Some(Some(host)) if is_ipv6(host) => host,
-            None if is_name(host) => host,
-            _ => return Err(form()),
+            None if is_host_name(host) => host,
+            _ => return Err(malformed()),
         };
         let port = Some(port).filter(|port| port.bytes().all(|byte| byte.is_ascii_digit()));
-        let port = port.and_then(|port| port.parse().ok()).ok_or_else(form)?;
+        let port = port.and_then(|port| port.parse().ok()).ok_or_else(malformed)?;
         Ok(Url { is_tls, host: host.into(), port })
     }
 
     /// A URL with TLS, for an address.
-    pub fn at(place: SocketAddr) -> Url {
-        Url { is_tls: true, host: place.ip().to_string(), port: place.port() }
+    pub fn from_address(address: SocketAddr) -> Url {
+        Url { is_tls: true, host: address.ip().to_string(), port: address.port() }
     }
 
     /// The address to listen on. As in etcd, names are not resolved, except `localhost`, which always means the same.
-    pub fn address(&self) -> Result<SocketAddr, String> {
+    pub fn bind_address(&self) -> Result<SocketAddr, String> {
         let ip = match self.host.to_ascii_lowercase().as_str() {
             "localhost" => Ok(IpAddr::V4(Ipv4Addr::LOCALHOST)),
             "" => Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
@@ -98,7 +96,7 @@ impl Url {
     }
 
     /// Returns whether the host means all addresses. Such a URL can be listened on but not connected to.
-    pub fn is_everywhere(&self) -> bool {
+    pub fn is_unspecified(&self) -> bool {
         self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
     }
 }
@@ -106,10 +104,10 @@ impl Url {
 /// Returns whether the host is an IPv6 address. A link-local address may name its interface: `fe80::1%eth0`.
 fn is_ipv6(host: &str) -> bool {
     let (address, interface) = host.split_once('%').unwrap_or((host, ""));
-    address.parse::<Ipv6Addr>().is_ok() && is_name(interface)
+    address.parse::<Ipv6Addr>().is_ok() && is_host_name(interface)
 }
 
-fn is_name(host: &str) -> bool {
+fn is_host_name(host: &str) -> bool {
     host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
 
@@ -118,7 +116,7 @@ mod tests {
     use super::*;
 
     fn parsed(url: Result<Url, String>) -> String {
-        url.map_or_else(|error| error.replace(&format!(": {RIGHT}"), ""), |url| url.to_string())
+        url.map_or_else(|error| error.replace(&format!(": {HINT}"), ""), |url| url.to_string())
     }
 
     #[test]
@@ -167,7 +165,7 @@ mod tests {
                 "expected IP in URL for binding (http://example.com:1): write an address of this board, or 0.0.0.0 for all",
             ),
         ] {
-            let address = Url::parse_listen(text).expect("a URL").address();
+            let address = Url::parse_listen(text).expect("a URL").bind_address();
             assert_eq!(address.map_or_else(|error| error, |address| address.to_string()), expected);
         }
     }

@@ -1,9 +1,7 @@
 //! Formats one event as one line.
 
-use std::{
-    fmt::{self, Write},
-    time::SystemTime,
-};
+use std::fmt::{self, Write};
+use std::time::SystemTime;
 
 use log::Level;
 
@@ -26,13 +24,14 @@ pub(super) fn write(
     if logger.journal {
         let _ = write!(line, "<{}>", priority(level));
     }
-    let mut escaped = Escaped { line, json: logger.format == Format::Json, room_bytes: LINE_BYTES_MAX };
+    let mut escaped =
+        EscapingWriter { line, json: logger.format == Format::Json, bytes_left: LINE_BYTES_MAX };
     match (logger.format, logger.journal) {
         (Format::Json, _) => {
             let _ = write!(escaped.line, r#"{{"level":"{name}","ts":""#);
             time::write(escaped.line, now);
             escaped.line.push_str(r#"","msg":""#);
-            escaped.message(message);
+            escaped.write_message(message);
             line.push_str("\"}");
         }
         (Format::Console, journal) => {
@@ -41,7 +40,7 @@ pub(super) fn write(
                 escaped.line.push(' ');
             }
             let _ = write!(escaped.line, "{name:<5} ");
-            escaped.message(message);
+            escaped.write_message(message);
         }
     }
     line.push('\n');
@@ -58,14 +57,14 @@ fn priority(level: Level) -> u8 {
 }
 
 /// Escapes text as it is formatted, so that it stays on one line, and cuts it if it is too long.
-struct Escaped<'a> {
+struct EscapingWriter<'a> {
     line: &'a mut String,
     json: bool,
-    room_bytes: usize,
+    bytes_left: usize,
 }
 
-impl Escaped<'_> {
-    fn message(&mut self, message: &fmt::Arguments<'_>) {
+impl EscapingWriter<'_> {
+    fn write_message(&mut self, message: &fmt::Arguments<'_>) {
         let start = self.line.len();
         // The only possible error is that the message exceeds the length limit.
         if self.write_fmt(*message).is_err() {
@@ -85,16 +84,16 @@ impl Escaped<'_> {
             (c, false) if c.is_control() => write!(self.line, "{}", c.escape_default())?,
             (c, _) => self.line.push(c),
         }
-        let Some(room_bytes) = self.room_bytes.checked_sub(self.line.len() - before) else {
+        let Some(bytes_left) = self.bytes_left.checked_sub(self.line.len() - before) else {
             self.line.truncate(before);
             return Err(fmt::Error);
         };
-        self.room_bytes = room_bytes;
+        self.bytes_left = bytes_left;
         Ok(())
     }
 }
 
-impl Write for Escaped<'_> {
+impl Write for EscapingWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         text.chars().try_for_each(|c| self.push(c))
     }

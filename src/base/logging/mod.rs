@@ -23,21 +23,15 @@ mod rate_limit;
 mod reminder;
 mod time;
 
-use std::{
-    cell::RefCell,
-    env,
-    io::{self, Write as _},
-    time::SystemTime,
-};
+use std::io::{self, Write as _};
+use std::{cell::RefCell, env, time::SystemTime};
 
 use log::{LevelFilter, Log, Metadata, Record};
 
-pub use self::{
-    names::{name_members, with_names},
-    rate_limit::{LeftOut, RateLimit},
-    reminder::Reminder,
-    time::{now_s, now_utc, utc},
-};
+pub use self::names::{set_member_names, with_member_names};
+pub use self::rate_limit::{RateLimit, Suppressed};
+pub use self::reminder::Reminder;
+pub use self::time::{format_utc, now_s, now_utc};
 
 /// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.
 const LINE_BYTES_MAX: usize = 4096;
@@ -92,7 +86,7 @@ impl Format {
 }
 
 /// Installs the logger. Later calls have no effect.
-pub fn start(options: Options) {
+pub fn init(options: Options) {
     let journal = env::var("JOURNAL_STREAM").is_ok_and(|stream| is_journal(&stream));
     let logger = Box::new(Logger { format: options.format, journal });
     if log::set_boxed_logger(logger).is_ok() {
@@ -103,8 +97,8 @@ pub fn start(options: Options) {
 /// Returns whether `JOURNAL_STREAM` refers to this process's standard error. A service's children inherit the variable
 /// even if their output goes elsewhere.
 fn is_journal(stream: &str) -> bool {
-    let found = rustix::fs::fstat(io::stderr());
-    found.is_ok_and(|found| stream == format!("{}:{}", found.st_dev, found.st_ino))
+    let stat = rustix::fs::fstat(io::stderr());
+    stat.is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
 struct Logger {
@@ -119,7 +113,7 @@ thread_local! {
 impl Log for Logger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.level() <= log::max_level()
-            && (is_ours(metadata.target()) || metadata.level() <= log::Level::Warn)
+            && (is_solder_target(metadata.target()) || metadata.level() <= log::Level::Warn)
     }
 
     fn log(&self, record: &Record<'_>) {
@@ -143,18 +137,22 @@ impl Log for Logger {
 }
 
 /// Returns whether the log target is one of Solder's crates, and not a dependency.
-fn is_ours(target: &str) -> bool {
+fn is_solder_target(target: &str) -> bool {
     target.split([':', '_']).next() == Some("solder")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{io, is_journal, is_ours};
+    use super::{io, is_journal, is_solder_target};
 
     #[test]
     fn all_crates_are_ours() {
-        assert!(is_ours(module_path!()) && is_ours("solder") && is_ours("solder_node::member::engine"));
-        assert!(!is_ours("solders::a") && !is_ours("mdns_sd::service_daemon"));
+        assert!(
+            is_solder_target(module_path!())
+                && is_solder_target("solder")
+                && is_solder_target("solder_node::member::engine")
+        );
+        assert!(!is_solder_target("solders::a") && !is_solder_target("mdns_sd::service_daemon"));
     }
 
     #[test]

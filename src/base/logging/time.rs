@@ -1,9 +1,7 @@
 //! Wall time as RFC 3339 in UTC, with milliseconds. Boards have no clock battery, so it is only for display.
 
-use std::{
-    fmt::Write as _,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::fmt::Write as _;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::civil::{DateTime, date};
 
@@ -13,22 +11,22 @@ pub(super) fn write(text: &mut String, now: SystemTime) {
 }
 
 /// Formats a Unix time in seconds: `2026-05-01T06:07:08Z`.
-pub fn utc(seconds: u64) -> String {
+pub fn format_utc(seconds: u64) -> String {
     format!("{}Z", date_and_time(seconds))
 }
 
 /// 2025-01-01. A clock that shows an earlier time has not been set.
-const SET_CLOCK_S: u64 = 1_735_689_600;
+const PLAUSIBLE_AFTER_S: u64 = 1_735_689_600;
 
 /// Seconds since 1970. `None`: the clock has not been set yet.
 pub fn now_s() -> Option<u64> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Some(now.as_secs()).filter(|seconds| *seconds > SET_CLOCK_S)
+    Some(now.as_secs()).filter(|seconds| *seconds > PLAUSIBLE_AFTER_S)
 }
 
-/// The current time, formatted by `utc`. `None` if the clock has not been set yet.
+/// The current time, formatted by `format_utc`. `None` if the clock has not been set yet.
 pub fn now_utc() -> Option<String> {
-    now_s().map(utc)
+    now_s().map(format_utc)
 }
 
 fn date_and_time(seconds: u64) -> DateTime {

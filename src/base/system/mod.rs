@@ -1,14 +1,15 @@
 //! Operating system helpers that several layers share: files, sockets, thread priorities and file system detection.
 
 mod files;
+pub mod local_server;
 mod priority;
-pub mod served;
 mod sockets;
 mod storage;
 
-pub use self::{
-    files::{owner_only, rename, sync_directory, write_whole},
-    priority::lower_priority,
-    sockets::{explain_bind_error, host_name, is_own_address, listen, listen_early},
-    storage::{Unfit, Volatile, is_copied_on_write, overwrite_in_place, unfit, volatile},
+pub use self::files::{rename_durably, restrict_to_owner, sync_directory, write_atomic};
+pub use self::priority::lower_priority;
+pub use self::sockets::{explain_bind_error, host_name, is_own_address, listen, listen_freebind};
+pub use self::storage::{
+    UnsuitableFs, VolatileStorage, detect_unsuitable, detect_volatile, disable_copy_on_write,
+    is_copy_on_write,
 };

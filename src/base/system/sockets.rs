@@ -1,15 +1,10 @@
 //! Listening sockets, and this board's name and addresses.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, UdpSocket},
-};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, TcpListener, UdpSocket};
 
-use rustix::{
-    io::Errno,
-    net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt},
-    system::uname,
-};
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+use rustix::{io::Errno, system::uname};
 
 /// As in the standard library.
 const BACKLOG: i32 = 128;
@@ -18,23 +13,23 @@ const BACKLOG: i32 = 128;
 /// without IPv6, it listens on all IPv4 addresses.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     match address.ip() {
-        IpAddr::V6(ip) if ip.is_unspecified() => everywhere(address.port()),
+        IpAddr::V6(ip) if ip.is_unspecified() => bind_dual_stack(address.port()),
         _ => TcpListener::bind(address),
     }
 }
 
 /// Like `listen`, but can also bind an address that this board does not have yet. Connections are accepted as soon as
 /// the address is assigned.
-pub fn listen_early(address: SocketAddr) -> io::Result<TcpListener> {
+pub fn listen_freebind(address: SocketAddr) -> io::Result<TcpListener> {
     match listen(address) {
-        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => ahead(address)
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => bind_unassigned(address)
             .map_err(|second| if second.kind() == io::ErrorKind::AddrInUse { second } else { error }),
         bound => bound,
     }
 }
 
 /// Binds with `IP_FREEBIND`, which allows addresses that no interface has.
-fn ahead(address: SocketAddr) -> io::Result<TcpListener> {
+fn bind_unassigned(address: SocketAddr) -> io::Result<TcpListener> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     match address {
@@ -48,11 +43,11 @@ fn ahead(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Binds all IPv6 and IPv4 addresses with one socket. Falls back to IPv4 alone.
-fn everywhere(port: u16) -> io::Result<TcpListener> {
+fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
     let only_v4 = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port));
     let socket = match socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None) {
         Err(Errno::AFNOSUPPORT) => return only_v4(),
-        made => made?,
+        result => result?,
     };
     sockopt::set_ipv6_v6only(&socket, false)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -106,9 +101,9 @@ mod tests {
             }
             assert!(!is_own_address(address.ip()));
             assert_eq!(listen(address).expect_err("no board has it").kind(), io::ErrorKind::AddrNotAvailable);
-            let early = listen_early(address).expect("it may come");
+            let early = listen_freebind(address).expect("it may come");
             assert_eq!(early.local_addr().expect("bound").ip(), address.ip());
-            let taken = listen_early(early.local_addr().expect("bound")).expect_err("by this test");
+            let taken = listen_freebind(early.local_addr().expect("bound")).expect_err("by this test");
             assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
         }
         assert!(is_own_address(Ipv4Addr::LOCALHOST.into()));

@@ -1,17 +1,11 @@
 //! Detects file systems that put data at risk (in memory, FAT, network), and controls copy-on-write on btrfs.
 
-use std::{
-    fs::{self, File},
-    os::unix::fs::MetadataExt as _,
-    path::Path,
-};
+use std::fs::{self, File};
+use std::{os::unix::fs::MetadataExt as _, path::Path};
 
-use rustix::{
-    fs::{IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, major, minor, statfs},
-    io::Errno,
-    ioctl::{Updater, ioctl, opcode},
-    system::sysinfo,
-};
+use rustix::fs::{IFlags, StatFs, fstatfs, fstatvfs, ioctl_getflags, ioctl_setflags, major, minor, statfs};
+use rustix::ioctl::{Updater, ioctl, opcode};
+use rustix::{io::Errno, system::sysinfo};
 
 /// File system types, from `linux/magic.h`.
 const TMPFS: u32 = 0x0102_1994;
@@ -26,7 +20,7 @@ const SMB2: u32 = 0xfe53_4d42;
 
 /// Storage that loses its contents, or its changes, in a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Volatile {
+pub enum VolatileStorage {
     /// Everything is in memory.
     Memory,
     /// Changes are kept in memory, above a disk that stays as it is.
@@ -35,44 +29,44 @@ pub enum Volatile {
 
 /// Detects whether changes to this file are lost at a reboot. Returns `None` if they are not, as far as can be told.
 /// The file must have been opened for writing before, because that moves it to the upper layer of an overlay.
-pub fn volatile(file: &Path) -> Option<Volatile> {
-    let open = File::open(file).ok()?;
-    let found = fstatfs(&open).ok()?;
-    match fs_type(&found) {
-        TMPFS | RAMFS => Some(Volatile::Memory),
-        OVERLAYFS => is_overlay_in_memory(&open).then_some(Volatile::Overlay),
-        _ => is_memory_disk(&open).then_some(Volatile::Memory),
+pub fn detect_volatile(file: &Path) -> Option<VolatileStorage> {
+    let handle = File::open(file).ok()?;
+    let stat = fstatfs(&handle).ok()?;
+    match fs_type(&stat) {
+        TMPFS | RAMFS => Some(VolatileStorage::Memory),
+        OVERLAYFS => is_overlay_in_memory(&handle).then_some(VolatileStorage::Overlay),
+        _ => is_memory_disk(&handle).then_some(VolatileStorage::Memory),
     }
 }
 
 /// A file system that is unsuitable for durable data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unfit {
+pub enum UnsuitableFs {
     /// It has neither a journal nor permissions.
     Fat,
     Network,
 }
 
 /// Detects a file system that may lose or block this file. Returns `None` if none is detected.
-pub fn unfit(file: &Path) -> Option<Unfit> {
+pub fn detect_unsuitable(file: &Path) -> Option<UnsuitableFs> {
     match fs_type(&statfs(file).ok()?) {
-        FAT | EXFAT => Some(Unfit::Fat),
-        NFS | CIFS | SMB2 => Some(Unfit::Network),
+        FAT | EXFAT => Some(UnsuitableFs::Fat),
+        NFS | CIFS | SMB2 => Some(UnsuitableFs::Network),
         _ => None,
     }
 }
 
 /// The file system's magic number, as 32 bits. The field is signed on some platforms and wider on others.
-fn fs_type(found: &StatFs) -> u32 {
-    found.f_type as u32
+fn fs_type(stat: &StatFs) -> u32 {
+    stat.f_type as u32
 }
 
 /// Detects whether an overlay's upper layer is in memory. That layer's mount may be invisible after boot, but the
 /// overlay forwards ioctls to it. Disk file systems report a file's extents, and in-memory ones do not. ZFS does not
 /// either, but it is larger than the memory.
 fn is_overlay_in_memory(file: &File) -> bool {
-    let size = fstatvfs(file).map_or(u64::MAX, |found| found.f_blocks.saturating_mul(found.f_frsize));
-    !tells_extents(file) && size <= memory_bytes()
+    let size = fstatvfs(file).map_or(u64::MAX, |stat| stat.f_blocks.saturating_mul(stat.f_frsize));
+    !supports_fiemap(file) && size <= memory_bytes()
 }
 
 /// The size of the memory, with swap.
@@ -96,45 +90,49 @@ struct Fiemap {
 
 /// Returns whether the file system answers the FIEMAP ioctl, which lists the extents of a file.
 #[allow(unsafe_code)]
-fn tells_extents(file: &File) -> bool {
+fn supports_fiemap(file: &File) -> bool {
     const FS_IOC_FIEMAP: rustix::ioctl::Opcode = opcode::read_write::<Fiemap>(b'f', 11);
-    let mut question = Fiemap { length: u64::MAX, ..Fiemap::default() };
+    let mut request = Fiemap { length: u64::MAX, ..Fiemap::default() };
     // SAFETY: this is the layout that the request has, and the kernel writes no extents where `extent_count` is 0.
-    let asked = unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, Fiemap>::new(&mut question)) };
-    !matches!(asked, Err(Errno::OPNOTSUPP | Errno::NOTTY))
+    let result = unsafe { ioctl(file, Updater::<FS_IOC_FIEMAP, Fiemap>::new(&mut request)) };
+    !matches!(result, Err(Errno::OPNOTSUPP | Errno::NOTTY))
 }
 
 /// True for files on `/dev/ram0`, or on `/dev/zram0`, which some tools use to reduce SD card wear.
 fn is_memory_disk(file: &File) -> bool {
-    let Ok(found) = file.metadata() else { return false };
-    let device = format!("/sys/dev/block/{}:{}", major(found.dev()), minor(found.dev()));
+    let Ok(stat) = file.metadata() else { return false };
+    let device = format!("/sys/dev/block/{}:{}", major(stat.dev()), minor(stat.dev()));
     let name = fs::read_link(device).ok().and_then(|link| Some(link.file_name()?.to_str()?.to_owned()));
     name.is_some_and(|name| name.trim_start_matches('z').starts_with("ram"))
 }
 
 /// On btrfs, disables copy-on-write for files that are later created in this directory. With copy-on-write, a file
 /// cannot be changed once the disk is full, and each small write costs the SD card several.
-pub fn overwrite_in_place(directory: &Path) {
-    if statfs(directory).map_or(true, |found| fs_type(&found) != BTRFS) {
+pub fn disable_copy_on_write(directory: &Path) {
+    if statfs(directory).map_or(true, |stat| fs_type(&stat) != BTRFS) {
         return;
     }
-    let set = File::open(directory)
+    let result = File::open(directory)
         .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
-        .and_then(|open| {
-            let flags = ioctl_getflags(&open)?;
-            if flags.contains(IFlags::NOCOW) { Ok(()) } else { ioctl_setflags(&open, flags | IFlags::NOCOW) }
+        .and_then(|handle| {
+            let flags = ioctl_getflags(&handle)?;
+            if flags.contains(IFlags::NOCOW) {
+                Ok(())
+            } else {
+                ioctl_setflags(&handle, flags | IFlags::NOCOW)
+            }
         });
-    if let Err(error) = set {
+    if let Err(error) = result {
         log::debug!("{}: files are copied on write: {error}", directory.display());
     }
 }
 
-/// Returns whether this file is on btrfs and uses copy-on-write. It then predates `overwrite_in_place`, or was created
+/// Returns whether this file is on btrfs and uses copy-on-write. It then predates `disable_copy_on_write`, or was created
 /// in another directory.
-pub fn is_copied_on_write(file: &Path) -> bool {
-    let Ok(open) = File::open(file) else { return false };
-    let is_btrfs = fstatfs(&open).is_ok_and(|found| fs_type(&found) == BTRFS);
-    is_btrfs && ioctl_getflags(&open).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
+pub fn is_copy_on_write(file: &Path) -> bool {
+    let Ok(handle) = File::open(file) else { return false };
+    let is_btrfs = fstatfs(&handle).is_ok_and(|stat| fs_type(&stat) == BTRFS);
+    is_btrfs && ioctl_getflags(&handle).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
 }
 
 #[cfg(test)]
@@ -145,13 +143,16 @@ mod tests {
     fn memory_is_volatile_and_a_disk_is_not() {
         let here = |directory: &str| {
             let file = tempfile::NamedTempFile::new_in(directory).expect("room");
-            (fs_type(&statfs(directory).expect("it is there")), volatile(file.path()))
+            (fs_type(&statfs(directory).expect("it is there")), detect_volatile(file.path()))
         };
         if Path::new("/dev/shm").is_dir() {
-            assert_eq!(here("/dev/shm"), (TMPFS, Some(Volatile::Memory)));
+            assert_eq!(here("/dev/shm"), (TMPFS, Some(VolatileStorage::Memory)));
         }
-        let (kind, found) = here(env!("CARGO_MANIFEST_DIR"));
-        assert!(found.is_none() || [TMPFS, RAMFS, OVERLAYFS].contains(&kind), "{kind:x}: {found:?}");
-        assert_eq!((volatile(Path::new("/nowhere/at/all")), unfit(Path::new("/"))), (None, None));
+        let (kind, stat) = here(env!("CARGO_MANIFEST_DIR"));
+        assert!(stat.is_none() || [TMPFS, RAMFS, OVERLAYFS].contains(&kind), "{kind:x}: {stat:?}");
+        assert_eq!(
+            (detect_volatile(Path::new("/nowhere/at/all")), detect_unsuitable(Path::new("/"))),
+            (None, None)
+        );
     }
 }

@@ -24,7 +24,7 @@ use rustls::{pki_types::UnixTime, time_provider::TimeProvider};
 
 /// 2026-11-01, a date before this release was built. Raise it with each release. It is a constant rather than the build
 /// time, so that builds are reproducible.
-const RELEASED: Duration = Duration::from_secs(1_793_491_200);
+const RELEASE_DATE: Duration = Duration::from_secs(1_793_491_200);
 
 /// The time source for certificate checks: the system clock, or a fake clock in tests.
 #[derive(Clone, Copy, derive_more::Debug)]
@@ -32,7 +32,7 @@ const RELEASED: Duration = Duration::from_secs(1_793_491_200);
 pub struct Clock(pub fn() -> SystemTime);
 
 /// A fixed clock for certificates that never expire.
-pub const NO_CLOCK: Clock = Clock(|| SystemTime::UNIX_EPOCH);
+pub const FIXED_CLOCK: Clock = Clock(|| SystemTime::UNIX_EPOCH);
 
 impl Clock {
     fn wall(self) -> Duration {
@@ -40,12 +40,12 @@ impl Clock {
     }
 
     /// Returns the wall clock time, or `None` if it is before the release date and therefore wrong.
-    pub fn plausible(self) -> Option<Duration> {
-        Some(self.wall()).filter(|now| *now >= RELEASED)
+    pub fn plausible_time(self) -> Option<Duration> {
+        Some(self.wall()).filter(|now| *now >= RELEASE_DATE)
     }
 
     pub fn now(self) -> UnixTime {
-        UnixTime::since_unix_epoch(self.wall().max(RELEASED))
+        UnixTime::since_unix_epoch(self.wall().max(RELEASE_DATE))
     }
 }
 
@@ -62,10 +62,10 @@ mod tests {
     #[test]
     fn a_clock_before_the_release_is_ignored() {
         for clock in [Clock(|| UNIX_EPOCH), Clock(|| UNIX_EPOCH - Duration::from_secs(1))] {
-            assert_eq!((clock.now().as_secs(), clock.plausible()), (RELEASED.as_secs(), None));
+            assert_eq!((clock.now().as_secs(), clock.plausible_time()), (RELEASE_DATE.as_secs(), None));
         }
-        let later = Clock(|| UNIX_EPOCH + RELEASED + Duration::from_secs(5));
-        assert_eq!(later.now().as_secs(), RELEASED.as_secs() + 5);
-        assert_eq!(later.plausible(), Some(RELEASED + Duration::from_secs(5)));
+        let later = Clock(|| UNIX_EPOCH + RELEASE_DATE + Duration::from_secs(5));
+        assert_eq!(later.now().as_secs(), RELEASE_DATE.as_secs() + 5);
+        assert_eq!(later.plausible_time(), Some(RELEASE_DATE + Duration::from_secs(5)));
     }
 }

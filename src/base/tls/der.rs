@@ -9,8 +9,8 @@ pub(super) const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
 const BIT_STRING: u8 = 0x03;
 const BOOLEAN: u8 = 0x01;
-const OCTETS: u8 = 0x04;
-const OBJECT: u8 = 0x06;
+const OCTET_STRING: u8 = 0x04;
+const OID: u8 = 0x06;
 const SET: u8 = 0x31;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa3;
@@ -25,12 +25,12 @@ const SUBJECT_KEY_ID: [u8; 3] = [0x55, 29, 14];
 const AUTHORITY_KEY_ID: [u8; 3] = [0x55, 29, 35];
 
 /// A cursor over DER: the bytes that remain to be read.
-pub(super) struct Der<'a>(pub(super) &'a [u8]);
+pub(super) struct DerReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Der<'a> {
+impl<'a> DerReader<'a> {
     /// The content of the next element, if it has this tag.
     pub(super) fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
-        let (&[found, first], rest) = self.0.split_first_chunk()?;
+        let (&[actual_tag, first], rest) = self.0.split_first_chunk()?;
         let (length, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
             // The number of bytes that hold the length. Certificates are far shorter than four bytes can express.
@@ -43,21 +43,21 @@ impl<'a> Der<'a> {
         };
         let (content, rest) = rest.split_at_checked(length)?;
         self.0 = rest;
-        (found == tag).then_some(content)
+        (actual_tag == tag).then_some(content)
     }
 }
 
 /// Returns a certificate's validity field, and the fields after it, starting with the subject and its key.
-pub(super) fn before_subject(der: &[u8]) -> Option<(Der<'_>, Der<'_>)> {
-    let certificate = Der(der).take(SEQUENCE)?;
-    let mut fields = Der(Der(certificate).take(SEQUENCE)?);
+pub(super) fn split_at_subject(der: &[u8]) -> Option<(DerReader<'_>, DerReader<'_>)> {
+    let certificate = DerReader(der).take(SEQUENCE)?;
+    let mut fields = DerReader(DerReader(certificate).take(SEQUENCE)?);
     if fields.0.first() == Some(&VERSION) {
         fields.take(VERSION)?;
     }
     fields.take(INTEGER)?;
     fields.take(SEQUENCE)?;
     fields.take(SEQUENCE)?;
-    let validity = Der(fields.take(SEQUENCE)?);
+    let validity = DerReader(fields.take(SEQUENCE)?);
     Some((validity, fields))
 }
 
@@ -66,42 +66,42 @@ pub(super) fn before_subject(der: &[u8]) -> Option<(Der<'_>, Der<'_>)> {
 pub struct Subject {
     pub common_name: String,
     /// SHA-256 of its public key.
-    pub key: [u8; 32],
+    pub key_hash: [u8; 32],
 }
 
 impl Subject {
     /// Returns `None` if there is no common name. If there are several, the last one is used, as in Go.
-    pub fn of(der: &[u8]) -> Option<Subject> {
-        let (_, mut fields) = before_subject(der)?;
-        let mut names = Der(fields.take(SEQUENCE)?);
+    pub fn parse(der: &[u8]) -> Option<Subject> {
+        let (_, mut fields) = split_at_subject(der)?;
+        let mut names = DerReader(fields.take(SEQUENCE)?);
         let mut common_name = None;
         while !names.0.is_empty() {
-            let mut pair = Der(Der(names.take(SET)?).take(SEQUENCE)?);
-            if pair.take(OBJECT)? == COMMON_NAME {
+            let mut pair = DerReader(DerReader(names.take(SET)?).take(SEQUENCE)?);
+            if pair.take(OID)? == COMMON_NAME {
                 let kind = *pair.0.first()?;
                 common_name = Some(str::from_utf8(pair.take(kind)?).ok()?.to_owned());
             }
         }
         let certificate = CertificateDer::from(der);
-        let key = sha256(&ParsedCertificate::try_from(&certificate).ok()?.subject_public_key_info());
-        common_name.filter(|name| !name.is_empty()).map(|common_name| Subject { common_name, key })
+        let key_hash = sha256(&ParsedCertificate::try_from(&certificate).ok()?.subject_public_key_info());
+        common_name.filter(|name| !name.is_empty()).map(|common_name| Subject { common_name, key_hash })
     }
 }
 
 /// The content of an extension of a certificate.
-fn extension(der: &[u8], wanted: [u8; 3]) -> Option<Der<'_>> {
-    let (_, mut fields) = before_subject(der)?;
+fn extension(der: &[u8], wanted: [u8; 3]) -> Option<DerReader<'_>> {
+    let (_, mut fields) = split_at_subject(der)?;
     let _subject = fields.take(SEQUENCE)?;
     let _key = fields.take(SEQUENCE)?;
-    let mut all = Der(Der(fields.take(EXTENSIONS)?).take(SEQUENCE)?);
-    while !all.0.is_empty() {
-        let mut one = Der(all.take(SEQUENCE)?);
-        let id = one.take(OBJECT)?;
-        if one.0.first() == Some(&BOOLEAN) {
-            one.take(BOOLEAN)?;
+    let mut extensions = DerReader(DerReader(fields.take(EXTENSIONS)?).take(SEQUENCE)?);
+    while !extensions.0.is_empty() {
+        let mut entry = DerReader(extensions.take(SEQUENCE)?);
+        let id = entry.take(OID)?;
+        if entry.0.first() == Some(&BOOLEAN) {
+            entry.take(BOOLEAN)?;
         }
         if id == wanted {
-            return one.take(OCTETS).map(Der);
+            return entry.take(OCTET_STRING).map(DerReader);
         }
     }
     None
@@ -109,17 +109,17 @@ fn extension(der: &[u8], wanted: [u8; 3]) -> Option<Der<'_>> {
 
 /// The identifier of the key that a certificate is for.
 pub fn subject_key_id(der: &[u8]) -> Option<&[u8]> {
-    extension(der, SUBJECT_KEY_ID)?.take(OCTETS)
+    extension(der, SUBJECT_KEY_ID)?.take(OCTET_STRING)
 }
 
 /// The identifier of the key that has signed a certificate.
 pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
-    Der(extension(der, AUTHORITY_KEY_ID)?.take(SEQUENCE)?).take(KEY_ID)
+    DerReader(extension(der, AUTHORITY_KEY_ID)?.take(SEQUENCE)?).take(KEY_ID)
 }
 
 /// Returns the raw key inside a SubjectPublicKeyInfo, in the form that `ring` uses.
 pub fn public_key(der: &[u8]) -> Option<&[u8]> {
-    let mut fields = Der(Der(der).take(SEQUENCE)?);
+    let mut fields = DerReader(DerReader(der).take(SEQUENCE)?);
     fields.take(SEQUENCE)?;
     // The first byte counts unused bits at the end, of which a key has none.
     fields.take(BIT_STRING)?.strip_prefix(&[0])
@@ -136,14 +136,14 @@ mod tests {
         params.distinguished_name.push(rcgen::DnType::OrganizationName, "house");
         let key = rcgen::KeyPair::generate().expect("a key");
         let nameless = params.self_signed(&key).expect("a certificate");
-        assert_eq!(Subject::of(nameless.der()), None);
+        assert_eq!(Subject::parse(nameless.der()), None);
         params.distinguished_name.push(rcgen::DnType::CommonName, "alice");
         let named = params.self_signed(&key).expect("a certificate");
         let info = rcgen::PublicKeyData::subject_public_key_info(&key);
-        let subject = Subject { common_name: "alice".into(), key: sha256(&info) };
-        assert_eq!(Subject::of(named.der()), Some(subject));
+        let subject = Subject { common_name: "alice".into(), key_hash: sha256(&info) };
+        assert_eq!(Subject::parse(named.der()), Some(subject));
         assert_eq!(public_key(&info), Some(rcgen::PublicKeyData::der_bytes(&key)));
-        assert_eq!((Subject::of(b"x"), public_key(b"")), (None, None));
+        assert_eq!((Subject::parse(b"x"), public_key(b"")), (None, None));
     }
 
     #[test]

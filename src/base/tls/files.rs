@@ -3,17 +3,12 @@
 //!
 //! These functions block on file I/O, so call them only on threads that can wait for a slow SD card.
 
-use std::{
-    fs::{self, Metadata},
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    time::SystemTime,
-};
+use std::fs::{self, Metadata};
+use std::path::{Path, PathBuf};
+use std::{os::unix::fs::MetadataExt, time::SystemTime};
 
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer,
-    pem::{PemObject, SectionKind, from_buf},
-};
+use rustls::pki_types::pem::{PemObject, SectionKind, from_buf};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{Clock, Validity};
 use crate::input;
@@ -25,46 +20,47 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const WARN_BEFORE_S: [u64; 4] = [30 * 86_400, 7 * 86_400, 86_400, 0];
 
 /// The earliest certificate expiry in seconds since 1970, and the file that holds that certificate.
-pub type Ends = Option<(u64, PathBuf)>;
+pub type Expiry = Option<(u64, PathBuf)>;
 
 /// File metadata that shows whether a file was modified or replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     modified: Option<SystemTime>,
     bytes: u64,
     inode: u64,
 }
 
-type Load<T> = Box<dyn Fn() -> Result<(T, Ends), String> + Send>;
+type Loader<T> = Box<dyn Fn() -> Result<(T, Expiry), String> + Send>;
 
 /// A value that is built from files, and rebuilt when they change.
-pub struct Watched<T> {
+pub struct Reloadable<T> {
     /// What the files are, for the log, such as "certificates of peers".
-    what: &'static str,
+    description: &'static str,
     paths: Vec<PathBuf>,
-    load: Load<T>,
+    load: Loader<T>,
     clock: Clock,
     value: T,
     /// The state of the files when they were last read, usable or not.
-    stamps: Vec<Option<Stamp>>,
-    ends: Ends,
+    stamps: Vec<Option<FileStamp>>,
+    expiry: Expiry,
     /// How many steps of `WARN_BEFORE_S` have had their warning.
-    warned: usize,
+    warnings_logged: usize,
 }
 
-impl<T: Clone> Watched<T> {
+impl<T: Clone> Reloadable<T> {
     /// Builds the initial value. The error is one line that names the file and the problem.
     pub fn load(
-        what: &'static str,
+        description: &'static str,
         paths: Vec<PathBuf>,
         clock: Clock,
-        load: impl Fn() -> Result<(T, Ends), String> + Send + 'static,
-    ) -> Result<Watched<T>, String> {
+        load: impl Fn() -> Result<(T, Expiry), String> + Send + 'static,
+    ) -> Result<Reloadable<T>, String> {
         let stamps = stamps(&paths);
-        let (value, ends) = load()?;
+        let (value, expiry) = load()?;
         let load = Box::new(load);
-        let mut watched = Watched { what, paths, load, clock, value, stamps, ends, warned: 0 };
-        watched.warn_of_the_end();
+        let mut watched =
+            Reloadable { description, paths, load, clock, value, stamps, expiry, warnings_logged: 0 };
+        watched.warn_about_expiry();
         Ok(watched)
     }
 
@@ -80,26 +76,26 @@ impl<T: Clone> Watched<T> {
     }
 
     fn reload(&mut self) {
-        let what = self.what;
+        let description = self.description;
         match (self.load)() {
-            Ok((value, ends)) => {
-                (self.value, self.ends, self.warned) = (value, ends, 0);
-                log::info!("the {what} were read again: {}", self.paths[0].display());
-                self.warn_of_the_end();
+            Ok((value, expiry)) => {
+                (self.value, self.expiry, self.warnings_logged) = (value, expiry, 0);
+                log::info!("the {description} were read again: {}", self.paths[0].display());
+                self.warn_about_expiry();
             }
-            Err(error) => log::warn!("the {what} have changed, the old ones stay in use: {error}"),
+            Err(error) => log::warn!("the {description} have changed, the old ones stay in use: {error}"),
         }
     }
 
     /// Warns about expiry once for each step of `WARN_BEFORE_S`. Does nothing while the clock is implausible.
-    pub fn warn_of_the_end(&mut self) {
-        let (Some(now), Some((end_s, file))) = (self.clock.plausible(), &self.ends) else { return };
-        let left_s = end_s.saturating_sub(now.as_secs());
+    pub fn warn_about_expiry(&mut self) {
+        let (Some(now), Some((expiry_s, file))) = (self.clock.plausible_time(), &self.expiry) else { return };
+        let left_s = expiry_s.saturating_sub(now.as_secs());
         let reached = WARN_BEFORE_S.iter().filter(|before| left_s <= **before).count();
-        if reached <= self.warned {
+        if reached <= self.warnings_logged {
             return;
         }
-        self.warned = reached;
+        self.warnings_logged = reached;
         let file = file.display();
         match left_s {
             0 => log::error!(
@@ -111,8 +107,8 @@ impl<T: Clone> Watched<T> {
     }
 }
 
-fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
-    let stamp = |metadata: Metadata| Stamp {
+fn stamps(paths: &[PathBuf]) -> Vec<Option<FileStamp>> {
+    let stamp = |metadata: Metadata| FileStamp {
         modified: metadata.modified().ok(),
         bytes: metadata.len(),
         inode: metadata.ino(),
@@ -121,7 +117,7 @@ fn stamps(paths: &[PathBuf]) -> Vec<Option<Stamp>> {
 }
 
 /// Reads the first private or public key in a PEM file, and returns its kind and DER.
-pub fn signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
+pub fn read_signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
     use SectionKind::{EcPrivateKey, PrivateKey, PublicKey, RsaPrivateKey};
     let text = read(path)?;
     let mut rest = &text[..];
@@ -134,32 +130,30 @@ pub fn signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
 }
 
 /// Returns the expiry time of each certificate, paired with `path`.
-pub fn ends(
-    path: &Path,
-    certificates: &[CertificateDer<'_>],
-) -> impl Iterator<Item = (u64, PathBuf)> + use<> {
-    let end =
-        |der: &CertificateDer<'_>| Validity::of(der).map(|validity| (validity.not_after_s, path.to_owned()));
-    certificates.iter().filter_map(end).collect::<Vec<_>>().into_iter()
+pub fn expiries(path: &Path, chain: &[CertificateDer<'_>]) -> impl Iterator<Item = (u64, PathBuf)> + use<> {
+    let end = |der: &CertificateDer<'_>| {
+        Validity::parse(der).map(|validity| (validity.not_after_s, path.to_owned()))
+    };
+    chain.iter().filter_map(end).collect::<Vec<_>>().into_iter()
 }
 
 /// The certificates of a file, at least one: in PEM, or a single one in DER.
-pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let (bytes, shown) = (read(path)?, path.display());
-    let certificates: Vec<_> = if is_der(&bytes) {
-        Validity::of(&bytes).map(|_| CertificateDer::from(bytes)).into_iter().collect()
+    let chain: Vec<_> = if is_der(&bytes) {
+        Validity::parse(&bytes).map(|_| CertificateDer::from(bytes)).into_iter().collect()
     } else {
         let parsed: Result<_, _> = CertificateDer::pem_slice_iter(&bytes).collect();
         parsed.map_err(|error| format!("no certificate can be read from {shown}: {error}"))?
     };
-    if certificates.is_empty() {
+    if chain.is_empty() {
         return Err(format!("there is no certificate in {shown}"));
     }
-    Ok(certificates)
+    Ok(chain)
 }
 
 /// The private key of a file, in PEM or DER.
-pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
+pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let bytes = read(path)?;
     let shown = path.display();
     let is_encrypted = |mark: &str| bytes.windows(mark.len()).any(|part| part == mark.as_bytes());
@@ -204,7 +198,9 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
         ));
     }
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        input::text(&bytes).map(String::into_bytes).map_err(|error| format!("{}: {error}", path.display()))
+        input::decode_text(&bytes)
+            .map(String::into_bytes)
+            .map_err(|error| format!("{}: {error}", path.display()))
     } else {
         Ok(bytes)
     }
@@ -235,17 +231,17 @@ mod tests {
     fn write(path: &Path, end_of_year: i32) {
         let mut params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
         params.not_after = rcgen::date_time_ymd(end_of_year, 1, 1);
-        let key = rcgen::KeyPair::generate().expect("a key");
-        fs::write(path, params.self_signed(&key).expect("a certificate").pem()).expect("room");
+        let key_pair = rcgen::KeyPair::generate().expect("a key");
+        fs::write(path, params.self_signed(&key_pair).expect("a certificate").pem()).expect("room");
     }
 
-    fn watched(path: &Path, clock: Clock) -> Watched<usize> {
+    fn watched(path: &Path, clock: Clock) -> Reloadable<usize> {
         let file = path.to_owned();
         let load = move || {
-            let all = certificates(&file)?;
-            Ok((all[0].len(), ends(&file, &all).min()))
+            let all = read_certificates(&file)?;
+            Ok((all[0].len(), expiries(&file, &all).min()))
         };
-        Watched::load("certificates", vec![path.to_owned()], clock, load).expect("a good file")
+        Reloadable::load("certificates", vec![path.to_owned()], clock, load).expect("a good file")
     }
 
     #[test]
@@ -266,13 +262,13 @@ mod tests {
             END_S + 1,
         ] {
             NOW_S.store(now_s, Ordering::Relaxed);
-            watched.warn_of_the_end();
-            steps.push(watched.warned);
+            watched.warn_about_expiry();
+            steps.push(watched.warnings_logged);
         }
         assert_eq!(steps, [0, 0, 1, 1, 2, 3, 3, 4]);
         write(&path, 2070);
         watched.current();
-        assert_eq!(watched.warned, 0, "the new file ends later");
+        assert_eq!(watched.warnings_logged, 0, "the new file ends later");
     }
 
     /// Covers the formats in which other systems save them.
@@ -281,9 +277,9 @@ mod tests {
         let dir = TempDir::new().expect("room");
         let path = dir.path().join("file");
         let save = |bytes: &[u8]| fs::write(&path, bytes).expect("room");
-        let key = rcgen::KeyPair::generate().expect("a key");
+        let key_pair = rcgen::KeyPair::generate().expect("a key");
         let params = rcgen::CertificateParams::new(["board".to_owned()]).expect("a name");
-        let certificate = params.self_signed(&key).expect("a certificate");
+        let certificate = params.self_signed(&key_pair).expect("a certificate");
         let windows: Vec<u8> = "\u{feff}"
             .encode_utf16()
             .chain(certificate.pem().encode_utf16())
@@ -291,22 +287,25 @@ mod tests {
             .collect();
         for bytes in [certificate.pem().as_bytes(), &windows, certificate.der()] {
             save(bytes);
-            assert_eq!(certificates(&path), Ok(vec![certificate.der().clone()]));
+            assert_eq!(read_certificates(&path), Ok(vec![certificate.der().clone()]));
         }
-        for bytes in [key.serialize_pem().as_bytes(), key.serialized_der()] {
+        for bytes in [key_pair.serialize_pem().as_bytes(), key_pair.serialized_der()] {
             save(bytes);
-            assert_eq!(super::key(&path).expect("a key").secret_der(), key.serialized_der());
+            assert_eq!(
+                super::read_private_key(&path).expect("a key").secret_der(),
+                key_pair.serialized_der()
+            );
         }
         save(b"-----BEGIN ENCRYPTED PRIVATE KEY-----\nMII=\n-----END ENCRYPTED PRIVATE KEY-----\n");
-        assert!(super::key(&path).is_err_and(|error| error.contains("has a password")));
+        assert!(super::read_private_key(&path).is_err_and(|error| error.contains("has a password")));
         save(&[0x30, 0x82, 0x09, 0xc1, 0x02, 0x01, 0x03, 0x30]);
-        let errors = [certificates(&path).map(drop), super::key(&path).map(drop)];
+        let errors = [read_certificates(&path).map(drop), super::read_private_key(&path).map(drop)];
         assert!(
             errors.iter().all(|error| error.as_ref().is_err_and(|error| error.contains("PKCS#12"))),
             "{errors:?}"
         );
-        save(key.serialized_der());
-        assert!(certificates(&path).is_err_and(|error| error.contains("there is no certificate in")));
+        save(key_pair.serialized_der());
+        assert!(read_certificates(&path).is_err_and(|error| error.contains("there is no certificate in")));
     }
 
     #[test]
@@ -324,6 +323,6 @@ mod tests {
         assert_eq!(watched.current(), first);
         write(&path, 2061);
         watched.current();
-        assert_eq!(watched.ends.as_ref().map(|(end_s, _)| *end_s), Some(END_S + 366 * DAY_S));
+        assert_eq!(watched.expiry.as_ref().map(|(expiry_s, _)| *expiry_s), Some(END_S + 366 * DAY_S));
     }
 }

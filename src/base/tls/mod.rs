@@ -17,16 +17,14 @@ mod system;
 mod trust;
 mod validity;
 
-pub use self::{
-    clock::{Clock, NO_CLOCK},
-    der::{Subject, authority_key_id, public_key, subject_key_id},
-    files::{Ends, Watched, certificates, ends, key, signing_key},
-    pem::pem,
-    server::{Clients, Listening, Policy, server_config},
-    system::system_authorities,
-    trust::{BOARD, ClientCertificate, Servers, Trust, UNKNOWN_BOARD, roots, sha256},
-    validity::Validity,
+pub use self::clock::{Clock, FIXED_CLOCK};
+pub use self::der::{Subject, authority_key_id, public_key, subject_key_id};
+pub use self::files::{Expiry, Reloadable, expiries, read_certificates, read_private_key, read_signing_key};
+pub use self::server::{ClientPolicy, ClientVerifier, ServerTlsSettings, server_config};
+pub use self::trust::{
+    BOARD_NAME, ClientCertificate, ServerVerifier, Trust, UNKNOWN_BOARD_ERROR, roots, sha256,
 };
+pub use self::{pem::pem, system::system_authorities, validity::Validity};
 
 /// Members use only TLS 1.3 among each other.
 pub const ONLY_TLS13: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];

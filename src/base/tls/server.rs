@@ -3,67 +3,65 @@
 
 use std::sync::Arc;
 
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::ring;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig, SignatureScheme,
     SupportedProtocolVersion,
-    client::danger::HandshakeSignatureValid,
-    crypto::ring,
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
-    server::{
-        NoServerSessionStorage, WebPkiClientVerifier,
-        danger::{ClientCertVerified, ClientCertVerifier},
-    },
 };
 
-use super::{ANY_VERSION, Clock, ONLY_TLS13, Servers, roots};
+use super::{ANY_VERSION, Clock, ONLY_TLS13, ServerVerifier, roots};
 
 /// The TLS settings of a listener for clients.
-pub struct Listening {
+pub struct ServerTlsSettings {
     /// The server's certificate, followed by any intermediates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
     /// The CAs whose client certificates are accepted.
     pub client_authorities: Vec<CertificateDer<'static>>,
-    pub policy: Policy,
+    pub policy: ClientPolicy,
 }
 
 /// What a listener requires of its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Policy {
+pub struct ClientPolicy {
     pub requires_certificate: bool,
     pub requires_tls13: bool,
 }
 
-impl Listening {
+impl ServerTlsSettings {
     /// Builds the rustls configuration. Fails if a certificate or the key is unusable, or if they do not match.
     pub fn config(self, clock: Clock) -> Result<Arc<ServerConfig>, String> {
-        let Policy { requires_certificate, requires_tls13 } = self.policy;
+        let ClientPolicy { requires_certificate, requires_tls13 } = self.policy;
         let has_authorities = !self.client_authorities.is_empty();
-        let clients = || Clients::new(roots(self.client_authorities)?, !requires_certificate);
-        let clients = has_authorities.then(clients).transpose();
+        let verifier = || ClientVerifier::new(roots(self.client_authorities)?, !requires_certificate);
+        let verifier = has_authorities.then(verifier).transpose();
         let versions = if requires_tls13 { ONLY_TLS13 } else { ANY_VERSION };
         // ALPN picks the first protocol that the client supports. Browsers and curl support both, gRPC clients only h2.
         let protocols: &[&[u8]] = if cfg!(feature = "grpc") { &[b"http/1.1", b"h2"] } else { &[b"http/1.1"] };
         let config =
-            clients.and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
+            verifier.and_then(|it| server_config(self.chain, self.key, it, protocols, versions, clock));
         config.map(Arc::new).map_err(|error| error.to_string())
     }
 }
 
-/// Builds a server configuration. ALPN picks the first of `protocols` that the client supports. `clients` verifies
+/// Builds a server configuration. ALPN picks the first of `protocols` that the client supports. `verifier` verifies
 /// client certificates. If it is `None`, clients need no certificate.
 pub fn server_config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-    clients: Option<Clients>,
+    verifier: Option<ClientVerifier>,
     protocols: &[&[u8]],
     versions: &[&'static SupportedProtocolVersion],
     clock: Clock,
 ) -> Result<ServerConfig, Error> {
     let config = ServerConfig::builder_with_details(Arc::new(ring::default_provider()), Arc::new(clock))
         .with_protocol_versions(versions)?;
-    let config = match clients {
-        Some(clients) => config.with_client_cert_verifier(Arc::new(clients)),
+    let config = match verifier {
+        Some(verifier) => config.with_client_cert_verifier(Arc::new(verifier)),
         None => config.with_no_client_auth(),
     };
     let mut config = config.with_single_cert(chain, key)?;
@@ -76,19 +74,19 @@ pub fn server_config(
 
 /// Verifies client certificates against a set of roots. Accepts certificates that are not yet valid (see `clock`).
 #[derive(Debug)]
-pub struct Clients(Arc<dyn ClientCertVerifier>);
+pub struct ClientVerifier(Arc<dyn ClientCertVerifier>);
 
-impl Clients {
+impl ClientVerifier {
     /// `is_optional` also accepts clients without a certificate.
-    pub fn new(roots: Arc<RootCertStore>, is_optional: bool) -> Result<Clients, Error> {
+    pub fn new(roots: Arc<RootCertStore>, is_optional: bool) -> Result<ClientVerifier, Error> {
         let provider = Arc::new(ring::default_provider());
         let builder = WebPkiClientVerifier::builder_with_provider(roots, provider);
         let builder = if is_optional { builder.allow_unauthenticated() } else { builder };
-        Ok(Clients(builder.build().map_err(|error| Error::General(error.to_string()))?))
+        Ok(ClientVerifier(builder.build().map_err(|error| Error::General(error.to_string()))?))
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.0.client_auth_mandatory()
     }
@@ -99,11 +97,15 @@ impl ClientCertVerifier for Clients {
 
     fn verify_client_cert(
         &self,
-        end: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.0.verify_client_cert(end, others, Servers::at_least(now, end, others))
+        self.0.verify_client_cert(
+            end_entity,
+            intermediates,
+            ServerVerifier::verification_time(now, end_entity, intermediates),
+        )
     }
 
     fn verify_tls12_signature(

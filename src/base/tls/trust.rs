@@ -7,71 +7,69 @@
 use std::{sync::Arc, time::SystemTime};
 
 use ::ring::digest::{SHA256, digest};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, WebPkiServerVerifier};
+use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     SupportedProtocolVersion,
-    client::{
-        Resumption, WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
-    server::ParsedCertificate,
 };
 
-use super::{ANY_VERSION, Clock, NO_CLOCK, Validity};
+use super::{ANY_VERSION, Clock, FIXED_CLOCK, Validity};
 
 type Versions = &'static [&'static SupportedProtocolVersion];
 
 /// Checks the certificates of servers.
 #[derive(Debug)]
-pub struct Servers {
+pub struct ServerVerifier {
     provider: Arc<CryptoProvider>,
-    accepted: Accepted,
+    rule: TrustRule,
 }
 
 #[derive(Debug)]
-enum Accepted {
+enum TrustRule {
     /// Any server.
     Any,
     /// A server with a CA-signed certificate for its host, even if it is not yet valid. Also a server whose own
     /// certificate has one of these SHA-256 hashes, regardless of names and dates.
     Signed(Arc<WebPkiServerVerifier>, Vec<[u8; 32]>),
     /// A server whose own certificate or CA certificate has this SHA-256. The wall clock is not used.
-    Of([u8; 32]),
+    Pinned([u8; 32]),
     /// See `Trust::Known`.
     Keys(Vec<[u8; 32]>),
 }
 
-impl Servers {
+impl ServerVerifier {
     /// Servers whose certificate was signed by one of these roots.
-    pub fn new(roots: Arc<RootCertStore>) -> Result<Servers, Error> {
-        Servers::signed(roots, Vec::new())
+    pub fn new(roots: Arc<RootCertStore>) -> Result<ServerVerifier, Error> {
+        ServerVerifier::with_roots(roots, Vec::new())
     }
 
-    fn signed(roots: Arc<RootCertStore>, listed: Vec<[u8; 32]>) -> Result<Servers, Error> {
+    fn with_roots(roots: Arc<RootCertStore>, listed: Vec<[u8; 32]>) -> Result<ServerVerifier, Error> {
         let provider = Arc::new(ring::default_provider());
         let built = WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build();
-        let by_authority = built.map_err(|error| Error::General(error.to_string()))?;
-        Ok(Servers { provider, accepted: Accepted::Signed(by_authority, listed) })
+        let webpki = built.map_err(|error| Error::General(error.to_string()))?;
+        Ok(ServerVerifier { provider, rule: TrustRule::Signed(webpki, listed) })
     }
 
-    fn of(accepted: Accepted) -> Servers {
-        Servers { provider: Arc::new(ring::default_provider()), accepted }
+    fn with_rule(rule: TrustRule) -> ServerVerifier {
+        ServerVerifier { provider: Arc::new(ring::default_provider()), rule }
     }
 
-    fn listed(listed: &[CertificateDer<'static>]) -> Result<Servers, Error> {
+    fn from_listed(listed: &[CertificateDer<'static>]) -> Result<ServerVerifier, Error> {
         let mut roots = RootCertStore::empty();
         // Skip unparsable CAs, so that one unusual CA among a system's 150 does not disable the others.
         roots.add_parsable_certificates(listed.iter().cloned());
-        Servers::signed(Arc::new(roots), listed.iter().map(|der| sha256(der)).collect())
+        ServerVerifier::with_roots(Arc::new(roots), listed.iter().map(|der| sha256(der)).collect())
     }
 
     /// Builds the client configuration. Resumption is disabled, because a resumed session skips verification. Fails if
     /// the client's certificate and key do not match.
     pub fn config(
         self,
-        own: Option<ClientCertificate>,
+        client_cert: Option<ClientCertificate>,
         versions: Versions,
         clock: Clock,
     ) -> Result<ClientConfig, Error> {
@@ -79,7 +77,7 @@ impl Servers {
             .with_protocol_versions(versions)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(self));
-        let mut config = match own {
+        let mut config = match client_cert {
             Some((chain, key)) => config.with_client_auth_cert(chain, key)?,
             None => config.with_no_client_auth(),
         };
@@ -88,51 +86,56 @@ impl Servers {
     }
 
     /// Returns the time at which to verify a chain: `now`, or the latest notBefore in the chain if that is later.
-    pub fn at_least(now: UnixTime, end: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> UnixTime {
-        let begins = |der: &CertificateDer<'_>| Validity::of(der).map_or(0, |validity| validity.not_before_s);
-        let latest = others.iter().map(begins).chain([begins(end)]).max().unwrap_or_default();
+    pub fn verification_time(
+        now: UnixTime,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+    ) -> UnixTime {
+        let not_before =
+            |der: &CertificateDer<'_>| Validity::parse(der).map_or(0, |validity| validity.not_before_s);
+        let latest = chain.iter().map(not_before).chain([not_before(leaf)]).max().unwrap_or_default();
         UnixTime::since_unix_epoch(std::time::Duration::from_secs(latest.max(now.as_secs())))
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        end: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let pin = match &self.accepted {
-            Accepted::Any => return Ok(ServerCertVerified::assertion()),
-            Accepted::Signed(_, listed) if listed.contains(&sha256(end)) => {
+        let pin = match &self.rule {
+            TrustRule::Any => return Ok(ServerCertVerified::assertion()),
+            TrustRule::Signed(_, listed) if listed.contains(&sha256(leaf)) => {
                 return Ok(ServerCertVerified::assertion());
             }
-            Accepted::Signed(by_authority, _) => {
-                let now = Servers::at_least(now, end, others);
-                return by_authority.verify_server_cert(end, others, name, ocsp, now);
+            TrustRule::Signed(webpki, _) => {
+                let now = ServerVerifier::verification_time(now, leaf, chain);
+                return webpki.verify_server_cert(leaf, chain, name, ocsp, now);
             }
-            Accepted::Of(pin) if sha256(end) == *pin => return Ok(ServerCertVerified::assertion()),
-            Accepted::Of(pin) => *pin,
-            Accepted::Keys(keys) => {
-                let shown = sha256(&ParsedCertificate::try_from(end)?.subject_public_key_info());
-                return if keys.contains(&shown) {
+            TrustRule::Pinned(pin) if sha256(leaf) == *pin => return Ok(ServerCertVerified::assertion()),
+            TrustRule::Pinned(pin) => *pin,
+            TrustRule::Keys(keys) => {
+                let key_hash = sha256(&ParsedCertificate::try_from(leaf)?.subject_public_key_info());
+                return if keys.contains(&key_hash) {
                     Ok(ServerCertVerified::assertion())
                 } else {
-                    Err(Error::General(UNKNOWN_BOARD.to_owned()))
+                    Err(Error::General(UNKNOWN_BOARD_ERROR.to_owned()))
                 };
             }
         };
-        let pinned = others.iter().find(|other| sha256(other) == pin);
+        let pinned = chain.iter().find(|other| sha256(other) == pin);
         let ca = pinned.ok_or(CertificateError::UnknownIssuer)?;
-        let servers = Servers::new(roots([ca.clone().into_owned()])?)?;
-        let board = ServerName::try_from(BOARD).expect("it is a name");
+        let verifier = ServerVerifier::new(roots([ca.clone().into_owned()])?)?;
+        let board = ServerName::try_from(BOARD_NAME).expect("it is a name");
         // Without the shared board name, the CA may sign for other servers too, so the certificate must match this
         // host.
-        servers
-            .verify_server_cert(end, others, &board, ocsp, now)
-            .or_else(|_| servers.verify_server_cert(end, others, name, ocsp, now))
+        verifier
+            .verify_server_cert(leaf, chain, &board, ocsp, now)
+            .or_else(|_| verifier.verify_server_cert(leaf, chain, name, ocsp, now))
     }
 
     fn verify_tls12_signature(
@@ -168,7 +171,7 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 
 /// A name that every board's HTTPS certificate has in addition to the board's own names. It lets a client that trusts
 /// the cluster's CA verify any board, whatever its current address.
-pub const BOARD: &str = "board.solder.internal";
+pub const BOARD_NAME: &str = "board.solder.internal";
 
 /// Which servers a client accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,28 +195,28 @@ pub type ClientCertificate = (Vec<CertificateDer<'static>>, PrivateKeyDer<'stati
 
 impl Trust {
     /// The configuration for connections to such servers.
-    pub fn config(&self, own: Option<ClientCertificate>) -> Result<ClientConfig, String> {
-        self.config_with(own, ANY_VERSION)
+    pub fn config(&self, client_cert: Option<ClientCertificate>) -> Result<ClientConfig, String> {
+        self.config_with(client_cert, ANY_VERSION)
     }
 
     /// Like `config`, but allows only these TLS versions.
     #[doc(hidden)]
     pub fn config_with(
         &self,
-        own: Option<ClientCertificate>,
+        client_cert: Option<ClientCertificate>,
         versions: Versions,
     ) -> Result<ClientConfig, String> {
-        let (clock, servers) = match self {
+        let (clock, verifier) = match self {
             Trust::Authorities(authorities) => {
-                let servers = roots(authorities.iter().cloned()).and_then(Servers::new);
-                (Clock(SystemTime::now), servers)
+                let verifier = roots(authorities.iter().cloned()).and_then(ServerVerifier::new);
+                (Clock(SystemTime::now), verifier)
             }
-            Trust::Listed(listed) => (Clock(SystemTime::now), Servers::listed(listed)),
-            Trust::Any => (NO_CLOCK, Ok(Servers::of(Accepted::Any))),
-            Trust::Pinned(pin) => (NO_CLOCK, Ok(Servers::of(Accepted::Of(*pin)))),
-            Trust::Known(keys) => (NO_CLOCK, Ok(Servers::of(Accepted::Keys(keys.clone())))),
+            Trust::Listed(listed) => (Clock(SystemTime::now), ServerVerifier::from_listed(listed)),
+            Trust::Any => (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Any))),
+            Trust::Pinned(pin) => (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Pinned(*pin)))),
+            Trust::Known(keys) => (FIXED_CLOCK, Ok(ServerVerifier::with_rule(TrustRule::Keys(keys.clone())))),
         };
-        let config = servers.map_err(|error| error.to_string())?.config(own, versions, clock);
+        let config = verifier.map_err(|error| error.to_string())?.config(client_cert, versions, clock);
         config.map_err(|error| format!("the certificate and the key cannot be used together: {error}"))
     }
 }
@@ -228,4 +231,4 @@ pub fn roots(
 }
 
 /// The error for a server whose key is not in `Trust::Known`.
-pub const UNKNOWN_BOARD: &str = "its key is that of no board that this login knows";
+pub const UNKNOWN_BOARD_ERROR: &str = "its key is that of no board that this login knows";

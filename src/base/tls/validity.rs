@@ -11,7 +11,7 @@
 
 use jiff::civil::{Date, date};
 
-use super::der::{Der, before_subject};
+use super::der::{DerReader, split_at_subject};
 
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
@@ -25,13 +25,13 @@ pub struct Validity {
 
 impl Validity {
     /// Returns `None` if the bytes are not an RFC 5280 certificate.
-    pub fn of(der: &[u8]) -> Option<Validity> {
-        let (mut validity, _) = before_subject(der)?;
+    pub fn parse(der: &[u8]) -> Option<Validity> {
+        let (mut validity, _) = split_at_subject(der)?;
         Some(Validity { not_before_s: validity.time()?, not_after_s: validity.time()? })
     }
 }
 
-impl Der<'_> {
+impl DerReader<'_> {
     fn time(&mut self) -> Option<u64> {
         let tag = *self.0.first()?;
         let text = self.take(tag)?.strip_suffix(b"Z")?;
@@ -72,7 +72,7 @@ mod tests {
 
     fn time(tag: u8, text: &str) -> Option<u64> {
         let length = u8::try_from(text.len()).expect("short");
-        Der(&[&[tag, length], text.as_bytes()].concat()).time()
+        DerReader(&[&[tag, length], text.as_bytes()].concat()).time()
     }
 
     #[test]
@@ -109,11 +109,11 @@ mod tests {
         let key = rcgen::KeyPair::generate().expect("a key");
         let der = params.self_signed(&key).expect("a certificate").der().to_vec();
         let validity = Validity { not_before_s: 1_709_164_800, not_after_s: 2_840_140_800 };
-        assert_eq!(Validity::of(&der), Some(validity));
+        assert_eq!(Validity::parse(&der), Some(validity));
         for length in 0..der.len() {
-            assert_eq!(Validity::of(&der[..length]), None, "{length} bytes");
+            assert_eq!(Validity::parse(&der[..length]), None, "{length} bytes");
         }
-        assert_eq!(Validity::of(&[SEQUENCE, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
-        assert_eq!(Validity::of(&[SEQUENCE, 0x80]), None);
+        assert_eq!(Validity::parse(&[SEQUENCE, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
+        assert_eq!(Validity::parse(&[SEQUENCE, 0x80]), None);
     }
 }

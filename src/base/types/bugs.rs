@@ -33,9 +33,9 @@ pub enum Bug {
     /// store: compaction removes records that a transfer has yet to send.
     CompactPastTransfer,
     /// autopilot: instead of an unreachable voter, a reachable one is demoted.
-    DemoteTheLiving,
+    DemoteReachableVoter,
     /// raft: a member whose storage was rolled back continues as if nothing were lost.
-    OldVotes,
+    RollbackIgnored,
     /// raft: a source sends a learner entries that are not committed.
     RelayUncommitted,
     /// raft: a follower accepts any commit index in a heartbeat, and rollback detection compares only indexes.
@@ -68,7 +68,7 @@ pub enum Bug {
 
 impl Bug {
     /// The bugs that the simulator of devices must find.
-    pub const OF_DEVICES: [Bug; 12] = [
+    pub const DEVICE_BUGS: [Bug; 12] = [
         Bug::SharedBudget,
         Bug::ThrottleLatches,
         Bug::TimedSavedAsOn,
@@ -88,18 +88,18 @@ impl Bug {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs {
     #[cfg(feature = "testing")]
-    on: Option<Bug>,
+    enabled: Option<Bug>,
 }
 
 impl Bugs {
     #[cfg(feature = "testing")]
     pub fn only(bug: Bug) -> Bugs {
-        Bugs { on: Some(bug) }
+        Bugs { enabled: Some(bug) }
     }
 
     #[cfg(feature = "testing")]
     pub fn has(&self, bug: Bug) -> bool {
-        self.on == Some(bug)
+        self.enabled == Some(bug)
     }
 
     #[cfg(not(feature = "testing"))]

@@ -36,7 +36,7 @@ use super::{AuthChange, Bytes, KeyRange, LeaseId, NodeId, Revision, Term, codec,
 /// The format that `Command::encode` writes.
 const VERSION: u8 = 1;
 
-/// The format that `Command::encode_allowed` writes.
+/// The format that `Command::encode_authorized` writes.
 const WITH_REVISION: u8 = 2;
 
 /// The highest level that this version supports. Level 3 added no commands. It means that a member stores no invitation
@@ -208,22 +208,22 @@ pub struct TxnRequest {
 impl TxnRequest {
     /// Returns whether either branch directly contains a put. Nested puts are ignored: members that run version 0.1
     /// apply them despite a `NoSpace` alarm, so all members must. They are rejected before they are proposed instead,
-    /// using `puts`.
-    pub fn puts_at_top(&self) -> bool {
+    /// using `has_put`.
+    pub fn has_top_level_put(&self) -> bool {
         self.ops().any(|op| matches!(op, TxnOp::Put(_)))
     }
 
     /// Returns whether either branch contains a put, at any depth.
-    pub fn puts(&self) -> bool {
+    pub fn has_put(&self) -> bool {
         self.ops().any(|op| match op {
             TxnOp::Put(_) => true,
-            TxnOp::Txn(inner) => inner.puts(),
+            TxnOp::Txn(inner) => inner.has_put(),
             TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
         })
     }
 
     /// Returns whether either branch contains an operation other than a range.
-    pub fn writes(&self) -> bool {
+    pub fn has_write(&self) -> bool {
         self.ops().any(|op| !matches!(op, TxnOp::Range(_)))
     }
 
@@ -253,9 +253,9 @@ impl Compare {
     /// Evaluates the compare for a missing key. Its version, revisions and lease count as 0, and a value compare fails.
     pub fn holds_without_key(&self) -> bool {
         let order = match &self.value {
-            CompareValue::Version(given) => 0.cmp(given),
-            CompareValue::Create(given) | CompareValue::Mod(given) => Revision(0).cmp(given),
-            CompareValue::Lease(given) => 0.cmp(&given.0),
+            CompareValue::Version(operand) => 0.cmp(operand),
+            CompareValue::Create(operand) | CompareValue::Mod(operand) => Revision(0).cmp(operand),
+            CompareValue::Lease(operand) => 0.cmp(&operand.0),
             CompareValue::Value(_) => return false,
         };
         self.result.accepts(order)
@@ -322,7 +322,7 @@ pub enum AlarmKind {
 
 impl Command {
     /// The level that introduced users, and the auth revision in clients' writes.
-    pub const LEVEL_OF_USERS: u32 = 4;
+    pub const AUTH_LEVEL: u32 = 4;
 
     /// The highest level that this version supports. It is raised for each new kind of command. Commands above the
     /// cluster's level (`ClusterRow::level`) are not proposed.
@@ -334,7 +334,7 @@ impl Command {
     /// The highest level that this version supports. Tests can set `SOLDER_TEST_LEVEL` to imitate an older or newer
     /// version.
     #[cfg(feature = "testing")]
-    pub fn level_known() -> u32 {
+    pub fn supported_level() -> u32 {
         static KNOWN: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
         *KNOWN.get_or_init(|| match std::env::var("SOLDER_TEST_LEVEL").as_deref() {
             Ok("1") => LEVEL - 1,
@@ -348,7 +348,7 @@ impl Command {
         match self {
             #[cfg(feature = "testing")]
             Command::Probe => LEVEL + 1,
-            Command::Auth(_) => Command::LEVEL_OF_USERS,
+            Command::Auth(_) => Command::AUTH_LEVEL,
             Command::Identify { .. } | Command::Autopilot(_) | Command::Amend { .. } => 2,
             _ => 1,
         }
@@ -368,7 +368,7 @@ impl Command {
     }
 
     /// Encodes a client's write together with the auth revision at which it was authorized.
-    pub fn encode_allowed(&self, auth_revision: u64) -> Bytes {
+    pub fn encode_authorized(&self, auth_revision: u64) -> Bytes {
         let bytes = self.encode_as(WITH_REVISION);
         postcard::to_extend(&auth_revision, bytes).expect("a vector takes what memory takes").into()
     }
@@ -382,12 +382,12 @@ impl Command {
     /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the writer made a
     /// mistake, so a member that finds such a command in its log stops instead of skipping it.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
-        Command::decode_allowed(bytes).map(|(command, _)| command)
+        Command::decode_authorized(bytes).map(|(command, _)| command)
     }
 
     /// Decodes a command, and the auth revision at which a client's write was authorized. The revision is `None` if the
     /// cluster itself wrote the command, or if the cluster was below level 4 when it was proposed.
-    pub fn decode_allowed(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
+    pub fn decode_authorized(bytes: &[u8]) -> Result<(Command, Option<u64>), DecodeError> {
         let (version, body) = codec::split_version(bytes, WITH_REVISION)?;
         let (command, rest) = match postcard::take_from_bytes::<Command>(body) {
             Ok(decoded) => decoded,
@@ -401,7 +401,7 @@ impl Command {
                 .map_err(DecodeError::Malformed)?,
         };
         match rest {
-            [] if command.level() <= Command::level_known() => Ok((command, auth_revision)),
+            [] if command.level() <= Command::supported_level() => Ok((command, auth_revision)),
             [] => Err(DecodeError::Kind(variant_index(body))),
             _ => Err(DecodeError::Trailing),
         }
@@ -417,7 +417,7 @@ pub enum DecodeError {
     Version(u8),
     /// A command from a higher level, identified by its variant index.
     #[error("a command of kind {0}, and this build knows none above level {level}: install the build that the other \
-         members run", level = Command::level_known())]
+         members run", level = Command::supported_level())]
     Kind(u32),
     #[error("a command that cannot be read: {0}")]
     Malformed(postcard::Error),
@@ -459,10 +459,10 @@ mod tests {
     #[test]
     fn the_bytes_of_an_allowed_put() {
         let put = Command::Put(PutRequest { key: b"a".into(), value: b"1".into(), ..PutRequest::default() });
-        let bytes = put.encode_allowed(300);
+        let bytes = put.encode_authorized(300);
         assert_eq!(bytes[..], [2, 0, 1, b'a', 1, b'1', 0, 0, 0, 0, 0xac, 2]);
-        assert_eq!(Command::decode_allowed(&bytes), Ok((put.clone(), Some(300))));
-        assert_eq!(Command::decode_allowed(&put.encode()), Ok((put, None)));
+        assert_eq!(Command::decode_authorized(&bytes), Ok((put.clone(), Some(300))));
+        assert_eq!(Command::decode_authorized(&put.encode()), Ok((put, None)));
         assert!(matches!(Command::decode(&bytes[..10]), Err(DecodeError::Malformed(_))));
         assert_eq!(Command::decode(&[&bytes[..], &[0]].concat()), Err(DecodeError::Trailing));
     }

@@ -51,12 +51,12 @@ impl Entry {
 
     /// The size that counts against byte limits: the payload plus a fixed overhead per entry.
     pub fn weight_bytes(&self) -> u64 {
-        let carried = match &self.payload {
+        let payload_bytes = match &self.payload {
             Payload::Empty => 0,
             Payload::Command { data, .. } => data.len(),
             Payload::Membership { info, .. } => info.len(),
         };
-        carried as u64 + limits::ENTRY_OVERHEAD_BYTES
+        payload_bytes as u64 + limits::ENTRY_OVERHEAD_BYTES
     }
 }
 

@@ -81,7 +81,7 @@ pub enum Error {
         "the members of this cluster identify each other by TLS keys, and `member add` knows none of the new board: \
          start that board with a URL of `solder invite` instead"
     )]
-    KnownByKeys,
+    InviteRequired,
     #[error("etcdserver: too many learner members in cluster")]
     TooManyLearners,
     /// A member that may be needed for quorum is not connected.
@@ -109,10 +109,10 @@ pub enum Error {
     OutOfRange { name: &'static str, given: u32, least: u32, most: u32 },
     /// The cluster is not waiting for founding boards.
     #[error("this cluster is not waiting for boards: it is founded, or is about to be")]
-    Founded,
+    AlreadyFormed,
     /// The cluster is being formed by `size` boards, and `missing` of them have not joined yet.
     #[error("etcdserver: not ready: waiting for {missing} more of {size} boards")]
-    Founding { missing: u32, size: u32 },
+    StillForming { missing: u32, size: u32 },
     /// The change would leave no voter.
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStartedMembers,
@@ -127,13 +127,13 @@ pub fn lacks_voters(message: &str) -> bool {
     errors.iter().any(|error| message.ends_with(&error.to_string()))
 }
 
-/// Appends the reason `why` to an etcd error message, without repeating text that they share.
-pub fn explained(message: &str, why: &str) -> String {
-    let mut begins = std::iter::once(0).chain(message.match_indices(": ").map(|(place, _)| place + 2));
-    let place = begins.find(|place| why.starts_with(&message[*place..]));
-    match place {
-        Some(place) => format!("{}{why}", &message[..place]),
-        None => format!("{message}: {why}"),
+/// Appends the reason `reason` to an etcd error message, without repeating text that they share.
+pub fn append_reason(message: &str, reason: &str) -> String {
+    let mut starts = std::iter::once(0).chain(message.match_indices(": ").map(|(start, _)| start + 2));
+    let start = starts.find(|start| reason.starts_with(&message[*start..]));
+    match start {
+        Some(start) => format!("{}{reason}", &message[..start]),
+        None => format!("{message}: {reason}"),
     }
 }
 
@@ -155,19 +155,22 @@ fn bad_timeouts(&heartbeat: &u32, &election: &u32, f: &mut fmt::Formatter<'_>) -
     write!(
         f,
         "--election-timeout[{election}ms] should be at least as {} times as --heartbeat-interval[{heartbeat}ms]",
-        limits::HEARTBEATS_AN_ELECTION
+        limits::ELECTION_HEARTBEATS_MIN
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::explained;
+    use super::append_reason;
 
     #[test]
     fn common_text_is_not_repeated() {
-        let why = "no leader: 1 of 3 voters reachable";
-        assert_eq!(explained("context deadline exceeded", why), format!("context deadline exceeded: {why}"));
-        assert_eq!(explained("etcdserver: no leader", why), format!("etcdserver: {why}"));
-        assert_eq!(explained("no leader", why), why);
+        let reason = "no leader: 1 of 3 voters reachable";
+        assert_eq!(
+            append_reason("context deadline exceeded", reason),
+            format!("context deadline exceeded: {reason}")
+        );
+        assert_eq!(append_reason("etcdserver: no leader", reason), format!("etcdserver: {reason}"));
+        assert_eq!(append_reason("no leader", reason), reason);
     }
 }

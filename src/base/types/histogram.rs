@@ -9,38 +9,38 @@ pub struct Histogram<const FIRST_US: u64, const BUCKETS: usize> {
     /// Not cumulative.
     counts: [u64; BUCKETS],
     /// The number of durations above the last bucket.
-    longer: u64,
+    overflow: u64,
     sum: Duration,
 }
 
 impl<const FIRST_US: u64, const BUCKETS: usize> Default for Histogram<FIRST_US, BUCKETS> {
     fn default() -> Self {
-        Histogram { counts: [0; BUCKETS], longer: 0, sum: Duration::ZERO }
+        Histogram { counts: [0; BUCKETS], overflow: 0, sum: Duration::ZERO }
     }
 }
 
 impl<const FIRST_US: u64, const BUCKETS: usize> Histogram<FIRST_US, BUCKETS> {
-    pub fn add(&mut self, took: Duration) {
-        let place = (0..BUCKETS).find(|&place| took <= Self::bound(place));
-        *place.map_or(&mut self.longer, |place| &mut self.counts[place]) += 1;
-        self.sum += took;
+    pub fn observe(&mut self, duration: Duration) {
+        let bucket = (0..BUCKETS).find(|&bucket| duration <= Self::bound(bucket));
+        *bucket.map_or(&mut self.overflow, |bucket| &mut self.counts[bucket]) += 1;
+        self.sum += duration;
     }
 
-    fn bound(place: usize) -> Duration {
-        Duration::from_micros(FIRST_US << place)
+    fn bound(bucket: usize) -> Duration {
+        Duration::from_micros(FIRST_US << bucket)
     }
 
     /// Each bucket's upper bound and cumulative count, as Prometheus expects. The infinite bucket is not included.
     pub fn buckets(&self) -> impl Iterator<Item = (Duration, u64)> + '_ {
-        let mut below = 0;
-        self.counts.iter().enumerate().map(move |(place, count)| {
-            below += count;
-            (Self::bound(place), below)
+        let mut total = 0;
+        self.counts.iter().enumerate().map(move |(bucket, count)| {
+            total += count;
+            (Self::bound(bucket), total)
         })
     }
 
     pub fn count(&self) -> u64 {
-        self.counts.iter().sum::<u64>() + self.longer
+        self.counts.iter().sum::<u64>() + self.overflow
     }
 
     pub fn sum(&self) -> Duration {
@@ -56,7 +56,7 @@ mod tests {
     fn buckets_are_cumulative_and_hold_their_bounds() {
         let mut histogram = Histogram::<100, 16>::default();
         let us = Duration::from_micros;
-        [0, 100, 101, 3_276_800, 3_276_801].iter().for_each(|took| histogram.add(us(*took)));
+        [0, 100, 101, 3_276_800, 3_276_801].iter().for_each(|duration| histogram.observe(us(*duration)));
         let buckets: Vec<(Duration, u64)> = histogram.buckets().collect();
         assert_eq!(buckets[..3], [(us(100), 2), (us(200), 3), (us(400), 3)]);
         assert_eq!(

@@ -3,7 +3,7 @@
 //!
 //! The number of keys that one entry deletes is unlimited. A range delete or lease revocation writes a tombstone for
 //! every affected key, in one revision, and etcd's clients expect that to work. Memory use stays bounded, because such
-//! an entry is applied in parts, each flushed before the next (`store::unfinished`). That takes as long as the disk
+//! an entry is applied in parts, each flushed before the next (`store::partial_apply`). That takes as long as the disk
 //! needs, and later writes have to wait.
 
 /// The maximum length of a key or range end. LMDB's own limit depends on the page size, but a cluster's limit must not.
@@ -51,7 +51,7 @@ pub const ELECTION_MS_MAX: u32 = 50_000;
 
 /// An election timeout must be at least this many heartbeat intervals, as in etcd, so that one or two heartbeats may be
 /// lost.
-pub const HEARTBEATS_AN_ELECTION: u32 = 5;
+pub const ELECTION_HEARTBEATS_MIN: u32 = 5;
 
 /// The maximum number of voters that the autopilot chooses. Nine voters tolerate four failures. More would only make
 /// each write wait for more disks. etcd recommends seven.
@@ -80,9 +80,9 @@ pub const DISCOVERY_TOKENS_MAX: u64 = 1000;
 pub const DISCOVERY_TTL_S: i64 = 7 * 24 * 3600;
 
 /// The rate limit on a public discovery service. One address may create this many tokens in a burst, and then one every
-/// `DISCOVERY_STRANGER_EVERY_S`. Over a token's lifetime, that adds up to a tenth of `DISCOVERY_TOKENS_MAX`.
-pub const DISCOVERY_STRANGER_TOKENS_MAX: u32 = 20;
-pub const DISCOVERY_STRANGER_EVERY_S: u64 = 2 * 3600;
+/// `DISCOVERY_REFILL_S`. Over a token's lifetime, that adds up to a tenth of `DISCOVERY_TOKENS_MAX`.
+pub const DISCOVERY_BURST_MAX: u32 = 20;
+pub const DISCOVERY_REFILL_S: u64 = 2 * 3600;
 
 /// The largest cluster for a discovery token. More voters would not make it safer, but slow down each write.
 pub const DISCOVERY_SIZE_MAX: u8 = 9;

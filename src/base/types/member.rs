@@ -10,18 +10,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Bytes, DecodeError,
-    codec::{decode, encode, split_version},
-};
+use super::codec::{decode, encode, split_version};
+use super::{Bytes, DecodeError};
 
 /// The version of an encoded `RoleChange`.
-const ROLE_CHANGE: u8 = 1;
+const ROLE_CHANGE_V1: u8 = 1;
 
 /// The row format of level 1.
-const FIRST: u8 = 1;
+const ROW_V1: u8 = 1;
 /// The row format of level 2, which added the fields for keys and the autopilot.
-const WITH_AUTOPILOT: u8 = 2;
+const ROW_V2: u8 = 2;
 
 /// The row of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +28,7 @@ pub struct MemberRow {
     pub name: String,
     pub peer_urls: Vec<String>,
     pub client_urls: Vec<String>,
-    /// The highest level that the member supports (`Command::level_known`). 0 before it has served.
+    /// The highest level that the member supports (`Command::supported_level`). 0 before it has served.
     pub level: u32,
     /// A random id of its data directory, used to detect a board that has the member's id but has lost its data. 0
     /// before it has served.
@@ -84,14 +82,14 @@ pub struct ClusterRow {
 
 impl MemberRow {
     pub fn encode(&self) -> Bytes {
-        let first = (&self.name, &self.peer_urls, &self.client_urls, self.level, self.incarnation);
-        let is_first = self.key.is_empty() && self.board.is_empty() && !self.is_replica && self.since_s == 0;
-        if is_first { encode(FIRST, &first) } else { encode(WITH_AUTOPILOT, self) }
+        let v1_fields = (&self.name, &self.peer_urls, &self.client_urls, self.level, self.incarnation);
+        let fits_v1 = self.key.is_empty() && self.board.is_empty() && !self.is_replica && self.since_s == 0;
+        if fits_v1 { encode(ROW_V1, &v1_fields) } else { encode(ROW_V2, self) }
     }
 
     pub fn decode(bytes: &[u8]) -> Result<MemberRow, DecodeError> {
-        match split_version(bytes, WITH_AUTOPILOT)? {
-            (FIRST, fields) => {
+        match split_version(bytes, ROW_V2)? {
+            (ROW_V1, fields) => {
                 let (name, peer_urls, client_urls, level, incarnation) = decode(fields)?;
                 Ok(MemberRow { name, peer_urls, client_urls, level, incarnation, ..MemberRow::default() })
             }
@@ -106,13 +104,13 @@ impl MemberRow {
 
 impl RoleChange {
     pub fn encode(&self) -> Bytes {
-        encode(ROLE_CHANGE, self)
+        encode(ROLE_CHANGE_V1, self)
     }
 
     /// Returns `None` for invalid bytes, which includes anything that versions before 0.1 wrote here.
     pub fn decode(bytes: &[u8]) -> Option<RoleChange> {
         match bytes.split_first() {
-            Some((&ROLE_CHANGE, fields)) => decode(fields).ok(),
+            Some((&ROLE_CHANGE_V1, fields)) => decode(fields).ok(),
             _ => None,
         }
     }
@@ -120,7 +118,7 @@ impl RoleChange {
 
 impl ClusterRow {
     /// A sentinel value of `forming`: the founding board is not yet ready to admit the others.
-    pub const FORMING_BEGINS: u32 = u32::MAX;
+    pub const FORMING_NOT_READY: u32 = u32::MAX;
 
     /// Heartbeat interval and election timeout, in milliseconds, if they are set.
     pub fn timeouts_ms(&self) -> Option<(u32, u32)> {
@@ -130,17 +128,17 @@ impl ClusterRow {
 
     pub fn encode(&self) -> Bytes {
         let settings = [self.voters_max, self.replace_after_s, self.learners_max, self.forming];
-        let is_first = settings == [0; 4] && self.follows == 0;
-        if is_first {
-            encode(FIRST, &(self.heartbeat_ms, self.election_ms, self.level))
+        let fits_v1 = settings == [0; 4] && self.follows == 0;
+        if fits_v1 {
+            encode(ROW_V1, &(self.heartbeat_ms, self.election_ms, self.level))
         } else {
-            encode(WITH_AUTOPILOT, self)
+            encode(ROW_V2, self)
         }
     }
 
     pub fn decode(bytes: &[u8]) -> Result<ClusterRow, DecodeError> {
-        match split_version(bytes, WITH_AUTOPILOT)? {
-            (FIRST, fields) => {
+        match split_version(bytes, ROW_V2)? {
+            (ROW_V1, fields) => {
                 let (heartbeat_ms, election_ms, level) = decode(fields)?;
                 Ok(ClusterRow { heartbeat_ms, election_ms, level, ..ClusterRow::default() })
             }

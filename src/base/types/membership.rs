@@ -29,12 +29,12 @@ pub enum MembershipChange {
 }
 
 impl Membership {
-    pub fn of_voters(ids: impl IntoIterator<Item = NodeId>) -> Membership {
+    pub fn from_voters(ids: impl IntoIterator<Item = NodeId>) -> Membership {
         Membership { voters: ids.into_iter().collect(), ..Membership::default() }
     }
 
     /// True if no members are known: the board does not know its cluster yet.
-    pub fn is_blank(&self) -> bool {
+    pub fn is_unknown(&self) -> bool {
         self.voters.is_empty()
     }
 
@@ -48,15 +48,15 @@ impl Membership {
     }
 
     /// The quorum size: a majority of the voters.
-    pub fn majority(&self) -> usize {
+    pub fn quorum_size(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
     /// Returns the membership after `change`, or `None` if the change is invalid. A change is invalid if it adds an
     /// existing or removed member, names an unknown member or one with the wrong role, or leaves no voter.
-    pub fn with(&self, change: MembershipChange) -> Option<Membership> {
+    pub fn with_change(&self, change: MembershipChange) -> Option<Membership> {
         let mut next = self.clone();
-        let fits = match change {
+        let is_valid = match change {
             MembershipChange::AddVoter(id) => self.is_new(id) && next.voters.insert(id),
             MembershipChange::AddLearner(id) => self.is_new(id) && next.learners.insert(id),
             MembershipChange::Promote(id) => next.learners.remove(&id) && next.voters.insert(id),
@@ -65,7 +65,7 @@ impl Membership {
             }
             MembershipChange::Demote(id) => next.voters.remove(&id) && next.learners.insert(id),
         };
-        (fits && !next.voters.is_empty()).then_some(next)
+        (is_valid && !next.voters.is_empty()).then_some(next)
     }
 
     fn is_new(&self, id: NodeId) -> bool {
@@ -92,33 +92,33 @@ mod tests {
 
     #[test]
     fn a_removed_id_is_never_used_again() {
-        let one = Membership::of_voters([NodeId(1)]);
-        let two = one.with(MembershipChange::AddLearner(NodeId(2))).expect("a new id");
-        let without = two.with(MembershipChange::Remove(NodeId(2))).expect("a member");
-        assert_eq!(without.with(MembershipChange::AddLearner(NodeId(2))), None);
-        assert_eq!(without.with(MembershipChange::AddVoter(NodeId(2))), None);
+        let one = Membership::from_voters([NodeId(1)]);
+        let two = one.with_change(MembershipChange::AddLearner(NodeId(2))).expect("a new id");
+        let without = two.with_change(MembershipChange::Remove(NodeId(2))).expect("a member");
+        assert_eq!(without.with_change(MembershipChange::AddLearner(NodeId(2))), None);
+        assert_eq!(without.with_change(MembershipChange::AddVoter(NodeId(2))), None);
     }
 
     #[test]
     fn the_last_voter_cannot_be_removed() {
-        let one = Membership::of_voters([NodeId(1)]);
-        assert_eq!(one.with(MembershipChange::Remove(NodeId(1))), None);
+        let one = Membership::from_voters([NodeId(1)]);
+        assert_eq!(one.with_change(MembershipChange::Remove(NodeId(1))), None);
     }
 
     #[test]
     fn a_demoted_voter_is_a_learner() {
-        let two = Membership::of_voters([1, 2].map(NodeId));
-        let one = two.with(MembershipChange::Demote(NodeId(2))).expect("a voter");
+        let two = Membership::from_voters([1, 2].map(NodeId));
+        let one = two.with_change(MembershipChange::Demote(NodeId(2))).expect("a voter");
         assert_eq!(one.learners, [NodeId(2)].into());
-        assert_eq!(one.with(MembershipChange::Demote(NodeId(2))), None, "a learner");
-        assert_eq!(one.with(MembershipChange::Demote(NodeId(1))), None, "the last voter");
-        assert_eq!(one.with(MembershipChange::Promote(NodeId(2))), Some(two));
+        assert_eq!(one.with_change(MembershipChange::Demote(NodeId(2))), None, "a learner");
+        assert_eq!(one.with_change(MembershipChange::Demote(NodeId(1))), None, "the last voter");
+        assert_eq!(one.with_change(MembershipChange::Promote(NodeId(2))), Some(two));
     }
 
     #[test]
     fn only_a_learner_is_promoted() {
-        let one = Membership::of_voters([NodeId(1)]);
-        assert_eq!(one.with(MembershipChange::Promote(NodeId(1))), None);
-        assert_eq!(one.with(MembershipChange::Promote(NodeId(2))), None);
+        let one = Membership::from_voters([NodeId(1)]);
+        assert_eq!(one.with_change(MembershipChange::Promote(NodeId(1))), None);
+        assert_eq!(one.with_change(MembershipChange::Promote(NodeId(2))), None);
     }
 }

@@ -35,17 +35,17 @@ pub use command::{
     SortTarget, TxnOp, TxnRequest,
 };
 pub use entry::{Entry, EntryId, HardState, Payload};
-pub use error::{Error, explained, lacks_voters};
+pub use error::{Error, append_reason, lacks_voters};
 pub use hex::{from_hex, hex};
 pub use histogram::Histogram;
 pub use id::{ClusterId, Index, KeyRev, LeaseId, NodeId, ProposalId, Revision, Term};
 pub use member::{ClusterRow, MemberRow, RoleChange};
 pub use membership::{Membership, MembershipChange};
-pub use outcome::{DeleteOutcome, Outcome, PutOutcome, RangeAt, TxnOutcome, TxnPart};
-pub use private::{PRIVATE, Seen, is_private};
+pub use outcome::{DeleteOutcome, OpOutcome, Outcome, PutOutcome, RangeAt, TxnOutcome};
+pub use private::{PRIVATE_PREFIX, VisibleRange, is_private};
 pub use range::{KeyRange, RangeEnd};
-pub use start::{Start, Starts};
-pub use test_hooks::{hold, scaled, step};
+pub use start::{ProcessStart, StartHistory};
+pub use test_hooks::{crash_point, pause_point, scaled_timeout};
 pub use users::{
-    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS, User, check_users_size,
+    AuthChange, AuthError, AuthState, PasswordHash, Permission, ROOT, USERS_ROW, User, check_users_size,
 };

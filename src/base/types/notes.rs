@@ -15,8 +15,8 @@ pub const MISSING_VOTERS: &str = "not all voters are reached";
 pub const SENDING: &str = "sending the store to member ";
 
 /// Follows `voter: ` or `learner: ` in a member's role: the leader has no contact with that member.
-pub const NOT_REACHED: &str = "not reached";
+pub const UNREACHABLE: &str = "not reached";
 
 /// Follows `voter: ` or `learner: ` in a member's role: it is unknown whether the member is reachable. Either there is
 /// no leader, or the leader is so new that the member may still respond.
-pub const NO_ANSWER_YET: &str = "no answer yet";
+pub const REACHABILITY_UNKNOWN: &str = "no answer yet";

@@ -38,7 +38,7 @@ pub enum Outcome {
         revision: Revision,
     },
     /// The command was rejected and changed nothing.
-    Refused(Error),
+    Rejected(Error),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,16 +61,16 @@ pub struct DeleteOutcome {
 pub struct TxnOutcome {
     pub revision: Revision,
     pub succeeded: bool,
-    pub parts: Vec<TxnPart>,
+    pub parts: Vec<OpOutcome>,
 }
 
 /// The outcome of one operation in a transaction. The revisions are those of etcd's inner headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TxnPart {
+pub enum OpOutcome {
     Range { revision: Revision, range: RangeAt },
     Put(PutOutcome),
     Delete(DeleteOutcome),
-    Txn { succeeded: bool, parts: Vec<TxnPart> },
+    Txn { succeeded: bool, parts: Vec<OpOutcome> },
 }
 
 /// A range to read at a fixed position in history. The read sees the changes up to and including `at`, and no others.

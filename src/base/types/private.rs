@@ -13,45 +13,45 @@
 use super::{Error, KeyRange, RangeEnd};
 
 /// The prefix of all private keys.
-pub const PRIVATE: &[u8] = b"/_solder/";
+pub const PRIVATE_PREFIX: &[u8] = b"/_solder/";
 
 /// The first key after all private keys.
-const BEHIND: &[u8] = b"/_solder0";
+const PRIVATE_END: &[u8] = b"/_solder0";
 
 /// The part of a range that is visible to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum VisibleRange {
     /// The whole range.
-    Whole,
-    Part(KeyRange),
+    All,
+    Trimmed(KeyRange),
     /// The parts before and after the private keys.
-    Parts(KeyRange, KeyRange),
+    Split(KeyRange, KeyRange),
 }
 
 pub fn is_private(key: &[u8]) -> bool {
-    key.starts_with(PRIVATE)
+    key.starts_with(PRIVATE_PREFIX)
 }
 
 impl KeyRange {
     /// The visible part of the range. Errors: `PrivateKeys` if there is none.
-    pub fn seen(&self) -> Result<Seen, Error> {
+    pub fn visible(&self) -> Result<VisibleRange, Error> {
         if self.is_single() {
-            return if is_private(&self.key) { Err(Error::PrivateKeys) } else { Ok(Seen::Whole) };
+            return if is_private(&self.key) { Err(Error::PrivateKeys) } else { Ok(VisibleRange::All) };
         }
-        let ends_behind = match self.end() {
-            RangeEnd::Before(end) => end > BEHIND,
+        let ends_after = match self.end() {
+            RangeEnd::Before(end) => end > PRIVATE_END,
             RangeEnd::Single | RangeEnd::Open => true,
         };
-        let ends_before = matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE);
-        if self.is_empty() || ends_before || &self.key[..] >= BEHIND {
-            return Ok(Seen::Whole);
+        let ends_before = matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_PREFIX);
+        if self.is_empty() || ends_before || &self.key[..] >= PRIVATE_END {
+            return Ok(VisibleRange::All);
         }
-        let before = || KeyRange::new(self.key.clone(), PRIVATE);
-        let behind = || KeyRange::new(BEHIND, self.range_end.clone());
-        match (&self.key[..] < PRIVATE, ends_behind) {
-            (true, true) => Ok(Seen::Parts(before(), behind())),
-            (true, false) => Ok(Seen::Part(before())),
-            (false, true) => Ok(Seen::Part(behind())),
+        let before = || KeyRange::new(self.key.clone(), PRIVATE_PREFIX);
+        let after = || KeyRange::new(PRIVATE_END, self.range_end.clone());
+        match (&self.key[..] < PRIVATE_PREFIX, ends_after) {
+            (true, true) => Ok(VisibleRange::Split(before(), after())),
+            (true, false) => Ok(VisibleRange::Trimmed(before())),
+            (false, true) => Ok(VisibleRange::Trimmed(after())),
             (false, false) => Err(Error::PrivateKeys),
         }
     }
@@ -64,22 +64,22 @@ mod tests {
     #[test]
     fn the_visible_part_of_a_range() {
         let range = |key: &str, end: &str| KeyRange::new(key.as_bytes(), end.as_bytes());
-        let parts = |a, b| Ok(Seen::Parts(a, b));
+        let parts = |a, b| Ok(VisibleRange::Split(a, b));
         let cases = [
-            (range("a", ""), Ok(Seen::Whole)),
-            (range("/_solder", ""), Ok(Seen::Whole)),
+            (range("a", ""), Ok(VisibleRange::All)),
+            (range("/_solder", ""), Ok(VisibleRange::All)),
             (range("/_solder/", ""), Err(Error::PrivateKeys)),
             (range("/_solder/join/1", ""), Err(Error::PrivateKeys)),
-            (range("/_solder0", ""), Ok(Seen::Whole)),
+            (range("/_solder0", ""), Ok(VisibleRange::All)),
             (range("/_solder/", "/_solder0"), Err(Error::PrivateKeys)),
             (range("/_solder/join/", "/_solder/join0"), Err(Error::PrivateKeys)),
-            (range("/", "/_solder/"), Ok(Seen::Whole)),
-            (range("/_solder0", "\0"), Ok(Seen::Whole)),
-            (range("b", "a"), Ok(Seen::Whole)),
-            (range("/", "/_solder/\0"), Ok(Seen::Part(range("/", "/_solder/")))),
-            (range("/", "/_solder0"), Ok(Seen::Part(range("/", "/_solder/")))),
-            (range("/_solder/x", "/_solder1"), Ok(Seen::Part(range("/_solder0", "/_solder1")))),
-            (range("/_solder/x", "\0"), Ok(Seen::Part(range("/_solder0", "\0")))),
+            (range("/", "/_solder/"), Ok(VisibleRange::All)),
+            (range("/_solder0", "\0"), Ok(VisibleRange::All)),
+            (range("b", "a"), Ok(VisibleRange::All)),
+            (range("/", "/_solder/\0"), Ok(VisibleRange::Trimmed(range("/", "/_solder/")))),
+            (range("/", "/_solder0"), Ok(VisibleRange::Trimmed(range("/", "/_solder/")))),
+            (range("/_solder/x", "/_solder1"), Ok(VisibleRange::Trimmed(range("/_solder0", "/_solder1")))),
+            (range("/_solder/x", "\0"), Ok(VisibleRange::Trimmed(range("/_solder0", "\0")))),
             (range("\0", "\0"), parts(range("\0", "/_solder/"), range("/_solder0", "\0"))),
             (
                 range("/_solder", "/_soldes"),
@@ -87,7 +87,7 @@ mod tests {
             ),
         ];
         for (range, seen) in cases {
-            assert_eq!(range.seen(), seen, "{range:?}");
+            assert_eq!(range.visible(), seen, "{range:?}");
         }
     }
 
@@ -107,10 +107,10 @@ mod tests {
         ];
         for (from, end) in keys.iter().flat_map(|from| keys.iter().chain([&""]).map(move |end| (from, end))) {
             let range = KeyRange::new(from.as_bytes(), end.as_bytes());
-            let parts = match range.seen() {
-                Ok(Seen::Whole) => vec![range.clone()],
-                Ok(Seen::Part(part)) => vec![part],
-                Ok(Seen::Parts(first, second)) => vec![first, second],
+            let parts = match range.visible() {
+                Ok(VisibleRange::All) => vec![range.clone()],
+                Ok(VisibleRange::Trimmed(part)) => vec![part],
+                Ok(VisibleRange::Split(first, second)) => vec![first, second],
                 Err(_) => Vec::new(),
             };
             for key in keys.map(str::as_bytes) {

@@ -84,7 +84,7 @@ impl KeyRange {
     }
 
     /// The intersection of two ranges, or `None` if it is empty.
-    pub fn overlap(&self, other: &KeyRange) -> Option<KeyRange> {
+    pub fn intersection(&self, other: &KeyRange) -> Option<KeyRange> {
         for (one, all) in [(self, other), (other, self)] {
             if one.is_single() {
                 return all.contains(&one.key).then(|| one.clone());
@@ -95,8 +95,8 @@ impl KeyRange {
             (_, RangeEnd::Open) => &self.range_end,
             _ => (&self.range_end).min(&other.range_end),
         };
-        let both = KeyRange { key: (&self.key).max(&other.key).clone(), range_end: range_end.clone() };
-        Some(both).filter(|both| !both.is_empty())
+        let common = KeyRange { key: (&self.key).max(&other.key).clone(), range_end: range_end.clone() };
+        Some(common).filter(|common| !common.is_empty())
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -118,11 +118,11 @@ mod tests {
         let ranges = keys.iter().flat_map(|key| ends.iter().map(move |end| KeyRange::new(*key, *end)));
         let ranges: Vec<KeyRange> = ranges.collect();
         for (one, other) in ranges.iter().flat_map(|one| ranges.iter().map(move |other| (one, other))) {
-            let both = one.overlap(other);
+            let common = one.intersection(other);
             for key in keys.map(str::as_bytes) {
                 let is_in_both = one.contains(key) && other.contains(key);
                 assert_eq!(
-                    both.as_ref().is_some_and(|both| both.contains(key)),
+                    common.as_ref().is_some_and(|common| common.contains(key)),
                     is_in_both,
                     "{one:?} {other:?}"
                 );

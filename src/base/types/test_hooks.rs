@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Marks a crash point between two steps. With the `testing` feature, the process aborts here if the environment
 /// variable `SOLDER_TEST_DIE_AT` equals `name`. Otherwise this does nothing.
-pub fn step(name: &str) {
+pub fn crash_point(name: &str) {
     #[cfg(feature = "testing")]
     if std::env::var("SOLDER_TEST_DIE_AT").is_ok_and(|at| at == name) {
         // Exit immediately, like kill -9, without writing or closing anything.
@@ -16,7 +16,7 @@ pub fn step(name: &str) {
 
 /// Marks a pause point. With the `testing` feature, the process waits here while `SOLDER_TEST_HOLD_AT` is `NAME=FILE`
 /// and that file exists. It first creates `FILE.reached` to notify the test.
-pub fn hold(name: &str) {
+pub fn pause_point(name: &str) {
     #[cfg(feature = "testing")]
     if let Ok(at) = std::env::var("SOLDER_TEST_HOLD_AT")
         && let Some((held, file)) = at.split_once('=')
@@ -35,7 +35,7 @@ pub fn hold(name: &str) {
 }
 
 /// Returns a long timeout unchanged. With the `testing` feature, divides it by `SOLDER_TEST_SPEEDUP` if that is set.
-pub fn scaled(wait: Duration) -> Duration {
+pub fn scaled_timeout(wait: Duration) -> Duration {
     #[cfg(feature = "testing")]
     if let Some(factor) = std::env::var("SOLDER_TEST_SPEEDUP").ok().and_then(|text| text.parse().ok()) {
         return wait.checked_div(factor).unwrap_or(wait);

@@ -1,6 +1,6 @@
 //! etcd's users and roles, replicated on all members.
 //!
-//! They are stored in one row of the `members` table, under the reserved id `USERS`. That makes them part of snapshots,
+//! They are stored in one row of the `members` table, under the reserved id `USERS_ROW`. That makes them part of snapshots,
 //! of the state hash, and of the data that a board receives when it catches up.
 //!
 //! ```text
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
 
 /// The id of the row in the `members` table. No member has this id.
-pub const USERS: NodeId = NodeId(u64::MAX);
+pub const USERS_ROW: NodeId = NodeId(u64::MAX);
 
 const VERSION: u8 = 1;
 
@@ -165,15 +165,15 @@ impl AuthState {
     }
 
     /// Whether authentication is enabled, and the auth revision, without decoding the rest.
-    pub fn decode_gate(bytes: &[u8]) -> Result<(bool, u64), DecodeError> {
+    pub fn decode_header(bytes: &[u8]) -> Result<(bool, u64), DecodeError> {
         let (_, fields) = codec::split_version(bytes, VERSION)?;
         Ok(postcard::take_from_bytes(fields).map_err(DecodeError::Malformed)?.0)
     }
 
-    /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `allowed_at` of
+    /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `authorized_at` of
     /// 0 means that authentication was disabled at the time.
-    pub fn check_gate((is_enabled, revision): (bool, u64), allowed_at: u64) -> Result<(), AuthError> {
-        match allowed_at {
+    pub fn check_revision((is_enabled, revision): (bool, u64), authorized_at: u64) -> Result<(), AuthError> {
+        match authorized_at {
             _ if !is_enabled => Ok(()),
             0 => Err(AuthError::UserNameEmpty),
             at if at < revision => Err(AuthError::OldRevision),
@@ -287,17 +287,17 @@ impl AuthState {
             return Err(AuthError::InvalidChange);
         }
         let permissions = self.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
-        match permissions.binary_search_by(|known| known.range.cmp(&permission.range)) {
-            Ok(place) => permissions[place] = permission.clone(),
-            Err(place) => permissions.insert(place, permission.clone()),
+        match permissions.binary_search_by(|granted| granted.range.cmp(&permission.range)) {
+            Ok(index) => permissions[index] = permission.clone(),
+            Err(index) => permissions.insert(index, permission.clone()),
         }
         Ok(true)
     }
 
     fn revoke_permission(&mut self, role: &str, range: &KeyRange) -> Result<bool, AuthError> {
         let permissions = self.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
-        let place = permissions.iter().position(|known| known.range == *range);
-        permissions.remove(place.ok_or(AuthError::PermissionNotGranted)?);
+        let index = permissions.iter().position(|granted| granted.range == *range);
+        permissions.remove(index.ok_or(AuthError::PermissionNotGranted)?);
         Ok(true)
     }
 
@@ -313,11 +313,13 @@ impl AuthState {
     }
 
     /// Returns whether the user may read at least one key of the range.
-    pub fn reads_some(&self, user: &str, range: &KeyRange) -> bool {
+    pub fn can_read_any(&self, user: &str, range: &KeyRange) -> bool {
         let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
         let permissions = roles.filter_map(|role| self.roles.get(role)).flatten();
         self.is_root(user)
-            || permissions.filter(|known| known.reads).any(|known| known.range.overlap(range).is_some())
+            || permissions
+                .filter(|granted| granted.reads)
+                .any(|granted| granted.range.intersection(range).is_some())
     }
 
     /// Returns whether the user may read (or, with `writes`, write) every key of the range. Several permissions may
@@ -328,8 +330,9 @@ impl AuthState {
             return true;
         }
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-        let permissions = roles.flatten().filter(|known| if writes { known.writes } else { known.reads });
-        let mut ranges: Vec<&KeyRange> = permissions.map(|known| &known.range).collect();
+        let permissions =
+            roles.flatten().filter(|granted| if writes { granted.writes } else { granted.reads });
+        let mut ranges: Vec<&KeyRange> = permissions.map(|granted| &granted.range).collect();
         ranges.sort();
         is_covered(range, &ranges)
     }
@@ -342,19 +345,19 @@ fn is_covered(wanted: &KeyRange, ranges: &[&KeyRange]) -> bool {
         return ranges.iter().any(|range| range.contains(&wanted.key));
     }
     // Everything from `wanted.key` up to here is covered.
-    let mut reached = wanted.key.to_vec();
+    let mut covered_to = wanted.key.to_vec();
     for range in ranges {
-        if range.key[..] > reached[..] {
+        if range.key[..] > covered_to[..] {
             return false;
         }
         match range.end() {
             RangeEnd::Open => return true,
-            RangeEnd::Before(end) if end > &reached[..] => reached = end.to_vec(),
+            RangeEnd::Before(end) if end > &covered_to[..] => covered_to = end.to_vec(),
             // The successor of a key is that key with a zero byte appended.
-            RangeEnd::Single if range.key[..] == reached[..] => reached.push(0),
+            RangeEnd::Single if range.key[..] == covered_to[..] => covered_to.push(0),
             _ => {}
         }
-        if matches!(wanted.end(), RangeEnd::Before(end) if end <= &reached[..]) {
+        if matches!(wanted.end(), RangeEnd::Before(end) if end <= &covered_to[..]) {
             return true;
         }
     }
@@ -404,7 +407,7 @@ mod tests {
         let bytes = state.encode();
         assert_eq!(bytes[..], *b"\x01\x00\x04\x00\x01\x01a\x00\x00\x02\x01\x01r\x01\x01k\x00\x01\x00");
         assert_eq!(AuthState::decode(&bytes), Ok(state));
-        assert_eq!(AuthState::decode_gate(&bytes), Ok((false, 4)));
+        assert_eq!(AuthState::decode_header(&bytes), Ok((false, 4)));
         assert_eq!(AuthState::decode(b"\x02"), Err(DecodeError::Version(2)));
     }
 
@@ -488,7 +491,7 @@ mod tests {
 
     #[test]
     fn writes_are_refused_under_another_revision() {
-        let check = AuthState::check_gate;
+        let check = AuthState::check_revision;
         assert_eq!(check((false, 5), 0), Ok(()));
         assert_eq!(check((false, 5), 3), Ok(()));
         assert_eq!(check((true, 5), 0), Err(AuthError::UserNameEmpty));

@@ -3,26 +3,24 @@
 
 use clap::Subcommand;
 
-use super::{
-    cluster::{access, cluster, endpoint, invite, member, snapshot, status, users},
-    edge::service,
-    keys::{del, elect, get, lease, lock, ls, put, txn, watch},
-    tools::{mirror, queue, render},
-};
-use crate::{Failure, Globals, Session};
+use super::cluster::{access, admin, endpoint, invite, member, snapshot, status, users};
+use super::edge::service;
+use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
+use super::tools::{mirror, queue, render};
+use crate::{CliError, GlobalArgs, Session};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum ClientCommand {
     /// Show the health of boards, devices and services.
     Status,
     /// Get keys.
-    Get(get::Arguments),
+    Get(get::GetArgs),
     /// Put a value under a key.
-    Put(put::Arguments),
+    Put(put::PutArgs),
     /// Delete keys.
-    Del(del::Arguments),
+    Del(del::DelArgs),
     /// List keys as a tree.
-    Ls(ls::Arguments),
+    Ls(ls::LsArgs),
     /// Run a conditional transaction
     ///
     /// The input has three parts, each ended by an empty line:
@@ -41,12 +39,12 @@ pub(crate) enum Command {
     /// A condition compares the create revision, mod revision, version, value or lease of a key
     /// (create, mod, version, value, lease) by =, !=, < or >.
     #[command(verbatim_doc_comment)]
-    Txn(txn::Arguments),
+    Txn(txn::TxnArgs),
     /// Watch keys for changes.
-    Watch(watch::Arguments),
+    Watch(watch::WatchArgs),
     /// Manage leases, which delete their keys when they expire.
     #[command(subcommand)]
-    Lease(lease::Command),
+    Lease(lease::LeaseCommand),
     /// Hold a lock until interrupted, or while a command runs
     ///
     ///   solder lock backup -- rsync -a /srv/ nas:/srv/
@@ -54,12 +52,12 @@ pub(crate) enum Command {
     /// Only one client holds a lock at a time. Other clients wait in order of arrival. Solder exits with the command's status.
     /// Without a command, Solder prints the lock's key and fencing revision.
     #[command(verbatim_doc_comment)]
-    Lock(lock::Arguments),
+    Lock(lock::LockArgs),
     /// Campaign in an election and lead until interrupted.
-    Elect(elect::Arguments),
+    Elect(elect::ElectArgs),
     /// Use job queues: each job goes to one worker.
     #[command(subcommand)]
-    Queue(queue::Command),
+    Queue(queue::QueueCommand),
     /// Render a file from a template and keys, and keep it up to date
     ///
     ///   solder render site.conf.j2 /etc/nginx/conf.d/site.conf --strict --check 'nginx -t' --reload 'systemctl reload nginx'
@@ -67,7 +65,7 @@ pub(crate) enum Command {
     /// If the check or the reload fails, Solder restores the old file and retries with backoff.
     /// `solder render @FILE` reads the arguments from a file.
     #[command(verbatim_doc_comment)]
-    Render(render::Arguments),
+    Render(render::RenderArgs),
     /// Copy keys from another Solder or etcd cluster, once or continuously
     ///
     ///   solder mirror http://etcd:2379 --once
@@ -75,110 +73,112 @@ pub(crate) enum Command {
     ///
     /// The mirror resumes after an interruption. `solder mirror @FILE` reads the arguments from a file.
     #[command(verbatim_doc_comment)]
-    Mirror(mirror::Arguments),
+    Mirror(mirror::MirrorArgs),
     /// Delete the history of keys up to a revision.
-    Compaction(cluster::Compaction),
+    Compaction(admin::CompactionArgs),
     /// Return unused disk space to the system.
-    Defrag(endpoint::Defrag),
+    Defrag(endpoint::DefragArgs),
     /// Show the health and status of endpoints.
-    Endpoint(endpoint::Arguments),
+    Endpoint(endpoint::EndpointArgs),
     /// List or clear alarms.
     #[command(subcommand)]
-    Alarm(cluster::Alarm),
+    Alarm(admin::AlarmCommand),
     /// List, add, update or remove members.
     #[command(subcommand)]
-    Member(member::Command),
+    Member(member::MemberCommand),
     /// Show or change cluster-wide settings.
     #[command(subcommand)]
-    Cluster(cluster::Cluster),
+    Cluster(admin::ClusterCommand),
     /// Create an invite URL for new boards
     ///
     /// On each new board, run 'sudo solder join' or 'solder serve --discovery URL'.
-    Invite(invite::Arguments),
+    Invite(invite::InviteArgs),
     /// Manage access tokens for laptops, phones and other machines.
     #[command(subcommand)]
-    Access(access::Command),
+    Access(access::AccessCommand),
     /// Enable or disable authentication for all clients.
     #[command(subcommand)]
-    Auth(users::Auth),
+    Auth(users::AuthCommand),
     /// Manage users and their passwords.
     #[command(subcommand)]
-    User(users::User),
+    User(users::UserCommand),
     /// Manage roles and their permissions.
     #[command(subcommand)]
-    Role(users::Role),
+    Role(users::RoleCommand),
     /// Read and switch lamps, relays and buttons on any board.
     #[cfg(feature = "gpio")]
     #[command(subcommand)]
-    Gpio(super::edge::gpio::Command),
+    Gpio(super::edge::gpio::GpioCommand),
     /// Register services and find them by name.
     #[command(subcommand)]
-    Service(service::Command),
+    Service(service::ServiceCommand),
     /// Make another member the leader.
-    MoveLeader(cluster::MoveLeader),
+    MoveLeader(admin::MoveLeaderArgs),
     /// Save, inspect or restore snapshots.
     #[command(subcommand)]
-    Snapshot(snapshot::Command),
+    Snapshot(snapshot::SnapshotCommand),
     /// Print the version.
     Version,
 }
 
-impl Command {
+impl ClientCommand {
     /// Whether the command contacts a server. The other commands at most read and write local files.
-    fn asks_server(&self) -> bool {
+    fn needs_server(&self) -> bool {
         match self {
-            Command::Snapshot(command) => matches!(command, snapshot::Command::Save { data_dir: None, .. }),
-            Command::Defrag(arguments) => arguments.data_dir.is_none(),
-            Command::Version => false,
+            ClientCommand::Snapshot(command) => {
+                matches!(command, snapshot::SnapshotCommand::Save { data_dir: None, .. })
+            }
+            ClientCommand::Defrag(args) => args.data_dir.is_none(),
+            ClientCommand::Version => false,
             _ => true,
         }
     }
 }
 
-pub(crate) fn run(command: Command, globals: Globals, as_etcdctl: bool) -> Result<(), Failure> {
-    let session = Session::new(globals, command.asks_server(), as_etcdctl)?;
+pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool) -> Result<(), CliError> {
+    let session = Session::new(globals, command.needs_server(), as_etcdctl)?;
     async_io::block_on(async {
-        let done = session.explained(dispatch(command, &session)).await;
-        done.map_err(|failure| session.tell_of_login(failure))?;
+        let done = session.run_diagnosed(dispatch(command, &session)).await;
+        done.map_err(|error| session.add_login_hint(error))?;
         session.refresh_login().await;
         Ok(())
     })
 }
 
-async fn dispatch(command: Command, session: &Session) -> Result<(), Failure> {
-    let advised = |failure| if session.as_etcdctl { failure } else { users::advised(failure) };
+async fn dispatch(command: ClientCommand, session: &Session) -> Result<(), CliError> {
+    let with_advice = |error| if session.as_etcdctl { error } else { users::with_advice(error) };
     match command {
-        Command::Status => status::run(session).await,
-        Command::Get(arguments) => get::run(arguments, session).await,
-        Command::Put(arguments) => put::run(arguments, session).await,
-        Command::Del(arguments) => del::run(arguments, session).await,
-        Command::Ls(arguments) => ls::run(arguments, session).await,
-        Command::Txn(arguments) => txn::run(arguments, session).await,
-        Command::Watch(arguments) => watch::run(arguments, session).await,
-        Command::Lease(command) => lease::run(command, session).await,
-        Command::Lock(arguments) => lock::run(arguments, session).await,
-        Command::Elect(arguments) => elect::run(arguments, session).await,
-        Command::Queue(command) => queue::run(command, session).await,
-        Command::Render(arguments) => render::run(arguments, session).await,
-        Command::Mirror(arguments) => mirror::run(arguments, session).await,
-        Command::Compaction(arguments) => cluster::compaction(arguments, session).await,
-        Command::Defrag(arguments) => endpoint::defrag(arguments, session).await,
-        Command::Endpoint(arguments) => endpoint::run(arguments, session).await,
-        Command::Alarm(command) => cluster::alarm(command, session).await,
-        Command::Member(command) => member::run(command, session).await,
-        Command::Cluster(command) => cluster::cluster(command, session).await,
-        Command::Invite(arguments) => invite::run(arguments, session).await,
-        Command::Access(command) => access::run(command, session).await,
-        Command::Auth(command) => users::auth(command, session).await.map_err(advised),
-        Command::User(command) => users::user(command, session).await.map_err(advised),
-        Command::Role(command) => users::role(command, session).await.map_err(advised),
+        ClientCommand::Status => status::run(session).await,
+        ClientCommand::Get(args) => get::run(args, session).await,
+        ClientCommand::Put(args) => put::run(args, session).await,
+        ClientCommand::Del(args) => del::run(args, session).await,
+        ClientCommand::Ls(args) => ls::run(args, session).await,
+        ClientCommand::Txn(args) => txn::run(args, session).await,
+        ClientCommand::Watch(args) => watch::run(args, session).await,
+        ClientCommand::Lease(command) => lease::run(command, session).await,
+        ClientCommand::Lock(args) => lock::run(args, session).await,
+        ClientCommand::Elect(args) => elect::run(args, session).await,
+        ClientCommand::Queue(command) => queue::run(command, session).await,
+        ClientCommand::Render(args) => render::run(args, session).await,
+        ClientCommand::Mirror(args) => mirror::run(args, session).await,
+        ClientCommand::Compaction(args) => admin::compaction(args, session).await,
+        ClientCommand::Defrag(args) => endpoint::defrag(args, session).await,
+        ClientCommand::Endpoint(args) => endpoint::run(args, session).await,
+        ClientCommand::Alarm(command) => admin::alarm(command, session).await,
+        ClientCommand::Member(command) => member::run(command, session).await,
+        ClientCommand::Cluster(command) => admin::cluster(command, session).await,
+        ClientCommand::Invite(args) => invite::run(args, session).await,
+        ClientCommand::Access(command) => access::run(command, session).await,
+        ClientCommand::Auth(command) => users::auth(command, session).await.map_err(with_advice),
+        ClientCommand::User(command) => users::user(command, session).await.map_err(with_advice),
+        ClientCommand::Role(command) => users::role(command, session).await.map_err(with_advice),
         #[cfg(feature = "gpio")]
-        Command::Gpio(command) => super::edge::gpio::run(command, session).await,
-        Command::Service(command) => service::run(command, session).await,
-        Command::MoveLeader(arguments) => cluster::move_leader(arguments, session).await,
-        Command::Snapshot(command) => snapshot::run(command, session).await,
-        Command::Version => {
-            cluster::version(session.as_etcdctl);
+        ClientCommand::Gpio(command) => super::edge::gpio::run(command, session).await,
+        ClientCommand::Service(command) => service::run(command, session).await,
+        ClientCommand::MoveLeader(args) => admin::move_leader(args, session).await,
+        ClientCommand::Snapshot(command) => snapshot::run(command, session).await,
+        ClientCommand::Version => {
+            admin::version(session.as_etcdctl);
             Ok(())
         }
     }

@@ -136,7 +136,7 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Describes how a process exited.
-pub(crate) fn exit(status: ExitStatus) -> String {
+pub(crate) fn exit_status(status: ExitStatus) -> String {
     match status.code() {
         Some(code) => format!("exit status {code}"),
         None => status.to_string(),
@@ -145,17 +145,17 @@ pub(crate) fn exit(status: ExitStatus) -> String {
 
 /// Parses an integer. The error has etcdctl's wording.
 pub(crate) fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
-    i64::from_str_radix(text, radix).map_err(|error| complaint("ParseInt", text, error.kind()))
+    i64::from_str_radix(text, radix).map_err(|error| parse_error("ParseInt", text, error.kind()))
 }
 
 pub(crate) fn parse_uint(text: &str, radix: u32) -> Result<u64, String> {
     match u64::from_str_radix(text, radix) {
-        Ok(_) if text.starts_with('+') => Err(complaint("ParseUint", text, &IntErrorKind::InvalidDigit)),
-        parsed => parsed.map_err(|error| complaint("ParseUint", text, error.kind())),
+        Ok(_) if text.starts_with('+') => Err(parse_error("ParseUint", text, &IntErrorKind::InvalidDigit)),
+        parsed => parsed.map_err(|error| parse_error("ParseUint", text, error.kind())),
     }
 }
 
-fn complaint(function: &str, text: &str, kind: &IntErrorKind) -> String {
+fn parse_error(function: &str, text: &str, kind: &IntErrorKind) -> String {
     let is_overflow = matches!(kind, IntErrorKind::PosOverflow | IntErrorKind::NegOverflow);
     let what = if is_overflow { "value out of range" } else { "invalid syntax" };
     format!("strconv.{function}: parsing {}: {what}", quote(text.as_bytes()))

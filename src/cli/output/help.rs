@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Arg, Args, Command, ValueHint, builder::PossibleValuesParser};
 use solder_server::config::Profile;
 
-use crate::{Failure, Output};
+use crate::{CliError, Output};
 
 /// The first lines of `solder --help`.
 pub(crate) const GET_STARTED: &str = "Get started:
@@ -38,13 +38,13 @@ const VALUES: [(&str, &[&str]); 5] = [
 ];
 
 #[derive(Args)]
-pub(crate) struct Completion {
+pub(crate) struct CompletionArgs {
     /// The shell to generate completions for.
     shell: clap_complete::Shell,
 }
 
 #[derive(Args)]
-pub(crate) struct Man {
+pub(crate) struct ManArgs {
     /// The output directory. It is created if necessary.
     directory: PathBuf,
 }
@@ -54,53 +54,54 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
     let known = |name: &str| GROUPS.iter().any(|(_, names)| names.contains(&name));
     let mut text = String::new();
     for (title, names) in GROUPS {
-        let lines: Vec<String> = names.iter().filter_map(|name| line(&command, name)).collect();
+        let lines: Vec<String> = names.iter().filter_map(|name| command_line(&command, name)).collect();
         if !lines.is_empty() {
             text += &format!("{title}:\n{}\n", lines.concat());
         }
     }
     let others = command.get_subcommands().filter(|other| !known(other.get_name()));
-    text.extend(others.filter_map(|other| line(&command, other.get_name())));
+    text.extend(others.filter_map(|other| command_line(&command, other.get_name())));
     let template =
         format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}Options:\n{{options}}\n");
     command.help_template(template).subcommand_help_heading("Commands")
 }
 
-fn line(command: &Command, name: &str) -> Option<String> {
+fn command_line(command: &Command, name: &str) -> Option<String> {
     let about = command.find_subcommand(name)?.get_about()?.to_string();
     Some(format!("  {name:<14}{about}\n"))
 }
 
-pub(crate) fn completion(arguments: &Completion, command: Command) {
+pub(crate) fn completion(args: &CompletionArgs, command: Command) {
     let mut command = with_values(command);
     let name = command.get_name().to_string();
     let mut script = Vec::new();
-    clap_complete::generate(arguments.shell, &mut command, name, &mut script);
+    clap_complete::generate(args.shell, &mut command, name, &mut script);
     Output::new().bytes(&script);
 }
 
 /// Adds completion candidates. Use the result only to generate completions: it would reject all other values.
 fn with_values(command: Command) -> Command {
-    command.mut_args(offer).mut_subcommands(with_values)
+    command.mut_args(add_candidates).mut_subcommands(with_values)
 }
 
-fn offer(arg: Arg) -> Arg {
+fn add_candidates(arg: Arg) -> Arg {
     let known = VALUES.iter().find(|(name, _)| arg.get_id() == name);
-    let is_called =
+    let has_value_name =
         |wanted: &str| arg.get_value_names().is_some_and(|names| names.iter().any(|name| name == wanted));
     match known {
         Some((_, values)) => arg.value_parser(PossibleValuesParser::new(*values)),
         None if arg.get_id() == "board" => {
             arg.value_parser(PossibleValuesParser::new(["auto", "none"].into_iter().chain(Profile::names())))
         }
-        None if is_called("FILE") => arg.value_hint(ValueHint::FilePath),
-        None if is_called("DIR") => arg.value_hint(ValueHint::DirPath),
+        None if has_value_name("FILE") => arg.value_hint(ValueHint::FilePath),
+        None if has_value_name("DIR") => arg.value_hint(ValueHint::DirPath),
         None => arg,
     }
 }
 
-pub(crate) fn man(arguments: &Man, command: Command) -> Result<(), Failure> {
-    let directory = &arguments.directory;
-    let made = std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(command, directory));
-    made.map_err(|error| format!("cannot write the pages to {}: {error}", directory.display()).into())
+pub(crate) fn man(args: &ManArgs, command: Command) -> Result<(), CliError> {
+    let directory = &args.directory;
+    let result =
+        std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(command, directory));
+    result.map_err(|error| format!("cannot write the pages to {}: {error}", directory.display()).into())
 }

@@ -19,13 +19,11 @@ pub(crate) mod help;
 pub(crate) mod print;
 pub(crate) mod qr;
 
-use std::{
-    borrow::Cow,
-    fmt::{self, Display, Write as _},
-    io::{self, BufWriter, IsTerminal as _, Write},
-};
+use std::borrow::Cow;
+use std::fmt::{self, Display, Write as _};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::Failure;
+use crate::CliError;
 
 /// Buffered standard output. A write error exits the process with status 1, silently if the reader closed the pipe.
 pub(crate) struct Output {
@@ -49,9 +47,9 @@ impl Output {
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
-        let bytes = if self.is_terminal { visible(bytes) } else { Cow::Borrowed(bytes) };
+        let bytes = if self.is_terminal { escape_controls(bytes) } else { Cow::Borrowed(bytes) };
         let written = self.out.write_all(&bytes);
-        written.unwrap_or_else(|error| lost(&error));
+        written.unwrap_or_else(|error| exit_on_write_error(&error));
     }
 
     /// Prints a table with one line for each row, without trailing spaces.
@@ -68,12 +66,12 @@ impl Output {
 
     /// When this returns, everything is written.
     pub(crate) fn flush(&mut self) {
-        self.out.flush().unwrap_or_else(|error| lost(&error));
+        self.out.flush().unwrap_or_else(|error| exit_on_write_error(&error));
     }
 }
 
 /// Prints the last line of a command, and returns success.
-pub(crate) fn say(line: impl Display) -> Result<(), Failure> {
+pub(crate) fn print_line(line: impl Display) -> Result<(), CliError> {
     Output::new().line(line);
     Ok(())
 }
@@ -92,16 +90,17 @@ pub(crate) fn widths(rows: &[impl AsRef<[String]>]) -> Vec<usize> {
 pub(crate) fn write_stderr(line: fmt::Arguments<'_>) {
     let mut err = io::stderr().lock();
     let line = format!("{line}\n");
-    let line = if err.is_terminal() { visible(line.as_bytes()) } else { Cow::Borrowed(line.as_bytes()) };
+    let line =
+        if err.is_terminal() { escape_controls(line.as_bytes()) } else { Cow::Borrowed(line.as_bytes()) };
     let _ = err.write_all(&line);
 }
 
 fn escape_line(text: &str) -> String {
-    String::from_utf8_lossy(&visible(text.as_bytes())).replace('\n', "\\n")
+    String::from_utf8_lossy(&escape_controls(text.as_bytes())).replace('\n', "\\n")
 }
 
 /// Escapes control characters and invalid UTF-8. Newlines and tabs are kept.
-fn visible(bytes: &[u8]) -> Cow<'_, [u8]> {
+fn escape_controls(bytes: &[u8]) -> Cow<'_, [u8]> {
     let is_plain = |byte: &u8| matches!(byte, b'\n' | b'\t' | b' '..=b'~');
     if bytes.iter().all(is_plain) {
         return Cow::Borrowed(bytes);
@@ -113,7 +112,7 @@ fn visible(bytes: &[u8]) -> Cow<'_, [u8]> {
                 '\n' | '\t' => write!(text, "{char}"),
                 '\r' => write!(text, "\\r"),
                 _ if char.is_ascii_control() => write!(text, "\\x{:02x}", u32::from(char)),
-                _ if char.is_control() || turns(char) => write!(text, "\\u{:04x}", u32::from(char)),
+                _ if char.is_control() || is_bidi_control(char) => write!(text, "\\u{:04x}", u32::from(char)),
                 _ => write!(text, "{char}"),
             };
         }
@@ -125,11 +124,11 @@ fn visible(bytes: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// Whether `char` is a Unicode bidirectional control, which can make a line read as different text.
-fn turns(char: char) -> bool {
+fn is_bidi_control(char: char) -> bool {
     matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn lost(error: &io::Error) -> ! {
+fn exit_on_write_error(error: &io::Error) -> ! {
     if error.kind() != io::ErrorKind::BrokenPipe {
         eprintln!("Error: cannot write the result: {error}");
     }
@@ -148,7 +147,7 @@ mod tests {
 
     #[test]
     fn control_characters_as_text() {
-        let shown = |bytes: &[u8]| String::from_utf8(visible(bytes).into_owned()).expect("text");
+        let shown = |bytes: &[u8]| String::from_utf8(escape_controls(bytes).into_owned()).expect("text");
         assert_eq!(shown(b"k\nv\t1\n"), "k\nv\t1\n");
         assert_eq!(shown("Küche ☀ 日本".as_bytes()), "Küche ☀ 日本");
         assert_eq!(shown(b"\x1b[2J\x07on\r\n\x7f"), "\\x1b[2J\\x07on\\r\n\\x7f");

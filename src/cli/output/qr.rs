@@ -3,15 +3,15 @@
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
 
 const WHITE_ON_BLACK: &str = "\x1b[97;40m";
-const USUAL_COLOURS: &str = "\x1b[0m";
+const RESET_COLOURS: &str = "\x1b[0m";
 
 /// Draws two QR modules per character. Returns `None` if the text is too long for a QR code.
-pub(crate) fn code(text: &str) -> Option<String> {
-    let code = QrCode::with_error_correction_level(text, EcLevel::L).ok()?;
+pub(crate) fn render(text: &str) -> Option<String> {
+    let qr = QrCode::with_error_correction_level(text, EcLevel::L).ok()?;
     // Many scanners need dark modules on a light background. The glyphs draw the light modules, so set the colours
     // explicitly instead of relying on the terminal's theme.
-    let code = code.render::<Dense1x2>().dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build();
-    Some(code.lines().map(|line| format!("{WHITE_ON_BLACK}{line}{USUAL_COLOURS}\n")).collect())
+    let qr = qr.render::<Dense1x2>().dark_color(Dense1x2::Light).light_color(Dense1x2::Dark).build();
+    Some(qr.lines().map(|line| format!("{WHITE_ON_BLACK}{line}{RESET_COLOURS}\n")).collect())
 }
 
 #[cfg(test)]
@@ -31,9 +31,9 @@ mod tests {
     fn a_camera_sees_each_module() {
         const QUIET: usize = 4;
         let text = "https://10.0.0.7:2379/#phone.0123456789abcdef0123456789abcdef";
-        let drawn = code(text).expect("it is short");
+        let drawn = render(text).expect("it is short");
         let rows = drawn.lines().flat_map(|row| {
-            let row = row.strip_prefix(WHITE_ON_BLACK).and_then(|row| row.strip_suffix(USUAL_COLOURS));
+            let row = row.strip_prefix(WHITE_ON_BLACK).and_then(|row| row.strip_suffix(RESET_COLOURS));
             light(row.expect("its colours are set, because a terminal may have any"))
         });
         let rows: Vec<Vec<bool>> = rows.collect();

@@ -5,29 +5,29 @@ use std::{ffi::OsString, fs};
 
 use solder_base::input;
 
-use crate::{Failure, go};
+use crate::{CliError, go};
 
 /// Replaces an `@FILE` that follows the command name with the words in that file. `arguments[0]` is the program name.
-pub(crate) fn expand(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Failure> {
-    let [_, command, file, ..] = &arguments[..] else { return Ok(arguments) };
+pub(crate) fn expand(mut args: Vec<OsString>) -> Result<Vec<OsString>, CliError> {
+    let [_, command, file, ..] = &args[..] else { return Ok(args) };
     let path = file.to_str().and_then(|file| file.strip_prefix('@'));
     let Some(path) = path.filter(|_| command == "render" || command == "mirror") else {
-        return Ok(arguments);
+        return Ok(args);
     };
     let words = fs::read(path)
         .map_err(|error| go::reason(&error))
         .and_then(|bytes| parse(&bytes, &command.to_string_lossy()));
     let words =
-        words.map_err(|why| Failure::bad_arguments(format!("cannot read the arguments in {path}: {why}")))?;
-    arguments.splice(2..3, words.into_iter().map(OsString::from));
-    Ok(arguments)
+        words.map_err(|reason| CliError::usage(format!("cannot read the arguments in {path}: {reason}")))?;
+    args.splice(2..3, words.into_iter().map(OsString::from));
+    Ok(args)
 }
 
 /// Quotes, comments and continued lines work as in a shell. Nothing is expanded, and a line break separates words.
 fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
-    let text = input::text(bytes)?;
+    let text = input::decode_text(bytes)?;
     let mut lines: Vec<String> = Vec::new();
-    for line in text.lines().map(input::straight_quotes) {
+    for line in text.lines().map(input::straighten_quotes) {
         // Editors leave spaces after the backslash of a continued line.
         let continued = line.trim_end().strip_suffix('\\');
         lines.push(continued.unwrap_or(&line).to_owned());

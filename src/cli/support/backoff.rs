@@ -11,6 +11,6 @@ pub(crate) const RECONNECT: Backoff = Backoff::new(Duration::from_millis(100), D
 pub(crate) const RERUN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// Returns a random delay between zero and `--splay`.
-pub(crate) fn chance(splay: Option<Duration>) -> Duration {
+pub(crate) fn jitter(splay: Option<Duration>) -> Duration {
     splay.unwrap_or_default().mul_f64(fastrand::f64())
 }

@@ -1,57 +1,53 @@
 //! Runs a user's command as a child process and forwards termination signals to it.
 
-use std::{
-    future::pending,
-    io,
-    os::unix::process::CommandExt as _,
-    process::{Command, ExitStatus},
-};
+use std::process::{Command, ExitStatus};
+use std::{future::pending, io, os::unix::process::CommandExt as _};
 
 use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt as _, future::or};
 use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
 
-use crate::{Failure, go};
+use crate::{CliError, go};
 
 /// Spawns `command`. Returns its PID and a future that waits for it to exit. While waiting, the future sends the child
 /// SIGTERM whenever this process receives SIGTERM or SIGHUP.
-pub(crate) fn start<'a>(
+pub(crate) fn spawn<'a>(
     command: &mut Command,
     signals: &'a mut Signals,
-) -> Result<(Option<Pid>, impl Future<Output = io::Result<ExitStatus>> + use<'a>), Failure> {
+) -> Result<(Option<Pid>, impl Future<Output = io::Result<ExitStatus>> + use<'a>), CliError> {
     let spawned = command.spawn();
     let mut child =
         spawned.map_err(|error| format!("{}: {}", command.get_program().display(), go::reason(&error)))?;
-    let id = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
     let waiting = smol::unblock(move || child.wait());
-    let passing_on = async move {
+    let forwarding = async move {
         while let Some(signal) = signals.next().await {
             // SIGINT is not forwarded, because the terminal already sends it to the child.
             if let Ok(Signal::Term | Signal::Hup) = signal {
-                end(id);
+                terminate(pid);
             }
         }
         pending().await
     };
-    Ok((id, or(waiting, passing_on)))
+    Ok((pid, or(waiting, forwarding)))
 }
 
 /// Sends SIGTERM to the child, which may already have exited.
-pub(crate) fn end(id: Option<Pid>) {
-    if let Some(id) = id {
-        let _ = kill_process(id, rustix::process::Signal::TERM);
+pub(crate) fn terminate(pid: Option<Pid>) {
+    if let Some(pid) = pid {
+        let _ = kill_process(pid, rustix::process::Signal::TERM);
     }
 }
 
 /// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup` does, stays ignored,
 /// also in children.
-pub(crate) fn stop_signals() -> Result<Signals, Failure> {
+pub(crate) fn stop_signals() -> Result<Signals, CliError> {
     Signals::new([Signal::Int, Signal::Term, Signal::Hup].into_iter().filter(|signal| !is_ignored(*signal)))
-        .map_err(Failure::error)
+        .map_err(CliError::other)
 }
 
 /// Waits for a stop signal.
-pub(crate) async fn stopped(signals: &mut Signals) -> Result<(), Failure> {
+pub(crate) async fn wait_for_stop(signals: &mut Signals) -> Result<(), CliError> {
     signals.next().await;
     Ok(())
 }
@@ -68,8 +64,8 @@ fn is_ignored(signal: Signal) -> bool {
 
 /// Makes the kernel kill the child when this process dies. The child must be spawned from the main thread.
 #[allow(unsafe_code)]
-pub(crate) fn dies_with_parent(command: &mut Command) {
-    let ask = || Ok(set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);
+pub(crate) fn kill_with_parent(command: &mut Command) {
+    let set_signal = || Ok(set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);
     // SAFETY: between fork and exec this makes one system call, and neither allocates nor locks.
-    unsafe { command.pre_exec(ask) };
+    unsafe { command.pre_exec(set_signal) };
 }

@@ -8,27 +8,25 @@
 //!   DIR.old-2026-12-24       the backup, which only the operator deletes
 //! ```
 
-use std::{
-    fs::{self, DirBuilder},
-    io,
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown},
-    path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use solder_base::{logging::utc, system::sync_directory};
+use solder_base::{logging::format_utc, system::sync_directory};
 use solder_edge::services::KEPT_FILE;
 use solder_node::member;
 
-use crate::Failure;
+use crate::CliError;
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
-pub(crate) struct Aside {
+pub(crate) struct Replacement {
     dir: PathBuf,
     owner: (u32, u32),
     /// The path of the backup, or `None` if there was no old data.
-    old: Option<PathBuf>,
+    backup: Option<PathBuf>,
 }
 
 /// Replaces `dir` with a new directory that belongs to `owner`. `fill` must create and populate the directory at the
@@ -37,28 +35,30 @@ pub(crate) struct Aside {
 pub(crate) fn replace(
     dir: &Path,
     owner: (u32, u32),
-    fill: impl FnOnce(&Path) -> Result<(), Failure>,
-) -> Result<Aside, Failure> {
+    fill: impl FnOnce(&Path) -> Result<(), CliError>,
+) -> Result<Replacement, CliError> {
     // If the path is a symlink, replace its target.
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let is_used =
-        fs::read_dir(&dir).is_ok_and(|mut files| files.any(|file| file.is_ok_and(|file| counts(&file))));
+        fs::read_dir(&dir).is_ok_and(|mut files| files.any(|file| file.is_ok_and(|file| is_data(&file))));
     if is_mount_point(&dir) {
         if is_used {
-            return Err(Failure::error(format!(
+            return Err(CliError::other(format!(
                 "{0} is a disk of its own, so its data cannot be put aside: move the files in {0} to another place, then run this again",
                 dir.display()
             )));
         }
         fill(&dir)?;
-        own(&dir, owner).map_err(|error| Failure::of_file(&dir, &error))?;
-        return Ok(Aside { dir, owner, old: None });
+        chown_all(&dir, owner).map_err(|error| CliError::file(&dir, &error))?;
+        return Ok(Replacement { dir, owner, backup: None });
     }
-    let new = free_name(&beside(&dir, ".new"));
-    let made = fill(&new).and_then(|()| {
-        own(&new, owner).and_then(|()| exchange(&new, &dir)).map_err(|error| Failure::of_file(&dir, &error))
+    let new = unused_path(&with_suffix(&dir, ".new"));
+    let result = fill(&new).and_then(|()| {
+        chown_all(&new, owner)
+            .and_then(|()| exchange(&new, &dir))
+            .map_err(|error| CliError::file(&dir, &error))
     });
-    if let Err(failure) = made {
+    if let Err(failure) = result {
         // The partial directory is useless, and may be the reason why the disk is full.
         let _ = fs::remove_dir_all(&new);
         return Err(failure);
@@ -66,36 +66,36 @@ pub(crate) fn replace(
     // After the exchange, `new` holds the old data.
     if !is_used {
         let _ = fs::remove_dir_all(&new);
-        return Ok(Aside { dir, owner, old: None });
+        return Ok(Replacement { dir, owner, backup: None });
     }
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let date = utc(now_s).split('T').next().unwrap_or_default().to_owned();
-    let old = free_name(&beside(&dir, &format!(".old-{date}")));
+    let date = format_utc(now_s).split('T').next().unwrap_or_default().to_owned();
+    let old = unused_path(&with_suffix(&dir, &format!(".old-{date}")));
     // If the rename fails, the backup stays under the name `new`.
     let old = if fs::rename(&new, &old).is_ok() { old } else { new };
-    Ok(Aside { dir, owner, old: Some(old) })
+    Ok(Replacement { dir, owner, backup: Some(old) })
 }
 
-impl Aside {
+impl Replacement {
     /// Accepts the new data and returns the path of the backup. Deletes the backup if no client ever used that store.
-    pub(crate) fn keep(self) -> Option<PathBuf> {
-        let old = self.old?;
-        match member::use_of(&old, "") {
+    pub(crate) fn commit(self) -> Option<PathBuf> {
+        let old = self.backup?;
+        match member::find_store_use(&old, "") {
             Ok(None) if fs::remove_dir_all(&old).is_ok() => None,
             _ => Some(old),
         }
     }
 
     /// Restores the old data and deletes the new data.
-    pub(crate) fn undo(self) -> Result<(), Failure> {
-        let Some(old) = &self.old else {
-            return self.clear().map_err(|error| Failure::of_file(&self.dir, &error));
+    pub(crate) fn undo(self) -> Result<(), CliError> {
+        let Some(old) = &self.backup else {
+            return self.clear().map_err(|error| CliError::file(&self.dir, &error));
         };
         exchange(old, &self.dir).map_err(|error| {
             let (old, dir) = (old.display(), self.dir.display());
             format!("the former data is in {old}, and cannot be moved back to {dir}: {error}")
         })?;
-        // After the exchange, `old` holds the new data.
+        // After the exchange, `backup` holds the new data.
         let _ = fs::remove_dir_all(old);
         Ok(())
     }
@@ -105,44 +105,44 @@ impl Aside {
             let path = file?.path();
             if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
         }
-        own(&self.dir, self.owner)
+        chown_all(&self.dir, self.owner)
     }
 }
 
 /// Creates an empty data directory. The board's service definitions are kept, because they are not cluster data.
-pub(crate) fn blank(new: &Path, former: &Path) -> Result<(), Failure> {
+pub(crate) fn create_empty(new: &Path, previous: &Path) -> Result<(), CliError> {
     // An empty mount point is used in place.
     if !new.is_dir() {
-        DirBuilder::new().mode(0o700).create(new).map_err(|error| Failure::of_file(new, &error))?;
+        DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))?;
     }
-    keep_services(new, former)
+    copy_services(new, previous)
 }
 
-pub(crate) fn keep_services(new: &Path, former: &Path) -> Result<(), Failure> {
-    let copied = fs::copy(former.join(KEPT_FILE), new.join(KEPT_FILE)).map(drop);
-    member::unless_missing(copied).map_err(|error| Failure::of_file(&new.join(KEPT_FILE), &error))
+pub(crate) fn copy_services(new: &Path, previous: &Path) -> Result<(), CliError> {
+    let copied = fs::copy(previous.join(KEPT_FILE), new.join(KEPT_FILE)).map(drop);
+    member::ignore_not_found(copied).map_err(|error| CliError::file(&new.join(KEPT_FILE), &error))
 }
 
 /// Whether a file counts as data. An unused directory may contain files from a failed start or from the file system.
-fn counts(file: &fs::DirEntry) -> bool {
+fn is_data(file: &fs::DirEntry) -> bool {
     !["LOCK", "lost+found"].iter().any(|name| file.file_name() == *name)
 }
 
 fn is_mount_point(dir: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
-    let above = dir.parent().and_then(device);
-    device(dir).is_some_and(|own| Some(own) != above)
+    let parent = dir.parent().and_then(device);
+    device(dir).is_some_and(|own_device| Some(own_device) != parent)
 }
 
 /// Appends to the directory's name: `/var/lib/solder` and `.new` give `/var/lib/solder.new`.
-fn beside(dir: &Path, ending: &str) -> PathBuf {
+fn with_suffix(dir: &Path, suffix: &str) -> PathBuf {
     let mut name = dir.file_name().unwrap_or_default().to_os_string();
-    name.push(ending);
+    name.push(suffix);
     dir.with_file_name(name)
 }
 
-fn free_name(path: &Path) -> PathBuf {
-    let numbered = (2..).map(|number| beside(path, &format!("-{number}")));
+fn unused_path(path: &Path) -> PathBuf {
+    let numbered = (2..).map(|number| with_suffix(path, &format!("-{number}")));
     let mut names = std::iter::once(path.to_owned()).chain(numbered);
     names.find(|name| fs::symlink_metadata(name).is_err()).expect("there are more numbers than files")
 }
@@ -154,24 +154,24 @@ fn exchange(new: &Path, dir: &Path) -> io::Result<()> {
         Err(rustix::io::Errno::NOENT) => fs::rename(new, dir)?,
         // This file system does not support an atomic exchange.
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
-            let between = free_name(&beside(dir, ".moving"));
-            fs::rename(dir, &between)?;
+            let temporary = unused_path(&with_suffix(dir, ".moving"));
+            fs::rename(dir, &temporary)?;
             if let Err(error) = fs::rename(new, dir) {
-                fs::rename(&between, dir)?;
+                fs::rename(&temporary, dir)?;
                 return Err(error);
             }
-            fs::rename(&between, new)?;
+            fs::rename(&temporary, new)?;
         }
         Err(error) => return Err(error.into()),
     }
     sync_directory(dir.parent().unwrap_or(Path::new("/")))
 }
 
-fn own(path: &Path, owner: (u32, u32)) -> io::Result<()> {
+fn chown_all(path: &Path, owner: (u32, u32)) -> io::Result<()> {
     lchown(path, Some(owner.0), Some(owner.1))?;
     if fs::symlink_metadata(path)?.is_dir() {
         for file in fs::read_dir(path)? {
-            own(&file?.path(), owner)?;
+            chown_all(&file?.path(), owner)?;
         }
     }
     Ok(())
@@ -201,28 +201,29 @@ mod tests {
 
         let refused = replace(&dir, owner, |new| {
             fs::create_dir(new).expect("room");
-            Err(Failure::error("no room"))
+            Err(CliError::other("no room"))
         });
         assert!(refused.is_err());
         assert_eq!(names(scratch.path()), ["solder"]);
 
-        let aside = replace(&dir, owner, |new| blank(new, &dir)).expect("it is ours");
-        let old = aside.old.clone().expect("there was data");
+        let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours");
+        let old = replacement.backup.clone().expect("there was data");
         assert_eq!(names(&dir), [KEPT_FILE]);
         assert_eq!(names(&old), ["member.toml", KEPT_FILE]);
         assert!(old.display().to_string().contains("/solder.old-"), "{}", old.display());
-        aside.undo().expect("it is ours");
+        replacement.undo().expect("it is ours");
         assert_eq!(names(scratch.path()), ["solder"]);
         assert_eq!(names(&dir), ["member.toml", KEPT_FILE]);
 
-        let twice = [(); 2].map(|()| replace(&dir, owner, |new| blank(new, &dir)).expect("it is ours").old);
+        let twice =
+            [(); 2].map(|()| replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours").backup);
         assert!(twice[0].is_some() && twice[0] != twice[1], "{twice:?}");
     }
 
     #[test]
     fn a_directory_that_cannot_be_replaced_is_used_in_place() {
         let mount_point = tempfile::TempDir::new().expect("a temporary directory");
-        assert!(blank(mount_point.path(), mount_point.path()).is_ok());
+        assert!(create_empty(mount_point.path(), mount_point.path()).is_ok());
     }
 
     #[test]
@@ -236,10 +237,10 @@ mod tests {
                 fs::create_dir(&dir).expect("room");
                 fs::write(dir.join("LOCK"), "").expect("room");
             }
-            let aside = replace(&dir, owner, |new| blank(new, &dir)).expect("it is ours");
-            assert_eq!((aside.old.as_ref(), names(&dir)), (None, Vec::new()));
+            let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours");
+            assert_eq!((replacement.backup.as_ref(), names(&dir)), (None, Vec::new()));
             fs::write(dir.join("member.toml"), "new").expect("room");
-            aside.undo().expect("it is ours");
+            replacement.undo().expect("it is ours");
             assert_eq!(names(&dir), Vec::<String>::new());
         }
     }

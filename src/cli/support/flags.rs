@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, Command};
 use solder_base::input;
 
 /// Flags of etcdctl for features that this version does not have.
-const MISSING: [(&str, &str); 10] = [
+const UNSUPPORTED_FLAGS: [(&str, &str); 10] = [
     ("--insecure-transport", TLS),
     ("--auth-jwt-token", AUTH),
     ("--discovery-srv", DISCOVERY),
@@ -25,7 +25,7 @@ const AUTH: &str = "use --user, or `solder login`";
 const DISCOVERY: &str = "endpoints cannot be looked up in DNS yet: name them with --endpoints";
 
 /// Commands of etcdctl that this version does not have, and what to do instead.
-const MISSING_COMMANDS: [(&str, &str); 3] = [
+const UNSUPPORTED_COMMANDS: [(&str, &str); 3] = [
     ("check", "`solder endpoint status` and `solder endpoint health` show the state of boards"),
     (
         "make-mirror",
@@ -35,50 +35,50 @@ const MISSING_COMMANDS: [(&str, &str); 3] = [
 ];
 
 /// Returns advice if `name` is an etcdctl command that Solder does not have.
-pub(crate) fn missing_command(name: &str) -> Option<&'static str> {
-    reason(&MISSING_COMMANDS, name)
+pub(crate) fn unsupported_command(name: &str) -> Option<&'static str> {
+    find_advice(&UNSUPPORTED_COMMANDS, name)
 }
 
 /// Returns advice if `flag` is an etcdctl flag that Solder does not have.
-pub(crate) fn missing(flag: &str) -> Option<&'static str> {
-    reason(&MISSING, flag.split('=').next().unwrap_or(flag))
+pub(crate) fn unsupported_flag(flag: &str) -> Option<&'static str> {
+    find_advice(&UNSUPPORTED_FLAGS, flag.split('=').next().unwrap_or(flag))
 }
 
-fn reason(missing: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
-    missing.iter().find(|(known, _)| *known == name).map(|(_, reason)| *reason)
+fn find_advice(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
+    table.iter().find(|(known, _)| *known == name).map(|(_, advice)| *advice)
 }
 
 /// Replaces the dashes that editors and chat programs put before a flag: `—prefix` becomes `--prefix`. Taken as a
 /// value, `del a —prefix` would delete the range from `a` to `—prefix`. Only names of flags of `command` are changed,
 /// and nothing after `--`.
-pub(crate) fn plain_dashes(arguments: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
+pub(crate) fn normalize_dashes(args: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
     let mut names = BTreeSet::new();
-    collect(command, &mut names, |_| true);
-    let mut behind = false;
+    collect_names(command, &mut names, |_| true);
+    let mut after_separator = false;
     let plain = |argument: OsString| {
-        behind |= argument == "--";
-        let flag = argument.to_str().filter(|_| !behind).and_then(input::typographic_flag);
+        after_separator |= argument == "--";
+        let flag = argument.to_str().filter(|_| !after_separator).and_then(input::typographic_flag);
         let name = flag.and_then(|flag| flag.split('=').next()).filter(|name| names.contains(*name));
         match (flag, name) {
             (Some(flag), Some(name)) => format!("{}{flag}", if name.len() == 1 { "-" } else { "--" }).into(),
             _ => argument,
         }
     };
-    arguments.map(plain).collect()
+    args.map(plain).collect()
 }
 
 /// etcdctl's switches can have a value: `--prefix=true` becomes `--prefix`, and `--prefix=false` is dropped.
-pub(crate) fn plain_switches(arguments: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
+pub(crate) fn normalize_switches(args: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
     let mut switches = BTreeSet::new();
-    collect(command, &mut switches, |argument| matches!(argument.get_action(), ArgAction::SetTrue));
+    collect_names(command, &mut switches, |argument| matches!(argument.get_action(), ArgAction::SetTrue));
     let mut plain = Vec::new();
-    let mut behind = false;
-    for argument in arguments {
-        behind |= argument == "--";
+    let mut after_separator = false;
+    for argument in args {
+        after_separator |= argument == "--";
         let text = String::from_utf8_lossy(argument.as_bytes());
         let switch = text.strip_prefix("--").and_then(|text| text.split_once('='));
-        let switch = switch.filter(|(name, _)| !behind && switches.contains(*name));
-        match switch.and_then(|(name, value)| Some((name, input::switch(value)?))) {
+        let switch = switch.filter(|(name, _)| !after_separator && switches.contains(*name));
+        match switch.and_then(|(name, value)| Some((name, input::parse_bool(value)?))) {
             Some((name, true)) => plain.push(format!("--{name}").into()),
             Some((_, false)) => {}
             None => plain.push(argument),
@@ -88,12 +88,12 @@ pub(crate) fn plain_switches(arguments: impl Iterator<Item = OsString>, command:
 }
 
 /// Adds the names of flags, long and short, without dashes.
-fn collect(command: &Command, names: &mut BTreeSet<String>, is_wanted: fn(&Arg) -> bool) {
+fn collect_names(command: &Command, names: &mut BTreeSet<String>, is_wanted: fn(&Arg) -> bool) {
     for argument in command.get_arguments().filter(|argument| is_wanted(argument)) {
         names.extend(argument.get_long().map(str::to_string));
         names.extend(argument.get_short().map(String::from));
     }
-    command.get_subcommands().for_each(|inner| collect(inner, names, is_wanted));
+    command.get_subcommands().for_each(|inner| collect_names(inner, names, is_wanted));
 }
 
 /// Makes the flags read `ETCDCTL_*` environment variables instead of `SOLDER_*`.

@@ -1,45 +1,29 @@
 //! The common part of all client commands: global flags, a client, and output.
 
-use std::{
-    ffi::OsString,
-    net::{SocketAddr, TcpStream},
-    os::unix::ffi::OsStrExt as _,
-    path::{Path, PathBuf},
-    str::FromStr,
-    sync::Arc,
-    time::Duration,
-};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, str::FromStr, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use clap::{Args, ValueEnum as _};
-use solder_base::{
-    input,
-    system::{is_own_address, served},
-    tls::{self, Trust},
-    types::{Bytes, KeyRange},
-};
-use solder_client::{
-    client::{Client, ClientError, Endpoint, Keepalive, Options, Security},
-    rpc::{MemberListResponse, RangeRequest, RangeResponse},
-};
+use solder_base::input;
+use solder_base::system::{is_own_address, local_server};
+use solder_base::tls::{self, Trust};
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::client::{Client, ClientError, Endpoint, Keepalive, Options, Security};
+use solder_client::rpc::{MemberListResponse, RangeRequest, RangeResponse};
 use solder_node::member::AccessUrl;
 
-use super::failure::is_unanswered;
-use crate::{
-    Answer, Failure, Format, Output, Status,
-    commands::cluster::{
-        login::{self, Login},
-        users,
-    },
-    output::print::Style,
-    store, values,
-};
+use super::error::needs_diagnosis;
+use crate::commands::cluster::login::{self, Login};
+use crate::commands::cluster::users;
+use crate::{CliError, Format, Output, Response, Status, output::print::Style, store, values};
 
 const HEADING: &str = "Client options";
 
 /// etcdctl's global flags. No argument of a command may have the name of one of these fields: it would replace the flag's value.
 #[derive(Args)]
-pub(crate) struct Globals {
+pub(crate) struct GlobalArgs {
     /// Client addresses of members, tried in turn [default: 127.0.0.1:2379, or where this board's server listens].
     #[arg(long, global = true, env = "SOLDER_ENDPOINTS", help_heading = HEADING)]
     endpoints: Vec<Endpoints>,
@@ -100,7 +84,7 @@ impl FromStr for Endpoints {
         if list.contains("/access/") || list.contains('#') {
             return Ok(Endpoints(AccessUrl::parse(list).and_then(|url| login::endpoints(&url))));
         }
-        let endpoints: Vec<Endpoint> = input::words(list).map(str::parse).collect::<Result<_, _>>()?;
+        let endpoints: Vec<Endpoint> = input::split_words(list).map(str::parse).collect::<Result<_, _>>()?;
         if endpoints.is_empty() {
             Err("it names no endpoint: write host:port or http://host:port".to_owned())
         } else {
@@ -109,7 +93,7 @@ impl FromStr for Endpoints {
     }
 }
 
-impl Globals {
+impl GlobalArgs {
     /// Builds the client options for these endpoints from the timeout flags.
     pub(crate) fn options(&self, endpoints: Vec<Endpoint>) -> Options {
         Options {
@@ -121,9 +105,9 @@ impl Globals {
     }
 
     /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the saved login.
-    fn secured(&self, login: Option<Login>) -> Result<Vec<Endpoint>, Failure> {
+    fn resolve_endpoints(&self, login: Option<Login>) -> Result<Vec<Endpoint>, CliError> {
         let given: Result<Vec<_>, _> = self.endpoints.iter().map(|list| list.0.clone()).collect();
-        let endpoints = given.map_err(Failure::bad_arguments)?.concat();
+        let endpoints = given.map_err(CliError::usage)?.concat();
         if !endpoints.iter().any(Endpoint::lacks_security) {
             return Ok(endpoints);
         }
@@ -140,22 +124,27 @@ impl Globals {
     }
 
     /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
-    fn authorization(&self) -> Result<Option<String>, Failure> {
+    fn authorization(&self) -> Result<Option<String>, CliError> {
         let user = self.credential.as_deref().map(|user| users::credential(user, self.password.as_deref()));
         Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
     }
 
-    /// Builds the TLS settings. `own` is a client certificate and key that override `--cert` and `--key`.
-    pub(crate) fn security(&self, trust: &Trust, own: Option<(&Path, &Path)>) -> Result<Security, String> {
-        let own = own.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
-        let own = own.map(|(cert, key)| Ok::<_, String>((tls::certificates(cert)?, tls::key(key)?)));
-        Security::new(trust, own.transpose()?, None)
+    /// Builds the TLS settings. `identity` is a client certificate and key that override `--cert` and `--key`.
+    pub(crate) fn security(
+        &self,
+        trust: &Trust,
+        identity: Option<(&Path, &Path)>,
+    ) -> Result<Security, String> {
+        let identity = identity.or(self.tls_cert.as_deref().zip(self.tls_key.as_deref()));
+        let identity = identity
+            .map(|(cert, key)| Ok::<_, String>((tls::read_certificates(cert)?, tls::read_private_key(key)?)));
+        Security::new(trust, identity.transpose()?, None)
     }
 
-    pub(crate) fn trust(&self) -> Result<Option<Trust>, Failure> {
+    pub(crate) fn trust(&self) -> Result<Option<Trust>, CliError> {
         match &self.cacert {
             _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
-            Some(path) => Ok(Some(Trust::Authorities(tls::certificates(path)?))),
+            Some(path) => Ok(Some(Trust::Authorities(tls::read_certificates(path)?))),
             None => Ok(None),
         }
     }
@@ -167,26 +156,30 @@ pub(crate) struct Session {
     login: Option<Login>,
     pub(crate) client: Client,
     pub(crate) style: Style,
-    pub(crate) globals: Globals,
+    pub(crate) globals: GlobalArgs,
     /// etcdctl mode: the binary was invoked as `etcdctl`, so commands send, print and accept only what etcdctl does.
     pub(crate) as_etcdctl: bool,
 }
 
 impl Session {
-    /// Chooses the endpoints and creates the client. If `asks_server`, fails when it is unclear which server to use.
-    pub(crate) fn new(globals: Globals, asks_server: bool, as_etcdctl: bool) -> Result<Session, Failure> {
-        let format = Format::from_str(input::bare(&globals.write_out), true).map_err(|_| {
+    /// Chooses the endpoints and creates the client. If `needs_server`, fails when it is unclear which server to use.
+    pub(crate) fn new(
+        globals: GlobalArgs,
+        needs_server: bool,
+        as_etcdctl: bool,
+    ) -> Result<Session, CliError> {
+        let format = Format::from_str(input::unquote(&globals.write_out), true).map_err(|_| {
             let what = "unsupported output format: write simple, json, table or fields";
-            Failure::new(Status::BadFeature, what)
+            CliError::new(Status::BadFeature, what)
         })?;
-        let found = if asks_server { Login::find()? } else { None };
+        let found = if needs_server { Login::load()? } else { None };
         let (endpoints, login) = match found {
-            found if !globals.endpoints.is_empty() => (globals.secured(found)?, None),
+            found if !globals.endpoints.is_empty() => (globals.resolve_endpoints(found)?, None),
             Some(found) => (found.endpoints()?, Some(found)),
-            None if asks_server => (vec![own_server()?], None),
-            None => (vec![endpoint(served::USUAL)?], None),
+            None if needs_server => (vec![local_server()?], None),
+            None => (vec![endpoint(local_server::DEFAULT_ADDRESS)?], None),
         };
-        let authorization = if asks_server { globals.authorization()? } else { None };
+        let authorization = if needs_server { globals.authorization()? } else { None };
         Ok(Session {
             login,
             client: Client::new(Options { authorization, ..globals.options(endpoints) }),
@@ -198,15 +191,16 @@ impl Session {
 
     /// Adds TLS settings to endpoints that members have published. Reuses this client's TLS settings if it has any, and
     /// otherwise uses the access token of the local board.
-    pub(crate) async fn reachable(&self, endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
+    pub(crate) async fn with_security(&self, endpoints: Vec<Endpoint>) -> Vec<Endpoint> {
         if !endpoints.iter().any(Endpoint::is_tls) {
             return endpoints;
         }
         let mut security = self.endpoints().iter().find_map(Endpoint::shared_security);
         if security.is_none()
-            && let Ok(own) = self.client.access_own().await
+            && let Ok(identity) = self.client.access_own().await
         {
-            security = AccessUrl::parse(&own.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
+            security =
+                AccessUrl::parse(&identity.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
         }
         let Some(security) = security else { return endpoints };
         endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect()
@@ -228,35 +222,35 @@ impl Session {
 
     /// Lists the members. Without a leader, returns the responding board's local view and prints a warning.
     pub(crate) async fn members(&self) -> Result<MemberListResponse, ClientError> {
-        let (list, is_own_view) = self.client.members().await?;
-        if is_own_view {
-            self.tell_own_view("members").await;
+        let (list, is_local_view) = self.client.members().await?;
+        if is_local_view {
+            self.warn_local_view("members").await;
         }
         Ok(list)
     }
 
     /// Adds a hint to a connection error if the endpoints come from `solder login`. The login may be long forgotten, or
     /// this machine may itself be a board.
-    pub(crate) fn tell_of_login(&self, mut failure: Failure) -> Failure {
+    pub(crate) fn add_login_hint(&self, mut error: CliError) -> CliError {
         if let Some(line) =
-            failure.line.as_mut().filter(|line| self.has_login() && line.contains("cannot connect"))
+            error.message.as_mut().filter(|line| self.has_login() && line.contains("cannot connect"))
         {
             line.push_str(" (the boards are those of `solder login`; `solder logout` forgets them, --endpoints names others)");
         }
-        failure
+        error
     }
 
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
-    pub(crate) async fn range(&self, range: KeyRange, what: &str) -> Result<RangeResponse, Failure> {
-        let request = store::at(range, 0);
+    pub(crate) async fn range(&self, range: KeyRange, what: &str) -> Result<RangeResponse, CliError> {
+        let request = store::range_at(range, 0);
         match self.client.range(&request).await {
-            Err(error) if is_unanswered(&error) => {
+            Err(error) if needs_diagnosis(&error) => {
                 let last_known = self.client.range(&RangeRequest { serializable: true, ..request }).await;
                 let last_known = last_known.map_err(|_| error)?;
-                self.tell_own_view(what).await;
+                self.warn_local_view(what).await;
                 Ok(last_known)
             }
-            answer => Ok(answer?),
+            response => Ok(response?),
         }
     }
 
@@ -269,68 +263,70 @@ impl Session {
 
     /// Runs a command. If it fails because the cluster did not respond or lacks voters, queries the endpoints and
     /// appends the diagnosis to the error.
-    pub(crate) async fn explained(
+    pub(crate) async fn run_diagnosed(
         &self,
-        command: impl Future<Output = Result<(), Failure>>,
-    ) -> Result<(), Failure> {
-        let failure = match command.await {
-            Err(failure) if failure.is_unanswered => failure,
+        command: impl Future<Output = Result<(), CliError>>,
+    ) -> Result<(), CliError> {
+        let error = match command.await {
+            Err(error) if error.needs_diagnosis => error,
             done => return done,
         };
-        let mut why = if failure.lacks_voters() { self.client.missing_voters().await } else { None };
-        if why.is_none() {
-            why = self.client.why().await.or_else(|| failure.early());
+        let mut reason = if error.lacks_voters() { self.client.missing_voters().await } else { None };
+        if reason.is_none() {
+            reason = self.client.why().await.or_else(|| error.too_early_hint());
         }
-        Err(match why {
-            Some(why) => failure.because(&why),
-            None => failure,
+        Err(match reason {
+            Some(reason) => error.with_cause(&reason),
+            None => error,
         })
     }
 
     /// Warns that the output is only one board's view, and why.
-    pub(crate) async fn tell_own_view(&self, what: &str) {
-        let why = self.client.why().await.unwrap_or_else(|| "the cluster did not answer in time".to_owned());
-        errln!("Warning: these are the {what} as this board itself knows them, which may be old: {why}");
+    pub(crate) async fn warn_local_view(&self, what: &str) {
+        let reason =
+            self.client.why().await.unwrap_or_else(|| "the cluster did not answer in time".to_owned());
+        errln!("Warning: these are the {what} as this board itself knows them, which may be old: {reason}");
     }
 
     /// Prints a response and flushes standard output.
-    pub(crate) fn print(&self, answer: &Answer<'_>) -> Result<(), Failure> {
-        Output::new().bytes(&self.style.render(answer)?);
+    pub(crate) fn print(&self, response: &Response<'_>) -> Result<(), CliError> {
+        Output::new().bytes(&self.style.render(response)?);
         Ok(())
     }
 
     /// Formats a key or value as a line, in hexadecimal with `--hex`.
-    pub(crate) fn text(&self, bytes: &[u8]) -> Vec<u8> {
+    pub(crate) fn format_line(&self, data: &[u8]) -> Vec<u8> {
         let mut line = Vec::new();
-        self.style.write_line(bytes, &mut line);
+        self.style.write_line(data, &mut line);
         line
     }
 }
 
 /// Finds the server on this board, which may listen on a non-default address or port.
-fn own_server() -> Result<Endpoint, Failure> {
-    const ANSWER_MAX: Duration = Duration::from_millis(500);
+fn local_server() -> Result<Endpoint, CliError> {
+    const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
     // Any user of this machine can announce an address, so only addresses of this machine count.
-    let is_here = |address: &SocketAddr| is_own_address(address.ip());
-    let others: Vec<SocketAddr> = served::find().into_iter().filter(is_here).collect();
-    let is_usual = others.is_empty() || TcpStream::connect_timeout(&served::USUAL, ANSWER_MAX).is_ok();
+    let is_local = |address: &SocketAddr| is_own_address(address.ip());
+    let others: Vec<SocketAddr> = local_server::find().into_iter().filter(is_local).collect();
+    let use_default = others.is_empty()
+        || TcpStream::connect_timeout(&local_server::DEFAULT_ADDRESS, CONNECT_TIMEOUT).is_ok();
     let address = match &others[..] {
-        _ if is_usual => served::USUAL,
+        _ if use_default => local_server::DEFAULT_ADDRESS,
         [one] => *one,
         several => {
             let several = Vec::from_iter(several.iter().map(ToString::to_string)).join(" or ");
             let message = format!("several servers run on this board: name one with --endpoints: {several}");
-            return Err(Failure::bad_arguments(message));
+            return Err(CliError::usage(message));
         }
     };
     endpoint(address)
 }
 
-fn endpoint(address: SocketAddr) -> Result<Endpoint, Failure> {
-    address.to_string().parse().map_err(Failure::bad_arguments)
+fn endpoint(address: SocketAddr) -> Result<Endpoint, CliError> {
+    address.to_string().parse().map_err(CliError::usage)
 }
 
 /// The raw bytes of an argument.
-pub(crate) fn bytes(argument: &OsString) -> Bytes {
+pub(crate) fn os_bytes(argument: &OsString) -> Bytes {
     argument.as_bytes().into()
 }

@@ -3,12 +3,10 @@
 use std::collections::VecDeque;
 
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::{
-    client::{Client, ClientError, Stream, equal},
-    rpc::{
-        self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest,
-        RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest, WatchResponse,
-    },
+use solder_client::client::{Client, ClientError, Stream, equal};
+use solder_client::rpc::{
+    self, Compare, CompareOperand, CompareTarget, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest,
+    RequestOp, ResponseHeader, StreamCall as _, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 
 /// The target size of a page. Value sizes are not known in advance, so pages start small and grow until they reach it.
@@ -22,7 +20,7 @@ pub(crate) const PERMISSION_DENIED: u32 = 7;
 pub(crate) const RESOURCE_EXHAUSTED: u32 = 8;
 
 /// A request to read `range` at `revision`, where 0 means the newest revision.
-pub(crate) fn at(range: KeyRange, revision: i64) -> RangeRequest {
+pub(crate) fn range_at(range: KeyRange, revision: i64) -> RangeRequest {
     RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
 }
 
@@ -46,7 +44,7 @@ pub(crate) async fn get(
     key: &Bytes,
     revision: i64,
 ) -> Result<Option<KeyValue>, ClientError> {
-    Ok(client.range(&at(KeyRange::single(key.clone()), revision)).await?.kvs.pop())
+    Ok(client.range(&range_at(KeyRange::single(key.clone()), revision)).await?.kvs.pop())
 }
 
 /// Grants a lease, and returns its ID.
@@ -67,7 +65,7 @@ pub(crate) fn delete(key: Bytes) -> RequestOp {
 }
 
 /// A condition that the key's mod revision is `revision`. With 0, the key must not exist.
-pub(crate) fn written_at(key: &Bytes, revision: i64) -> Compare {
+pub(crate) fn mod_revision_is(key: &Bytes, revision: i64) -> Compare {
     equal(key, CompareTarget::Mod, CompareOperand::ModRevision(revision))
 }
 
@@ -76,22 +74,27 @@ pub(crate) fn has_code(error: &ClientError, wanted: u32) -> bool {
 }
 
 /// Whether a retry can succeed, on another member or at a newer revision.
-pub(crate) fn may_pass(error: &ClientError) -> bool {
+pub(crate) fn is_retryable(error: &ClientError) -> bool {
     error.is_transient() || has_code(error, ClientError::OUT_OF_RANGE) || has_code(error, DEADLINE_EXCEEDED)
 }
 
 /// Iterates over a range in key order, at a single revision, with one page in memory at a time.
-pub(crate) struct Cursor<'a> {
+pub(crate) struct RangeCursor<'a> {
     client: &'a Client,
     request: RangeRequest,
     page: VecDeque<KeyValue>,
     has_more: bool,
 }
 
-impl<'a> Cursor<'a> {
-    pub(crate) fn new(client: &'a Client, request: RangeRequest) -> Cursor<'a> {
+impl<'a> RangeCursor<'a> {
+    pub(crate) fn new(client: &'a Client, request: RangeRequest) -> RangeCursor<'a> {
         let limit = if request.keys_only { PAGE_KEYS_MAX } else { PAGE_KEYS_FIRST };
-        Cursor { client, request: RangeRequest { limit, ..request }, page: VecDeque::new(), has_more: true }
+        RangeCursor {
+            client,
+            request: RangeRequest { limit, ..request },
+            page: VecDeque::new(),
+            has_more: true,
+        }
     }
 
     /// The revision that is read. It is known after the first `next`.
@@ -140,17 +143,17 @@ impl<'a> Cursor<'a> {
 
 /// Watches several ranges on one connection. Unlike `Watch`, it does not reconnect, because the next server may have
 /// different data, for example after a restore.
-pub(crate) struct Changes {
+pub(crate) struct ChangeStream {
     stream: Stream,
-    is_in_fragments: bool,
+    is_mid_revision: bool,
 }
 
-impl Changes {
+impl ChangeStream {
     pub(crate) async fn after(
         client: &Client,
         ranges: &[KeyRange],
         revision: i64,
-    ) -> Result<Changes, ClientError> {
+    ) -> Result<ChangeStream, ClientError> {
         let mut body = Vec::new();
         for range in ranges {
             let request =
@@ -158,24 +161,28 @@ impl Changes {
             rpc::encode_into(&WatchRequest::Create(request), &mut body);
         }
         let stream = client.led_stream(WatchRequest::TARGET.path, &body).await?;
-        Ok(Changes { stream, is_in_fragments: false })
+        Ok(ChangeStream { stream, is_mid_revision: false })
     }
 
     /// Returns the next message with events, or an empty message that ends a fragmented revision. Returns `None` if the
     /// required history was compacted. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<Option<WatchResponse>, ClientError> {
-        let why = loop {
+        let reason = loop {
             match self.stream.next::<WatchResponse>().await? {
                 Some(response) if response.compact_revision > 0 => return Ok(None),
                 Some(response) if response.canceled => break response.cancel_reason,
-                Some(response) if response.events.is_empty() && !self.is_in_fragments => {}
+                Some(response) if response.events.is_empty() && !self.is_mid_revision => {}
                 Some(response) => {
-                    self.is_in_fragments = response.fragment;
+                    self.is_mid_revision = response.fragment;
                     return Ok(Some(response));
                 }
                 None => break "the watch ended".to_owned(),
             }
         };
-        Err(ClientError::Broken { endpoint: self.stream.endpoint().to_string(), what: why, unknown: false })
+        Err(ClientError::Broken {
+            endpoint: self.stream.endpoint().to_string(),
+            what: reason,
+            unknown: false,
+        })
     }
 }

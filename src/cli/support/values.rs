@@ -1,23 +1,15 @@
 //! Value parsers for clap. They wrap `solder_base::input`, so that arguments are parsed in the same way as settings.
 
-use std::{
-    any::TypeId,
-    env,
-    ffi::{OsStr, OsString},
-    ops::RangeInclusive,
-    path::PathBuf,
-    time::Duration,
-};
+use std::ffi::{OsStr, OsString};
+use std::{any::TypeId, env, ops::RangeInclusive, path::PathBuf, time::Duration};
 
-use clap::{
-    Arg, Command,
-    builder::{OsStringValueParser, Resettable, TypedValueParser as _},
-};
+use clap::builder::{OsStringValueParser, Resettable, TypedValueParser as _};
+use clap::{Arg, Command};
 use solder_base::input;
 
 /// A number without a unit is in seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    input::duration(text, input::SECOND)
+    input::parse_duration(text, input::SECOND)
 }
 
 /// A duration that is not zero.
@@ -29,7 +21,7 @@ pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn boolean(text: &str) -> Result<bool, String> {
-    input::switch(text).ok_or_else(|| "it is neither true nor false".to_owned())
+    input::parse_bool(text).ok_or_else(|| "it is neither true nor false".to_owned())
 }
 
 /// A whole number of a type that `range` fits into.
@@ -37,16 +29,17 @@ pub(crate) fn integer<T: TryFrom<i64>>(
     range: RangeInclusive<i64>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static {
     move |text| {
-        let number = input::whole(text, range.clone())?;
+        let number = input::parse_integer(text, range.clone())?;
         T::try_from(number).map_err(|_| format!("{number} is too large"))
     }
 }
 
 /// Parses paths and numbers of `command` in the same way as settings, and ignores empty variables as they do.
-pub(crate) fn read_as_settings(command: Command) -> Command {
-    let path = |text: OsString| input::path(text, input::home().as_deref());
-    let is_empty =
-        |name: &OsStr| env::var_os(name).is_some_and(|text| input::bare(&text.to_string_lossy()).is_empty());
+pub(crate) fn use_config_parsers(command: Command) -> Command {
+    let path = |text: OsString| input::expand_home(text, input::home().as_deref());
+    let is_empty = |name: &OsStr| {
+        env::var_os(name).is_some_and(|text| input::unquote(&text.to_string_lossy()).is_empty())
+    };
     let variable =
         |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
     let reader = |arg: Arg| match arg.get_value_parser().type_id() {
@@ -54,21 +47,21 @@ pub(crate) fn read_as_settings(command: Command) -> Command {
         kind if kind == TypeId::of::<i64>() => arg.value_parser(integer::<i64>(i64::MIN..=i64::MAX)),
         _ => arg,
     };
-    command.mut_args(variable).mut_args(reader).mut_subcommands(read_as_settings)
+    command.mut_args(variable).mut_args(reader).mut_subcommands(use_config_parsers)
 }
 
 /// Allows values that start with a dash, but only if some argument cannot be a flag, as in `put temp -5`. Otherwise a
 /// misspelt flag remains an error.
-pub(crate) fn allow_dashes(command: Command, arguments: &[OsString]) -> Command {
-    let before_separator = arguments.iter().take_while(|argument| *argument != "--");
+pub(crate) fn allow_dashes(command: Command, args: &[OsString]) -> Command {
+    let before_separator = args.iter().take_while(|argument| *argument != "--");
     if before_separator.filter_map(|argument| argument.to_str()).any(is_dashed_value) {
-        allow_all(command)
+        allow_hyphen_values(command)
     } else {
         command
     }
 }
 
-fn allow_all(command: Command) -> Command {
+fn allow_hyphen_values(command: Command) -> Command {
     let allow = |arg: Arg| {
         if arg.get_action().takes_values() && !arg.is_last_set() {
             arg.allow_hyphen_values(true)
@@ -76,7 +69,7 @@ fn allow_all(command: Command) -> Command {
             arg
         }
     };
-    command.mut_args(allow).mut_subcommands(allow_all)
+    command.mut_args(allow).mut_subcommands(allow_hyphen_values)
 }
 
 /// `-5`, `-`, `-----BEGIN`, `- a list`; but not `-w`, `--prefix` or `--lease=7`.

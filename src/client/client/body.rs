@@ -1,38 +1,38 @@
 //! Finds the end of an HTTP response body: by Content-Length, by chunked encoding, or when the connection closes.
 //! It works on byte slices and does no I/O.
 
-use solder_base::input::chunked::Chunked;
+use solder_base::input::chunked::ChunkedDecoder;
 
 /// How the end of a body is marked, and how far decoding has progressed.
 #[derive(Debug)]
 pub(super) enum Framing {
     /// The number of bytes that remain.
     Length(u64),
-    Chunked(Chunked),
+    Chunked(ChunkedDecoder),
     UntilClosed,
     Done,
 }
 
 /// What `Framing::next` found at the start of its input.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(super) enum Progress {
     /// `bytes` bytes were consumed. The last `data_bytes` of them are body data.
-    Used { bytes: usize, data_bytes: usize },
+    Consumed { bytes: usize, data_bytes: usize },
     /// More input is needed.
-    More,
+    NeedMore,
     /// The body is complete.
     End,
 }
 
 impl Framing {
     /// Decodes the start of `input`. The caller must not pass consumed bytes again.
-    pub(super) fn next(&mut self, input: &[u8]) -> Result<Piece, &'static str> {
+    pub(super) fn next(&mut self, input: &[u8]) -> Result<Progress, &'static str> {
         let (bytes, data_bytes) = match self {
-            Framing::Done | Framing::Length(0) => return Ok(Piece::End),
-            _ if input.is_empty() => return Ok(Piece::More),
-            Framing::Length(left) => {
-                let bytes = usize::try_from(*left).unwrap_or(usize::MAX).min(input.len());
-                *left -= bytes as u64;
+            Framing::Done | Framing::Length(0) => return Ok(Progress::End),
+            _ if input.is_empty() => return Ok(Progress::NeedMore),
+            Framing::Length(remaining) => {
+                let bytes = usize::try_from(*remaining).unwrap_or(usize::MAX).min(input.len());
+                *remaining -= bytes as u64;
                 (bytes, bytes)
             }
             Framing::UntilClosed => (input.len(), input.len()),
@@ -44,11 +44,11 @@ impl Framing {
                 (piece.consumed, piece.data.len())
             }
         };
-        Ok(Piece::Used { bytes, data_bytes })
+        Ok(Progress::Consumed { bytes, data_bytes })
     }
 
     /// Returns true if the connection can close now without truncating the body.
-    pub(super) fn may_end(&self) -> bool {
+    pub(super) fn allows_eof(&self) -> bool {
         matches!(self, Framing::UntilClosed | Framing::Done | Framing::Length(0))
     }
 }
@@ -59,17 +59,19 @@ mod tests {
 
     /// Decodes input that arrives `step` bytes at a time. Returns the body and the number of bytes after it.
     fn decode(mut framing: Framing, bytes: &[u8], step: usize) -> Result<(Vec<u8>, usize), &'static str> {
-        let (mut body, mut at, mut come) = (Vec::new(), 0, 0);
+        let (mut body, mut at, mut received) = (Vec::new(), 0, 0);
         loop {
-            match framing.next(&bytes[at..come])? {
-                Piece::Used { bytes: used, data_bytes } => {
+            match framing.next(&bytes[at..received])? {
+                Progress::Consumed { bytes: used, data_bytes } => {
                     at += used;
                     body.extend_from_slice(&bytes[at - data_bytes..at]);
                 }
-                Piece::End => return Ok((body, bytes.len() - at)),
-                Piece::More if come == bytes.len() && framing.may_end() => return Ok((body, 0)),
-                Piece::More if come == bytes.len() => return Err("cut off"),
-                Piece::More => come = bytes.len().min(come + step),
+                Progress::End => return Ok((body, bytes.len() - at)),
+                Progress::NeedMore if received == bytes.len() && framing.allows_eof() => {
+                    return Ok((body, 0));
+                }
+                Progress::NeedMore if received == bytes.len() => return Err("cut off"),
+                Progress::NeedMore => received = bytes.len().min(received + step),
             }
         }
     }
@@ -79,7 +81,7 @@ mod tests {
         let chunked = b"3;x=y\r\nabc\r\n0A\r\n0123456789\r\n0\r\nTrailer: 1\r\n\r\nnext";
         for step in 1..chunked.len() {
             assert_eq!(
-                decode(Framing::Chunked(Chunked::default()), chunked, step),
+                decode(Framing::Chunked(ChunkedDecoder::default()), chunked, step),
                 Ok((b"abc0123456789".to_vec(), 4)),
                 "{step}"
             );
@@ -96,19 +98,19 @@ mod tests {
     #[test]
     fn what_is_wrong_is_told() {
         assert_eq!(decode(Framing::Length(6), b"hello", 9), Err("cut off"));
-        assert_eq!(decode(Framing::Chunked(Chunked::default()), b"3\r\nabc", 9), Err("cut off"));
+        assert_eq!(decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabc", 9), Err("cut off"));
         assert_eq!(
-            decode(Framing::Chunked(Chunked::default()), b"3\r\nabcd\r\n", 99),
+            decode(Framing::Chunked(ChunkedDecoder::default()), b"3\r\nabcd\r\n", 99),
             Err("an invalid chunk")
         );
-        assert_eq!(decode(Framing::Chunked(Chunked::default()), b"x\r\n", 9), Err("an invalid chunk"));
+        assert_eq!(decode(Framing::Chunked(ChunkedDecoder::default()), b"x\r\n", 9), Err("an invalid chunk"));
         assert_eq!(
-            decode(Framing::Chunked(Chunked::default()), b"fffffffffffffffff\r\n", 99),
+            decode(Framing::Chunked(ChunkedDecoder::default()), b"fffffffffffffffff\r\n", 99),
             Err("an invalid chunk")
         );
         let endless = [b"0\r\n".to_vec(), vec![b'a'; 17 << 10]].concat();
         assert_eq!(
-            decode(Framing::Chunked(Chunked::default()), &endless, endless.len()),
+            decode(Framing::Chunked(ChunkedDecoder::default()), &endless, endless.len()),
             Err("an invalid chunk")
         );
     }

@@ -6,21 +6,21 @@ use crate::rpc::{self, Call, Condition, conditions::NO_LEADER};
 /// These methods keep the message types of version 0.1. New fields would break programs that name every field.
 impl Client {
     pub async fn member_list(&self, request: &rpc::MemberListRequest) -> Result<rpc::MemberListResponse> {
-        self.ask(rpc::MemberListRequest::TARGET, request).await
+        self.call_target(rpc::MemberListRequest::TARGET, request).await
     }
 
     pub async fn member_remove(
         &self,
         request: &rpc::MemberRemoveRequest,
     ) -> Result<rpc::MemberRemoveResponse> {
-        self.ask(rpc::MemberEndRequest::TARGET, request).await
+        self.call_target(rpc::MemberEndRequest::TARGET, request).await
     }
 
     pub async fn access_revoke(
         &self,
         request: &rpc::AccessRevokeRequest,
     ) -> Result<rpc::AccessRevokeResponse> {
-        self.ask(rpc::AccessEndRequest::TARGET, request).await
+        self.call_target(rpc::AccessEndRequest::TARGET, request).await
     }
 
     /// Derives the conditions from the status. etcd, and Solder up to 0.2.0, have no call for conditions.

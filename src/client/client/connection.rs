@@ -1,24 +1,15 @@
 //! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the next request.
 
-use std::{
-    future::poll_fn,
-    io,
-    net::TcpStream,
-    pin::Pin,
-    task::{Poll, ready},
-    time::Duration,
-};
+use std::task::{Poll, ready};
+use std::{future::poll_fn, io, net::TcpStream, pin::Pin, time::Duration};
 
 use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
 use rustix::net::sockopt;
 use solder_base::signal::within;
 
-use super::{
-    ClientError, Endpoint, Security,
-    body::{Framing, Piece},
-    wire::Wire,
-};
+use super::body::{Framing, Progress};
+use super::{ClientError, Endpoint, Security, transport::Transport};
 use crate::rpc::Kind;
 
 const HEAD_BYTES_MAX: usize = 64 * 1024;
@@ -48,18 +39,18 @@ pub(super) struct Request<'a> {
 
 /// The head of a response.
 #[derive(Debug)]
-pub(super) struct Head {
+pub(super) struct ResponseHead {
     pub(super) status: u16,
     retry_after_s: Option<u32>,
     framing: Framing,
-    keep: bool,
+    is_reusable: bool,
 }
 
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     /// The `Retry-After` header of the last response, if it had one.
     pub(super) retry_after_s: Option<u32>,
-    wire: Wire,
+    transport: Transport,
     /// Overrides the endpoint's `Authorization` header.
     pub(super) authorization: Option<String>,
     /// Received bytes that have not been parsed yet.
@@ -67,7 +58,7 @@ pub(super) struct Connection {
     /// The framing of the current response.
     framing: Framing,
     /// Can the connection be used for another request?
-    keep: bool,
+    is_reusable: bool,
 }
 
 impl Connection {
@@ -78,47 +69,54 @@ impl Connection {
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
         let open = async {
-            let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+            let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
             for address in endpoint.resolve().await? {
                 match Async::<TcpStream>::connect(address).await {
-                    Ok(socket) => return secured(endpoint, socket).await,
-                    Err(error) => last = error,
+                    Ok(socket) => return wrap_transport(endpoint, socket).await,
+                    Err(error) => last_error = error,
                 }
             }
-            Err(last)
+            Err(last_error)
         };
-        let wire = within(timeout, open)
+        let transport = within(timeout, open)
             .await
             .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "timed out"))??;
-        configure(wire.socket(), keepalive)?;
+        configure_socket(transport.socket(), keepalive)?;
         Ok(Connection {
             endpoint: endpoint.clone(),
             retry_after_s: None,
-            wire,
+            transport,
             authorization: None,
             input: Vec::new(),
             framing: Framing::Done,
-            keep: true,
+            is_reusable: true,
         })
     }
 
     /// Returns true if the connection can be reused: it is open and has no unexpected input.
-    pub(super) fn is_fresh(&mut self) -> bool {
-        self.keep && self.input.is_empty() && matches!(self.framing, Framing::Done) && self.wire.is_silent()
+    pub(super) fn can_reuse(&mut self) -> bool {
+        self.is_reusable
+            && self.input.is_empty()
+            && matches!(self.framing, Framing::Done)
+            && self.transport.is_idle()
     }
 
     /// The certificate chain that the server presented, in DER.
-    pub(super) fn shown(&self) -> Vec<Vec<u8>> {
-        self.wire.shown()
+    pub(super) fn peer_certificates(&self) -> Vec<Vec<u8>> {
+        self.transport.peer_certificates()
     }
 
     /// The error for a failure of this connection. If `kind` is `Write`, it says that the outcome is unknown.
-    pub(super) fn broken(&self, what: String, kind: Kind) -> ClientError {
-        ClientError::Broken { endpoint: self.endpoint.to_string(), what, unknown: kind == Kind::Write }
+    pub(super) fn broken(&self, problem: String, kind: Kind) -> ClientError {
+        ClientError::Broken {
+            endpoint: self.endpoint.to_string(),
+            what: problem,
+            unknown: kind == Kind::Write,
+        }
     }
 
     /// Sends a request and reads the head of its response.
-    pub(super) async fn ask(&mut self, request: &Request<'_>) -> io::Result<u16> {
+    pub(super) async fn send(&mut self, request: &Request<'_>) -> io::Result<u16> {
         let mut out =
             format!("{} {} HTTP/1.1\r\nHost: {}\r\n", request.method, request.path, self.endpoint.host());
         for (name, value) in request.headers {
@@ -136,16 +134,17 @@ impl Connection {
         out += "\r\n";
         let mut out = out.into_bytes();
         out.extend_from_slice(request.body);
-        self.wire.stream().write_all(&out).await?;
-        self.wire.stream().flush().await?;
+        self.transport.stream().write_all(&out).await?;
+        self.transport.stream().flush().await?;
         drop(out);
-        let head = self.head().await?;
-        (self.framing, self.keep, self.retry_after_s) = (head.framing, head.keep, head.retry_after_s);
+        let head = self.read_head().await?;
+        (self.framing, self.is_reusable, self.retry_after_s) =
+            (head.framing, head.is_reusable, head.retry_after_s);
         Ok(head.status)
     }
 
     /// Skips interim responses (`100 Continue`).
-    async fn head(&mut self) -> io::Result<Head> {
+    async fn read_head(&mut self) -> io::Result<ResponseHead> {
         loop {
             match parse_head(&self.input).map_err(malformed)? {
                 Some((used, head)) => {
@@ -161,20 +160,22 @@ impl Connection {
     }
 
     /// Appends the next piece of the body to `out`; false at its end. Cancel-safe.
-    pub(super) async fn body(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
+    pub(super) async fn read_chunk(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         let mut used = 0;
         let more = loop {
             match self.framing.next(&self.input[used..]).map_err(malformed) {
-                Ok(Piece::Used { bytes, data_bytes }) => {
+                Ok(Progress::Consumed { bytes, data_bytes }) => {
                     used += bytes;
                     out.extend_from_slice(&self.input[used - data_bytes..used]);
                 }
-                Ok(Piece::End) => break Ok(false),
-                Ok(Piece::More) if used > 0 => break Ok(true),
-                Ok(Piece::More) => match self.read_some().await {
-                    Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.framing.may_end() => {
+                Ok(Progress::End) => break Ok(false),
+                Ok(Progress::NeedMore) if used > 0 => break Ok(true),
+                Ok(Progress::NeedMore) => match self.read_some().await {
+                    Err(error)
+                        if error.kind() == io::ErrorKind::UnexpectedEof && self.framing.allows_eof() =>
+                    {
                         self.framing = Framing::Done;
-                        self.keep = false;
+                        self.is_reusable = false;
                     }
                     read => read?,
                 },
@@ -193,11 +194,11 @@ impl Connection {
 
     /// Allocates nothing while waiting, because a watch waits most of the time.
     async fn read_some(&mut self) -> io::Result<()> {
-        let Connection { wire, input, .. } = self;
+        let Connection { transport, input, .. } = self;
         let read = poll_fn(|context| {
-            let mut room = [0; READ_BYTES];
-            let bytes = ready!(Pin::new(wire.stream()).poll_read(context, &mut room))?;
-            input.extend_from_slice(&room[..bytes]);
+            let mut buffer = [0; READ_BYTES];
+            let bytes = ready!(Pin::new(transport.stream()).poll_read(context, &mut buffer))?;
+            input.extend_from_slice(&buffer[..bytes]);
             Poll::Ready(Ok::<_, io::Error>(bytes))
         });
         match read.await? {
@@ -207,20 +208,20 @@ impl Connection {
     }
 }
 
-async fn secured(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Result<Wire> {
+async fn wrap_transport(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Result<Transport> {
     if !endpoint.is_tls() {
-        return Ok(Wire::Plain(socket));
+        return Ok(Transport::Plain(socket));
     }
     let security = endpoint.security().ok_or_else(|| {
         io::Error::other(
             "https needs `solder login`, or the file of the server's CA certificate with --cacert",
         )
     })?;
-    Wire::secure(socket, endpoint.name(), security).await
+    Transport::connect_tls(socket, endpoint.name(), security).await
 }
 
 /// Disables Nagle's algorithm, and enables TCP keepalive to detect a dead server while the connection is idle.
-fn configure(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
+fn configure_socket(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     // The kernel takes whole seconds, at least 1.
@@ -233,7 +234,7 @@ fn configure(stream: &TcpStream, keepalive: Keepalive) -> io::Result<()> {
 }
 
 /// The head at the start of `input`, and its length; `None` while it is incomplete.
-fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
+fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, &'static str> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let used = match response.parse(input) {
@@ -255,11 +256,11 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, Head)>, &'static str> {
             None => Framing::UntilClosed,
         },
     };
-    let keep = !close && !matches!(framing, Framing::UntilClosed);
+    let is_reusable = !close && !matches!(framing, Framing::UntilClosed);
     // The date form of `Retry-After` is ignored, because a board's clock may not be set.
     let retry_after_s =
         header_value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
-    Ok(Some((used, Head { status, retry_after_s, framing, keep })))
+    Ok(Some((used, ResponseHead { status, retry_after_s, framing, is_reusable })))
 }
 
 fn header_value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a str> {
@@ -272,6 +273,6 @@ fn has_token(headers: &[httparse::Header<'_>], name: &str, token: &str) -> bool 
     header_value(headers, name).is_some_and(named)
 }
 
-fn malformed(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn malformed(problem: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, problem)
 }

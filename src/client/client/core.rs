@@ -1,23 +1,16 @@
 //! The client: chooses endpoints, and handles timeouts and retries.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
-use solder_base::{
-    signal,
-    types::{AuthError, Error, explained},
-};
+use solder_base::signal;
+use solder_base::types::{AuthError, Error, append_reason};
 
-use super::{
-    ClientError, Endpoint, Keepalive, Stream,
-    connection::{Connection, JSON, Request},
-    error::Result,
-};
+use super::connection::{Connection, JSON, Request};
+use super::{ClientError, Endpoint, Keepalive, Stream, error::Result};
 use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
 
 /// The endpoints, timeouts and limits of a `Client`.
@@ -51,7 +44,7 @@ impl Options {
 }
 
 /// etcd's request metadata that makes a call fail immediately if there is no leader.
-const WANTS_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
+const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
 /// The slowest link on which a bulk transfer does not time out.
 const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
@@ -60,7 +53,7 @@ const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
 pub struct Client {
     options: Options,
     /// If true, calls fail immediately when there is no leader, instead of waiting for one.
-    wants_leader: bool,
+    requires_leader: bool,
     /// The timeout of a call grows with the bytes that it transfers.
     is_bulk: bool,
     state: RefCell<State>,
@@ -70,28 +63,28 @@ struct State {
     /// The index of the endpoint to try first, normally the one that responded last.
     current: usize,
     /// The number of failovers: how often `current` has changed.
-    moves: u64,
+    failovers: u64,
     /// A connection that is kept open between calls.
     idle: Option<Connection>,
 }
 
 impl State {
-    fn ask_first(&mut self, place: usize) {
-        self.moves += u64::from(place != self.current);
-        self.current = place;
+    fn set_current(&mut self, index: usize) {
+        self.failovers += u64::from(index != self.current);
+        self.current = index;
     }
 }
 
 impl Client {
     pub fn new(options: Options) -> Client {
         assert!(!options.endpoints.is_empty(), "a client without endpoints");
-        let state = RefCell::new(State { current: 0, moves: 0, idle: None });
-        Client { options, wants_leader: false, is_bulk: false, state }
+        let state = RefCell::new(State { current: 0, failovers: 0, idle: None });
+        Client { options, requires_leader: false, is_bulk: false, state }
     }
 
     /// Returns a client with the same options whose calls fail immediately if the member knows of no leader.
     pub fn impatient(&self) -> Client {
-        Client { wants_leader: true, ..Client::new(self.options.clone()) }
+        Client { requires_leader: true, ..Client::new(self.options.clone()) }
     }
 
     /// Allows extra time for large requests and responses, so that they also get through a slow link.
@@ -103,7 +96,7 @@ impl Client {
     /// Returns a client with the same options that uses only this endpoint.
     pub fn of(&self, endpoint: &Endpoint) -> Client {
         let options = Options { endpoints: vec![endpoint.clone()], ..self.options.clone() };
-        Client { wants_leader: self.wants_leader, ..Client::new(options) }
+        Client { requires_leader: self.requires_leader, ..Client::new(options) }
     }
 
     pub fn options(&self) -> &Options {
@@ -113,97 +106,98 @@ impl Client {
     /// The number of failovers: how often the preferred endpoint has changed.
     #[doc(hidden)]
     pub fn moves(&self) -> u64 {
-        self.state.borrow().moves
+        self.state.borrow().failovers
     }
 
-    /// Fails over to the next endpoint. `moves` is the value that `moves()` returned before the failed call.
+    /// Fails over to the next endpoint. `failovers` is the value that `failovers()` returned before the failed call.
     ///
     /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two endpoints, a second
     /// failover would return to the failed endpoint.
-    pub(super) fn move_on(&self, moves: u64) {
+    pub(super) fn fail_over(&self, failovers: u64) {
         let mut state = self.state.borrow_mut();
-        if state.moves == moves {
+        if state.failovers == failovers {
             let next = (state.current + 1) % self.options.endpoints.len();
-            state.ask_first(next);
+            state.set_current(next);
             state.idle = None;
         }
     }
 
     /// Sends any non-streaming request, and returns its response.
     pub async fn call<C: Call>(&self, request: &C) -> Result<C::Response> {
-        self.ask(C::TARGET, request).await
+        self.call_target(C::TARGET, request).await
     }
 
-    pub(super) async fn ask<A: Message + Value>(
+    pub(super) async fn call_target<A: Message + Value>(
         &self,
         Target { path, kind, .. }: Target,
         message: &impl Value,
     ) -> Result<A> {
-        let (body, time) = (rpc::encode(message), self.options.command_timeout);
-        let headers: &[_] = if self.wants_leader { &[WANTS_LEADER] } else { &[] };
+        let (body, timeout) = (rpc::encode(message), self.options.command_timeout);
+        let headers: &[_] = if self.requires_leader { &[REQUIRE_LEADER] } else { &[] };
         let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
-        let goes_on = |error: &ClientError| match error {
+        let should_retry = |error: &ClientError| match error {
             // The write was rejected, so it is safe to repeat. The other boards may have space.
             ClientError::Refused { message, .. } if *message == Error::NoSpace.to_string() => true,
             error => kind == Kind::Read && error.is_transient(),
         };
-        let (connection, moves, answer) = self.ask_in_turn(&request, kind, time, goes_on).await?;
-        let decoded = rpc::decode(&answer)
+        let (connection, failovers, response) =
+            self.send_with_failover(&request, kind, timeout, should_retry).await?;
+        let decoded = rpc::decode(&response)
             .map_err(|error| connection.broken(format!("its answer is not understood: {error}"), Kind::Read));
         // Keep the connection for the next call, unless the client has failed over in the meantime.
         let mut state = self.state.borrow_mut();
-        if state.moves == moves {
+        if state.failovers == failovers {
             state.idle = Some(connection);
         }
         decoded
     }
 
-    /// Tries the endpoints in turn, and moves to the next one if `goes_on` returns true for the error. `time` is the
-    /// timeout per endpoint. Returns the connection, the value of `moves()` before the request, and the response body.
-    async fn ask_in_turn(
+    /// Tries the endpoints in turn, and moves to the next one if `should_retry` returns true for the error. `timeout` is the
+    /// timeout per endpoint. Returns the connection, the value of `failovers()` before the request, and the response body.
+    async fn send_with_failover(
         &self,
         request: &Request<'_>,
         kind: Kind,
-        time: Duration,
-        goes_on: impl Fn(&ClientError) -> bool,
+        timeout: Duration,
+        should_retry: impl Fn(&ClientError) -> bool,
     ) -> Result<(Connection, u64, Vec<u8>)> {
-        let (mut asked, mut failed) = (BTreeSet::new(), None);
+        let (mut attempted, mut last_error) = (BTreeSet::new(), None);
         loop {
-            let mut connection = match self.connect_but(&mut asked).await {
+            let mut connection = match self.connect_untried(&mut attempted).await {
                 Ok(connection) => connection,
                 // An error from an endpoint that accepted the connection is more useful than "unreachable".
-                Err(error) => return Err(failed.unwrap_or(error)),
+                Err(error) => return Err(last_error.unwrap_or(error)),
             };
-            let moves = self.moves();
-            let (begun, received) = (Instant::now(), Cell::new(0));
-            let late = async {
+            let failovers = self.moves();
+            let (started, received) = (Instant::now(), Cell::new(0));
+            let deadline = async {
                 let bulk_bytes = || if self.is_bulk { request.body.len() + received.get() } else { 0 };
                 let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
-                while let Some(rest) = time.saturating_add(extra()).checked_sub(begun.elapsed()) {
+                while let Some(rest) = timeout.saturating_add(extra()).checked_sub(started.elapsed()) {
                     Timer::after(rest).await;
                 }
                 Err(ClientError::DeadlineExceeded)
             };
-            match self.exchange(&mut connection, request, kind, &received).or(late).await {
-                Ok(answer) => return Ok((connection, moves, answer)),
-                Err(error) if goes_on(&error) && asked.len() < self.options.endpoints.len() => {
-                    failed = Some(error)
+            match self.exchange(&mut connection, request, kind, &received).or(deadline).await {
+                Ok(response) => return Ok((connection, failovers, response)),
+                Err(error) if should_retry(&error) && attempted.len() < self.options.endpoints.len() => {
+                    last_error = Some(error)
                 }
                 Err(error) => return Err(error),
             }
-            self.move_on(moves);
+            self.fail_over(failovers);
         }
     }
 
     /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may have side effects.
     pub async fn page(&self, method: &str, path: &str) -> Result<String> {
-        self.page_in_turn(method, path, self.options.command_timeout, |_| false).await
+        self.fetch_text(method, path, self.options.command_timeout, |_| false).await
     }
 
-    /// Like `page`, but fails over if an endpoint has no leader. `time` is the timeout per endpoint. A GET is retried
+    /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per endpoint. A GET is retried
     /// after any transient error. Other methods are retried only if the server rejected the request as unavailable.
-    pub async fn page_of_led(&self, method: &str, path: &str, time: Duration) -> Result<String> {
-        let goes_on = |error: &ClientError| match error {
+    pub async fn page_of_led(&self, method: &str, path: &str, timeout: Duration) -> Result<String> {
+        let should_retry = |error: &ClientError| match error {
             _ if method == "GET" => error.is_transient(),
             // A timeout has the same code, but the request may have taken effect.
             ClientError::Refused { code: ClientError::UNAVAILABLE, message } => {
@@ -211,24 +205,24 @@ impl Client {
             }
             _ => false,
         };
-        self.page_in_turn(method, path, time, goes_on).await
+        self.fetch_text(method, path, timeout, should_retry).await
     }
 
-    async fn page_in_turn(
+    async fn fetch_text(
         &self,
         method: &str,
         path: &str,
-        time: Duration,
-        goes_on: impl Fn(&ClientError) -> bool,
+        timeout: Duration,
+        should_retry: impl Fn(&ClientError) -> bool,
     ) -> Result<String> {
         let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
-        let (_, _, page) = self.ask_in_turn(&request, Kind::Write, time, goes_on).await?;
-        Ok(String::from_utf8_lossy(&page).into_owned())
+        let (_, _, text) = self.send_with_failover(&request, Kind::Write, timeout, should_retry).await?;
+        Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
     /// Returns the certificate chain of the first reachable endpoint, in DER.
     pub async fn certificates(&self) -> Result<Vec<Vec<u8>>> {
-        Ok(self.connect().await?.shown())
+        Ok(self.connect().await?.peer_certificates())
     }
 
     /// Opens a stream at the first reachable endpoint.
@@ -238,7 +232,7 @@ impl Client {
 
     /// Opens a stream that ends when the member loses its leader, so that the caller can fail over.
     pub async fn led_stream(&self, path: &str, body: &[u8]) -> Result<Stream> {
-        self.stream_with(path, &[WANTS_LEADER], body).await
+        self.stream_with(path, &[REQUIRE_LEADER], body).await
     }
 
     async fn stream_with(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Stream> {
@@ -246,7 +240,7 @@ impl Client {
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
         // No timeout here: etcd sends the response head with the first message, which may take a long time.
         let status =
-            connection.ask(&request).await.map_err(|error| connection.broken(reason(&error), Kind::Read))?;
+            connection.send(&request).await.map_err(|error| connection.broken(reason(&error), Kind::Read))?;
         if status == 200 {
             return Ok(Stream::new(connection, self.options.answer_bytes_max));
         }
@@ -255,7 +249,7 @@ impl Client {
         let body = signal::within(self.options.command_timeout, read)
             .await
             .ok_or(ClientError::DeadlineExceeded)??;
-        Err(refusal(status, connection.retry_after_s, &body))
+        Err(parse_error_response(status, connection.retry_after_s, &body))
     }
 
     async fn exchange(
@@ -266,44 +260,44 @@ impl Client {
         received: &Cell<usize>,
     ) -> Result<Vec<u8>> {
         let status =
-            connection.ask(request).await.map_err(|error| connection.broken(reason(&error), kind))?;
-        let answer = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
+            connection.send(request).await.map_err(|error| connection.broken(reason(&error), kind))?;
+        let response = read_body(connection, self.options.answer_bytes_max, kind, received).await?;
         match status {
-            200 => Ok(answer),
-            _ => Err(refusal(status, connection.retry_after_s, &answer)),
+            200 => Ok(response),
+            _ => Err(parse_error_response(status, connection.retry_after_s, &response)),
         }
     }
 
     /// The idle connection if it can still be used, or a new one to the first endpoint that accepts it.
     async fn connect(&self) -> Result<Connection> {
-        self.connect_but(&mut BTreeSet::new()).await
+        self.connect_untried(&mut BTreeSet::new()).await
     }
 
-    /// Like `connect`, but skips the endpoints in `asked` and adds those it tries. A call thus tries each only once.
-    async fn connect_but(&self, asked: &mut BTreeSet<usize>) -> Result<Connection> {
+    /// Like `connect`, but skips the endpoints in `attempted` and adds those it tries. A call thus tries each only once.
+    async fn connect_untried(&self, attempted: &mut BTreeSet<usize>) -> Result<Connection> {
         let idle = self.state.borrow_mut().idle.take();
         let first = self.state.borrow().current;
-        if let Some(connection) = idle.and_then(|mut idle| idle.is_fresh().then_some(idle)) {
-            asked.insert(first);
+        if let Some(connection) = idle.and_then(|mut idle| idle.can_reuse().then_some(idle)) {
+            attempted.insert(first);
             return Ok(connection);
         }
-        let mut tried = Vec::new();
-        for turn in 0..self.options.endpoints.len() {
-            let place = (first + turn) % self.options.endpoints.len();
-            if !asked.insert(place) {
+        let mut errors = Vec::new();
+        for offset in 0..self.options.endpoints.len() {
+            let index = (first + offset) % self.options.endpoints.len();
+            if !attempted.insert(index) {
                 continue;
             }
-            let endpoint = &self.options.endpoints[place];
+            let endpoint = &self.options.endpoints[index];
             match Connection::open(endpoint, self.options.dial_timeout, self.options.keepalive).await {
                 Ok(mut connection) => {
-                    self.state.borrow_mut().ask_first(place);
+                    self.state.borrow_mut().set_current(index);
                     connection.authorization.clone_from(&self.options.authorization);
                     return Ok(connection);
                 }
-                Err(error) => tried.push((endpoint.to_string(), reason(&error))),
+                Err(error) => errors.push((endpoint.to_string(), reason(&error))),
             }
         }
-        Err(ClientError::Unreachable(tried))
+        Err(ClientError::Unreachable(errors))
     }
 }
 
@@ -323,7 +317,7 @@ async fn read_body(
     received: &Cell<usize>,
 ) -> Result<Vec<u8>> {
     let mut body = Vec::new();
-    while connection.body(&mut body).await.map_err(|error| connection.broken(reason(&error), kind))? {
+    while connection.read_chunk(&mut body).await.map_err(|error| connection.broken(reason(&error), kind))? {
         received.set(body.len());
         if body.len() > bytes_max {
             return Err(ClientError::TooLarge { bytes_max });
@@ -333,12 +327,12 @@ async fn read_body(
 }
 
 /// Like `signal::within`, but reports a timeout as `DeadlineExceeded`. Only `solder mirror` uses it.
-pub async fn within<T>(time: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-    signal::within(time, work).await.ok_or(ClientError::DeadlineExceeded)?
+pub async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    signal::within(timeout, work).await.ok_or(ClientError::DeadlineExceeded)?
 }
 
 /// Converts an error response to a `ClientError`. Includes the server's message and retry delay, if present.
-fn refusal(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError {
+fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError {
     let mut failure = match rpc::decode::<rpc::StreamMessage<Failure>>(body) {
         Ok(rpc::StreamMessage { error: Some(failure), .. }) => failure,
         _ => rpc::decode(body).unwrap_or_default(),
@@ -353,20 +347,20 @@ fn refusal(status: u16, retry_after_s: Option<u32>, body: &[u8]) -> ClientError 
         let message = format!("the server answered {status}{wait}: {}", text.trim());
         return ClientError::Refused { code: 2, message };
     }
-    let told = if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
-    if let Some(why) = told.or(wait) {
-        failure.message = explained(&failure.message, &why);
+    let hint = if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
+    if let Some(why) = hint.or(wait) {
+        failure.message = append_reason(&failure.message, &why);
     }
-    failed(failure)
+    to_client_error(failure)
 }
 
 fn explanation(body: &[u8]) -> Option<String> {
-    let answer: serde_json::Value = serde_json::from_slice(body).ok()?;
-    let why = answer["explanation"].as_str().or(answer["error"]["explanation"].as_str());
+    let response: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let why = response["explanation"].as_str().or(response["error"]["explanation"].as_str());
     why.map(str::to_owned)
 }
 
-pub(super) fn failed(failure: Failure) -> ClientError {
+pub(super) fn to_client_error(failure: Failure) -> ClientError {
     ClientError::Refused { code: failure.code.unsigned_abs(), message: failure.message }
 }
 
@@ -376,16 +370,16 @@ mod tests {
 
     #[test]
     fn the_time_to_wait_is_told_once() {
-        let told = |status, wait, body: &str| refusal(status, wait, body.as_bytes()).to_string();
+        let hint = |status, wait, body: &str| parse_error_response(status, wait, body.as_bytes()).to_string();
         let text = "etcdserver: too many requests";
         let json = |more: &str| format!(r#"{{"error":"{text}","code":8,"message":"{text}"{more}}}"#);
         let why = "too many wrong passwords from 10.0.0.7: try again in 12 s";
         let explained = json(&format!(r#","explanation":"{why}""#));
-        assert_eq!(told(429, Some(12), &explained), format!("{text}: {why}"));
-        assert_eq!(told(429, Some(12), &json("")), format!("{text}: try again in 12 s"));
-        assert_eq!(told(429, None, &json("")), text);
+        assert_eq!(hint(429, Some(12), &explained), format!("{text}: {why}"));
+        assert_eq!(hint(429, Some(12), &json("")), format!("{text}: try again in 12 s"));
+        assert_eq!(hint(429, None, &json("")), text);
         assert_eq!(
-            told(503, Some(3), "down for a moment\n"),
+            hint(503, Some(3), "down for a moment\n"),
             "the server answered 503 (try again in 3 s): down for a moment"
         );
     }

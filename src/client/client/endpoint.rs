@@ -1,35 +1,31 @@
 //! Parses and resolves the client address of a member: `host:port`, `http://host:port`, `https://[::1]:2379`.
 
-use std::{
-    fmt,
-    net::{SocketAddr, ToSocketAddrs as _},
-    str::FromStr,
-    sync::Arc,
-};
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::{fmt, str::FromStr, sync::Arc};
 
 use solder_base::input;
 
 use super::Security;
 
-const PORT: u16 = 2379;
+const DEFAULT_PORT: u16 = 2379;
 
 /// The address of one member. It is displayed as the user wrote it.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
-    given: String,
+    original: String,
     host: String,
     port: u16,
     is_tls: bool,
     security: Option<Arc<Security>>,
     /// Fixed addresses to connect to, set by `at`. If empty, `host` is resolved.
-    places: Vec<SocketAddr>,
+    addresses: Vec<SocketAddr>,
 }
 
 /// Compares only the URL. TLS settings, credentials and fixed addresses are ignored.
 impl PartialEq for Endpoint {
     fn eq(&self, other: &Endpoint) -> bool {
-        (&self.given, &self.host, self.port, self.is_tls)
-            == (&other.given, &other.host, other.port, other.is_tls)
+        (&self.original, &self.host, self.port, self.is_tls)
+            == (&other.original, &other.host, other.port, other.is_tls)
     }
 }
 
@@ -57,8 +53,8 @@ impl Endpoint {
     }
 
     /// Makes the client connect to one of these addresses instead of resolving the host name.
-    pub fn at(self, places: Vec<SocketAddr>) -> Endpoint {
-        Endpoint { places, ..self }
+    pub fn at(self, addresses: Vec<SocketAddr>) -> Endpoint {
+        Endpoint { addresses, ..self }
     }
 
     /// Returns the TLS settings and credentials, for use with another endpoint of the same cluster.
@@ -81,8 +77,8 @@ impl Endpoint {
 
     /// Returns the addresses to connect to. A host name is resolved on a helper thread.
     pub async fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
-        if !self.places.is_empty() {
-            return Ok(self.places.clone());
+        if !self.addresses.is_empty() {
+            return Ok(self.addresses.clone());
         }
         let (host, port) = (self.host.clone(), self.port);
         if let Ok(ip) = host.parse() {
@@ -94,47 +90,47 @@ impl Endpoint {
 
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.given)
+        f.write_str(&self.original)
     }
 }
 
 impl FromStr for Endpoint {
     type Err = String;
 
-    fn from_str(given: &str) -> Result<Endpoint, String> {
-        let given = input::bare(given);
-        let (scheme, rest) = given.split_once("://").unwrap_or(("http", given));
+    fn from_str(original: &str) -> Result<Endpoint, String> {
+        let original = input::unquote(original);
+        let (scheme, rest) = original.split_once("://").unwrap_or(("http", original));
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
             "http" => false,
             "https" => true,
             _ => {
                 return Err(format!(
-                    "{given}: unknown scheme {scheme:?}: an endpoint is host:port, http://host:port or https://host:port"
+                    "{original}: unknown scheme {scheme:?}: an endpoint is host:port, http://host:port or https://host:port"
                 ));
             }
         };
         let authority = rest.strip_suffix('/').unwrap_or(rest);
-        let wrong = || format!("{given:?} is not an endpoint: write host:port or http://host:port");
-        let (host, port) = split(authority).ok_or_else(wrong)?;
-        let plain = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
+        let invalid = || format!("{original:?} is not an endpoint: write host:port or http://host:port");
+        let (host, port) = split_host_port(authority).ok_or_else(invalid)?;
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
         // `2379` alone would be the address 0.0.9.75.
-        if host.bytes().all(|byte| byte.is_ascii_digit()) || !host.chars().all(plain) {
-            return Err(wrong());
+        if host.bytes().all(|byte| byte.is_ascii_digit()) || !host.chars().all(is_allowed) {
+            return Err(invalid());
         }
-        let (given, host) = (given.to_owned(), host.to_owned());
-        Ok(Endpoint { given, host, port, is_tls, security: None, places: Vec::new() })
+        let (original, host) = (original.to_owned(), host.to_owned());
+        Ok(Endpoint { original, host, port, is_tls, security: None, addresses: Vec::new() })
     }
 }
 
 /// Host and port of `host`, `host:port`, `[v6]`, `[v6]:port`.
-fn split(authority: &str) -> Option<(&str, u16)> {
+fn split_host_port(authority: &str) -> Option<(&str, u16)> {
     let (host, rest) = match authority.strip_prefix('[') {
         Some(inner) => inner.split_once(']')?,
         None => authority.split_at(authority.find(':').unwrap_or(authority.len())),
     };
     match rest.strip_prefix(':') {
         Some(port) => Some((host, port.parse().ok()?)),
-        None if rest.is_empty() => Some((host, PORT)),
+        None if rest.is_empty() => Some((host, DEFAULT_PORT)),
         None => None,
     }
 }
@@ -143,8 +139,8 @@ fn split(authority: &str) -> Option<(&str, u16)> {
 mod tests {
     use super::*;
 
-    fn parsed(given: &str) -> String {
-        match given.parse::<Endpoint>() {
+    fn parsed(original: &str) -> String {
+        match original.parse::<Endpoint>() {
             Ok(endpoint) => format!("{} as {endpoint}", endpoint.host()),
             Err(error) => error,
         }
@@ -162,10 +158,10 @@ mod tests {
 
     #[test]
     fn what_is_none() {
-        for given in
+        for original in
             ["", "2379", "http://", "a:b", "a:70000", "a:1/v3", "::1", "a b", "a:1\r\nx", "[::1", "[::1]x"]
         {
-            assert!(parsed(given).contains("is not an endpoint"), "{given:?}: {}", parsed(given));
+            assert!(parsed(original).contains("is not an endpoint"), "{original:?}: {}", parsed(original));
         }
         assert_eq!(parsed("https://a:1"), "a:1 as https://a:1");
         assert!(parsed("ftp://a:1").contains("unknown scheme"));

@@ -9,8 +9,8 @@ use super::{Client, ClientError};
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.
-const THIRDS: u32 = 3;
-const PAUSE: Duration = Duration::from_millis(500);
+const RENEWALS_PER_TTL: u32 = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Keeps one lease alive for as long as `next` is called in a loop.
 pub struct KeepAlive<'a> {
@@ -27,9 +27,19 @@ impl<'a> KeepAlive<'a> {
         KeepAlive { client, lease, ends: None, next: None }
     }
 
-    /// For a lease that was just granted. `asked` is when the grant was requested.
-    pub(super) fn granted(client: &'a Client, lease: i64, asked: Instant, ttl: Duration) -> KeepAlive<'a> {
-        KeepAlive { client, lease, ends: asked.checked_add(ttl), next: asked.checked_add(ttl / THIRDS) }
+    /// For a lease that was just granted. `requested` is when the grant was requested.
+    pub(super) fn granted(
+        client: &'a Client,
+        lease: i64,
+        requested: Instant,
+        ttl: Duration,
+    ) -> KeepAlive<'a> {
+        KeepAlive {
+            client,
+            lease,
+            ends: requested.checked_add(ttl),
+            next: requested.checked_add(ttl / RENEWALS_PER_TTL),
+        }
     }
 
     /// The earliest time at which the lease can expire. `None` if it has not been renewed yet.
@@ -44,24 +54,24 @@ impl<'a> KeepAlive<'a> {
             Timer::at(next).await;
         }
         loop {
-            let (asked, moves) = (Instant::now(), self.client.moves());
-            match within(self.patience(asked), self.once())
+            let (requested, failovers) = (Instant::now(), self.client.moves());
+            match within(self.attempt_timeout(requested), self.once())
                 .await
                 .unwrap_or(Err(ClientError::DeadlineExceeded))
             {
                 Ok(response) if response.ttl <= 0 => return Ok(None),
                 Ok(response) => {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs());
-                    self.ends = asked.checked_add(ttl);
-                    self.next = asked.checked_add(ttl / THIRDS);
+                    self.ends = requested.checked_add(ttl);
+                    self.next = requested.checked_add(ttl / RENEWALS_PER_TTL);
                     return Ok(Some(response));
                 }
                 Err(error) if !error.is_transient() => return Err(error),
                 Err(error) => match self.ends {
-                    Some(ends) if asked < ends => {
+                    Some(ends) if requested < ends => {
                         log::debug!("keep-alive: {error}");
-                        self.client.move_on(moves);
-                        Timer::after(PAUSE).await;
+                        self.client.fail_over(failovers);
+                        Timer::after(RETRY_DELAY).await;
                     }
                     Some(_) => return Ok(None),
                     None => return Err(error),
@@ -71,9 +81,9 @@ impl<'a> KeepAlive<'a> {
     }
 
     /// The timeout for one attempt: half of the remaining TTL, which leaves time to try another endpoint.
-    fn patience(&self, now: Instant) -> Duration {
-        let left = self.ends.map(|ends| ends.saturating_duration_since(now) / 2);
-        left.map_or(Duration::MAX, |left| left.max(PAUSE))
+    fn attempt_timeout(&self, now: Instant) -> Duration {
+        let remaining = self.ends.map(|ends| ends.saturating_duration_since(now) / 2);
+        remaining.map_or(Duration::MAX, |remaining| remaining.max(RETRY_DELAY))
     }
 
     /// Renews the lease once, immediately. The response has a TTL of 0 if the lease does not exist.
@@ -81,7 +91,7 @@ impl<'a> KeepAlive<'a> {
         let request = rpc::encode(&LeaseKeepAliveRequest { id: self.lease });
         let exchange = async {
             let mut stream = self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
-            stream.next_of_endless("it did not answer").await
+            stream.next_or_fail("it did not answer").await
         };
         let timeout = self.client.options().command_timeout + self.client.options().dial_timeout;
         within(timeout, exchange).await.ok_or(ClientError::DeadlineExceeded)?

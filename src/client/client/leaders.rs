@@ -9,7 +9,7 @@ use super::{Client, ClientError, Stream};
 use crate::rpc::{self, LeaderRequest, LeaderResponse, StreamCall};
 
 /// The delay before trying another endpoint.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The successive leaders of an election. `Client::leaders` creates it.
 pub struct Leaders<'a> {
@@ -17,40 +17,40 @@ pub struct Leaders<'a> {
     request: Vec<u8>,
     stream: Option<Stream>,
     /// True once an endpoint has accepted the request. Until then, errors are returned instead of retried.
-    begun: bool,
+    is_established: bool,
     /// The key and mod revision that were returned last, to skip duplicates after a reconnect.
-    told: Option<(Bytes, i64)>,
+    last_leader: Option<(Bytes, i64)>,
 }
 
 impl<'a> Leaders<'a> {
     pub(super) fn new(client: &'a Client, name: &[u8]) -> Leaders<'a> {
         let request = rpc::encode(&LeaderRequest { name: name.into() });
-        Leaders { client, request, stream: None, begun: false, told: None }
+        Leaders { client, request, stream: None, is_established: false, last_leader: None }
     }
 
     /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
-            let moves = self.client.moves();
+            let failovers = self.client.moves();
             match self.attempt().await {
                 Ok(response) => {
-                    self.begun = true;
-                    let told = response.kv.as_ref().map(|kv| (kv.key.clone(), kv.mod_revision));
-                    if self.told != told {
-                        self.told = told;
+                    self.is_established = true;
+                    let leader = response.kv.as_ref().map(|kv| (kv.key.clone(), kv.mod_revision));
+                    if self.last_leader != leader {
+                        self.last_leader = leader;
                         return Ok(response);
                     }
                 }
                 Err(error) => {
                     // A server sends nothing while the election has no leader, so it may have accepted the request.
-                    self.begun |= matches!(error, ClientError::Broken { .. });
-                    if !self.begun || !error.is_transient() {
+                    self.is_established |= matches!(error, ClientError::Broken { .. });
+                    if !self.is_established || !error.is_transient() {
                         return Err(error);
                     }
                     log::debug!("election: {error}");
                     self.stream = None;
-                    self.client.move_on(moves);
-                    Timer::after(PAUSE).await;
+                    self.client.fail_over(failovers);
+                    Timer::after(RETRY_DELAY).await;
                 }
             }
         }
@@ -62,6 +62,6 @@ impl<'a> Leaders<'a> {
             self.stream = Some(self.client.led_stream(path, &self.request).await?);
         }
         let stream = self.stream.as_mut().expect("it was just opened");
-        stream.next_of_endless("the stream ended").await
+        stream.next_or_fail("the stream ended").await
     }
 }

@@ -21,30 +21,28 @@ mod calls;
 mod compat;
 mod connection;
 mod core;
+mod diagnose;
 mod endpoint;
 mod error;
 mod keepalive;
 mod leaders;
 mod plain;
 mod stream;
+mod transport;
 mod turn;
 mod watch;
-mod why;
-mod wire;
 
-pub use self::{
-    connection::Keepalive,
-    core::{Client, Options},
-    endpoint::Endpoint,
-    error::ClientError,
-    keepalive::KeepAlive,
-    leaders::Leaders,
-    plain::{PlainAnswer, PlainRequest, ask_plain, ask_status},
-    stream::Stream,
-    turn::Turn,
-    watch::Watch,
-    wire::Security,
-};
+pub use self::connection::Keepalive;
+pub use self::core::{Client, Options};
+pub use self::endpoint::Endpoint;
+pub use self::error::ClientError;
+pub use self::keepalive::KeepAlive;
+pub use self::leaders::Leaders;
+pub use self::plain::{PlainAnswer, PlainRequest, ask_plain, ask_status};
+pub use self::stream::Stream;
+pub use self::transport::Security;
+pub use self::turn::Turn;
+pub use self::watch::Watch;
 #[doc(hidden)]
 pub use self::{
     core::{reason, within},

@@ -5,14 +5,11 @@ use std::{io, time::Duration};
 
 use solder_base::signal::within;
 
-use super::{
-    Endpoint, Keepalive,
-    connection::{Connection, Request},
-    core::reason,
-};
+use super::connection::{Connection, Request};
+use super::{Endpoint, Keepalive, core::reason};
 
 /// The largest response.
-const ANSWER_BYTES_MAX: usize = 256 << 10;
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
 /// An HTTP request for `ask_plain`.
 #[derive(Clone, Copy, Debug)]
@@ -38,31 +35,36 @@ pub async fn ask_plain(
     timeout: Duration,
 ) -> Result<PlainAnswer, String> {
     let PlainRequest { method, path, content_type, body } = request;
-    let asked = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
-    let answered = within(timeout, async {
-        let (status, mut connection) = ask(endpoint, &asked, timeout).await?;
+    let http_request = Request { method, path, headers: &[], content_type, body: body.as_bytes() };
+    let exchange = within(timeout, async {
+        let (status, mut connection) = send(endpoint, &http_request, timeout).await?;
         let mut body = Vec::new();
-        while connection.body(&mut body).await? {
-            if body.len() > ANSWER_BYTES_MAX {
-                return Err(io::Error::other(format!("an answer of more than {ANSWER_BYTES_MAX} bytes")));
+        while connection.read_chunk(&mut body).await? {
+            if body.len() > RESPONSE_BYTES_MAX {
+                return Err(io::Error::other(format!("an answer of more than {RESPONSE_BYTES_MAX} bytes")));
             }
         }
         Ok(PlainAnswer { status, body })
     });
-    describe_error(answered.await, timeout).map_err(|error| format!("{endpoint}: {error}"))
+    describe_error(exchange.await, timeout).map_err(|error| format!("{endpoint}: {error}"))
 }
 
 /// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
     let headers = &[("Connection", "close")];
-    let asked = Request { method: "GET", path, headers, content_type: "", body: b"" };
-    describe_error(within(timeout, ask(endpoint, &asked, timeout)).await, timeout).map(|(status, _)| status)
+    let http_request = Request { method: "GET", path, headers, content_type: "", body: b"" };
+    describe_error(within(timeout, send(endpoint, &http_request, timeout)).await, timeout)
+        .map(|(status, _)| status)
 }
 
-async fn ask(endpoint: &Endpoint, request: &Request<'_>, timeout: Duration) -> io::Result<(u16, Connection)> {
+async fn send(
+    endpoint: &Endpoint,
+    request: &Request<'_>,
+    timeout: Duration,
+) -> io::Result<(u16, Connection)> {
     let keepalive = Keepalive { time: timeout, timeout };
     let mut connection = Connection::open(endpoint, timeout, keepalive).await?;
-    Ok((connection.ask(request).await?, connection))
+    Ok((connection.send(request).await?, connection))
 }
 
 /// Turns an I/O error, or a timeout (`None`), into an error message.

@@ -14,10 +14,8 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_base::{
-    signal::{Signal, returning, within},
-    types::{Bytes, KeyRange},
-};
+use solder_base::signal::{Signal, returning, within};
+use solder_base::types::{Bytes, KeyRange};
 
 use super::{Client, ClientError, KeepAlive};
 use crate::rpc::{
@@ -32,7 +30,7 @@ pub fn equal(key: &Bytes, target: CompareTarget, operand: CompareOperand) -> Com
 }
 
 /// The delay before trying another endpoint.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// One client's entry in the queue for a lock or an election.
 pub struct Turn<'a> {
@@ -40,12 +38,12 @@ pub struct Turn<'a> {
     lease: i64,
     ttl: Duration,
     /// When the lease was requested.
-    asked: Instant,
+    requested: Instant,
     queue: KeyRange,
     key: Bytes,
     value: Bytes,
     /// Raised when the lease was renewed after a failover to another endpoint.
-    moved: Signal,
+    failed_over: Signal,
 }
 
 impl<'a> Turn<'a> {
@@ -56,28 +54,28 @@ impl<'a> Turn<'a> {
         value: Bytes,
         ttl_s: i64,
     ) -> Result<Turn<'a>, ClientError> {
-        let asked = Instant::now();
+        let requested = Instant::now();
         let granted = client.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
         let (lease, ttl) = (granted.id, Duration::from_secs(granted.ttl.unsigned_abs()));
         let queue = KeyRange::prefix(&[name, b"/"].concat());
         let key = [&queue.key[..], format!("{lease:x}").as_bytes()].concat().into();
-        Ok(Turn { client, lease, ttl, asked, queue, key, value, moved: Signal::new() })
+        Ok(Turn { client, lease, ttl, requested, queue, key, value, failed_over: Signal::new() })
     }
 
     /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired or was revoked, or
     /// is about to expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {
-        let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.asked, self.ttl);
-        let mut known = self.client.moves();
+        let mut keep_alive = KeepAlive::granted(self.client, self.lease, self.requested, self.ttl);
+        let mut last_failovers = self.client.moves();
         loop {
             // Give up a tenth of the TTL early, so that the holder can stop before the next holder starts.
-            let last = keep_alive.ends().unwrap_or(self.asked) - self.ttl / 10;
-            let late = returning(Timer::at(last), Ok(None));
-            match or(keep_alive.next(), late).await {
+            let deadline = keep_alive.ends().unwrap_or(self.requested) - self.ttl / 10;
+            let timeout = returning(Timer::at(deadline), Ok(None));
+            match or(keep_alive.next(), timeout).await {
                 Ok(Some(_)) => {
-                    let moves = self.client.moves();
-                    if std::mem::replace(&mut known, moves) != moves {
-                        self.moved.raise();
+                    let failovers = self.client.moves();
+                    if std::mem::replace(&mut last_failovers, failovers) != failovers {
+                        self.failed_over.notify();
                     }
                 }
                 Ok(None) => return expired(),
@@ -89,15 +87,15 @@ impl<'a> Turn<'a> {
     /// Waits until the key is first in the queue. Returns a linearizable read of the key, with its create revision.
     pub async fn wait(&self) -> Result<RangeResponse, ClientError> {
         loop {
-            let moves = self.client.moves();
+            let failovers = self.client.moves();
             match self.attempt().await {
                 Ok(Some(held)) => return Ok(held),
                 // The key was deleted, but the lease still exists. Queue again at the end.
                 Ok(None) => {}
                 Err(error) if error.is_transient() => {
                     log::debug!("waiting for {}: {error}", self.key.escape_ascii());
-                    self.client.move_on(moves);
-                    Timer::after(PAUSE).await;
+                    self.client.fail_over(failovers);
+                    Timer::after(RETRY_DELAY).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -106,18 +104,18 @@ impl<'a> Turn<'a> {
 
     /// Queues the key and waits for all older keys. Returns `None` if the key was deleted in the meantime.
     async fn attempt(&self) -> Result<Option<RangeResponse>, ClientError> {
-        let created = self.enter().await?;
-        while let Some((before, revision)) = self.before(created).await? {
-            or(self.deleted(before, revision), self.elsewhere()).await?;
+        let created = self.enqueue().await?;
+        while let Some((ahead, revision)) = self.predecessor(created).await? {
+            or(self.wait_for_delete(ahead, revision), self.elsewhere()).await?;
         }
-        let own = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
-        let found = self.client.range(&own).await?;
-        let is_there = found.kvs.first().is_some_and(|kv| kv.create_revision == created);
-        Ok(is_there.then_some(found))
+        let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
+        let found = self.client.range(&request).await?;
+        let exists = found.kvs.first().is_some_and(|kv| kv.create_revision == created);
+        Ok(exists.then_some(found))
     }
 
     /// Creates the key if it does not exist, and returns its create revision.
-    async fn enter(&self) -> Result<i64, ClientError> {
+    async fn enqueue(&self) -> Result<i64, ClientError> {
         let key = self.key.clone();
         let value = self.value.clone();
         let put = PutRequest { key: key.clone(), value, lease: self.lease, ..PutRequest::default() };
@@ -134,7 +132,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Returns the key just ahead in the queue, and the revision of the read that found it.
-    async fn before(&self, created: i64) -> Result<Option<(KeyValue, i64)>, ClientError> {
+    async fn predecessor(&self, created: i64) -> Result<Option<(KeyValue, i64)>, ClientError> {
         let KeyRange { key, range_end } = self.queue.clone();
         let request = RangeRequest {
             key,
@@ -151,9 +149,9 @@ impl<'a> Turn<'a> {
         Ok(found.kvs.into_iter().next().map(|kv| (kv, revision)))
     }
 
-    async fn deleted(&self, before: KeyValue, revision: i64) -> Result<(), ClientError> {
+    async fn wait_for_delete(&self, ahead: KeyValue, revision: i64) -> Result<(), ClientError> {
         let mut watch = self.client.watch(WatchCreateRequest {
-            key: before.key,
+            key: ahead.key,
             start_revision: revision + 1,
             filters: vec![FilterType::NoPut],
             ..WatchCreateRequest::default()
@@ -173,7 +171,7 @@ impl<'a> Turn<'a> {
     /// Returns when the lease has been renewed after a failover to another endpoint.
     #[doc(hidden)]
     pub async fn elsewhere(&self) -> Result<(), ClientError> {
-        self.moved.raised().await;
+        self.failed_over.notified().await;
         Ok(())
     }
 
@@ -185,12 +183,12 @@ impl<'a> Turn<'a> {
     async fn revoke(&self) -> Result<(), ClientError> {
         let request = LeaseRevokeRequest { id: self.lease };
         loop {
-            let moves = self.client.moves();
+            let failovers = self.client.moves();
             match self.client.lease_revoke(&request).await {
                 Err(error) if error.is_transient() => {
                     log::debug!("giving up {}: {error}", self.key.escape_ascii());
-                    self.client.move_on(moves);
-                    Timer::after(PAUSE).await;
+                    self.client.fail_over(failovers);
+                    Timer::after(RETRY_DELAY).await;
                 }
                 Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) => return Ok(()),
                 done => return done.map(drop),

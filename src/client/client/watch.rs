@@ -19,8 +19,8 @@ use crate::rpc::{
     WatchProgressRequest, WatchRequest, WatchResponse,
 };
 
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// etcd's reason when it ends a watch that requires a leader.
 const NO_LEADER: &str = "no leader";
@@ -31,17 +31,17 @@ pub struct Watch<'a> {
     /// `start_revision` is the next revision that is needed; 0 until that is known.
     request: WatchCreateRequest,
     /// The number of events of that revision that were already returned.
-    told: usize,
+    delivered: usize,
     stream: Option<Stream>,
     /// The number of upcoming events to skip, because they were returned before the reconnect.
-    repeats: usize,
+    to_skip: usize,
     /// True once an endpoint has responded. Until then, connection errors are returned instead of retried.
-    begun: bool,
+    is_established: bool,
     /// Called with the reason, once each time the connection is lost.
-    lost: Option<fn(&ClientError)>,
+    on_disconnect: Option<fn(&ClientError)>,
     /// If true, send a progress request when the stream opens.
-    progress: bool,
-    pause: Duration,
+    wants_progress: bool,
+    retry_delay: Duration,
     seen: Seen,
 }
 
@@ -51,20 +51,20 @@ impl<'a> Watch<'a> {
         Watch {
             client,
             request,
-            told: 0,
+            delivered: 0,
             stream: None,
-            repeats: 0,
-            begun: false,
-            lost: None,
-            progress: false,
-            pause: PAUSE,
+            to_skip: 0,
+            is_established: false,
+            on_disconnect: None,
+            wants_progress: false,
+            retry_delay: RETRY_DELAY,
             seen: Seen::default(),
         }
     }
 
-    /// Makes the watch retry even if no endpoint is reachable at first. `lost` is called at the start of each outage.
-    pub fn patient(mut self, lost: fn(&ClientError)) -> Watch<'a> {
-        (self.begun, self.lost) = (true, Some(lost));
+    /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called at the start of each outage.
+    pub fn patient(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
+        (self.is_established, self.on_disconnect) = (true, Some(on_disconnect));
         self
     }
 
@@ -80,19 +80,21 @@ impl<'a> Watch<'a> {
     /// Fails with the code [`ClientError::HISTORY_CHANGED`] if the cluster was restored or replaced.
     pub async fn next(&mut self) -> Result<WatchResponse, ClientError> {
         loop {
-            let moves = self.client.moves();
+            let failovers = self.client.moves();
             match self.attempt().await {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
-                Err(error) if self.begun && error.is_transient() => {
+                Err(error) if self.is_established && error.is_transient() => {
                     log::debug!("watch: {error}: going on at revision {}", self.request.start_revision);
-                    if let Some(lost) = self.lost.filter(|_| self.pause == PAUSE) {
-                        lost(&error);
+                    if let Some(on_disconnect) =
+                        self.on_disconnect.filter(|_| self.retry_delay == RETRY_DELAY)
+                    {
+                        on_disconnect(&error);
                     }
                     self.stream = None;
-                    self.client.move_on(moves);
-                    Timer::after(self.pause).await;
-                    self.pause = (self.pause * 2).min(PAUSE_MAX);
+                    self.client.fail_over(failovers);
+                    Timer::after(self.retry_delay).await;
+                    self.retry_delay = (self.retry_delay * 2).min(RETRY_DELAY_MAX);
                 }
                 Err(error) => return Err(error),
             }
@@ -102,7 +104,7 @@ impl<'a> Watch<'a> {
     /// Requests a progress notification, which arrives unless an event comes first. HTTP/1.1 cannot send a request on
     /// an open stream, so this reopens the stream at the same revision.
     pub fn request_progress(&mut self) {
-        self.progress = true;
+        self.wants_progress = true;
         self.stream = None;
     }
 
@@ -110,42 +112,42 @@ impl<'a> Watch<'a> {
     async fn attempt(&mut self) -> Result<Option<WatchResponse>, ClientError> {
         if self.stream.is_none() {
             let mut body = rpc::encode(&WatchRequest::Create(self.request.clone()));
-            if self.progress {
+            if self.wants_progress {
                 rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
             }
             let stream = self.client.led_stream(WatchRequest::TARGET.path, &body).await?;
             self.seen.verify(&self.client.of(stream.endpoint()).impatient(), &self.request.key).await?;
             self.stream = Some(stream);
-            self.progress = false;
-            self.repeats = self.told;
+            self.wants_progress = false;
+            self.to_skip = self.delivered;
         }
         let stream = self.stream.as_mut().expect("it was just opened");
-        let mut response: WatchResponse = stream.next_of_endless("the watch ended").await?;
-        self.pause = PAUSE;
-        let again = response.created && std::mem::replace(&mut self.begun, true);
+        let mut response: WatchResponse = stream.next_or_fail("the watch ended").await?;
+        self.retry_delay = RETRY_DELAY;
+        let is_reconnect = response.created && std::mem::replace(&mut self.is_established, true);
         if response.canceled && response.cancel_reason.ends_with(NO_LEADER) {
             let message = response.cancel_reason;
             return Err(ClientError::Refused { code: ClientError::UNAVAILABLE, message });
         }
         let puts = response.events.iter().filter(|event| event.kind == EventType::Put);
         self.seen.note(response.header.as_ref(), puts.filter_map(|event| event.kv.as_ref()));
-        if self.pass_over(&mut response) {
+        if self.skip_duplicates(&mut response) {
             return Ok(None);
         }
         self.advance(&response);
-        Ok(if again && !response.canceled { None } else { Some(response) })
+        Ok(if is_reconnect && !response.canceled { None } else { Some(response) })
     }
 
     /// Removes the events that were already returned. Returns true if the message had only such events.
-    fn pass_over(&mut self, response: &mut WatchResponse) -> bool {
-        let known = self.repeats.min(response.events.len());
-        self.repeats -= known;
-        response.events.drain(..known);
-        if known == 0 || !response.events.is_empty() {
+    fn skip_duplicates(&mut self, response: &mut WatchResponse) -> bool {
+        let skipped = self.to_skip.min(response.events.len());
+        self.to_skip -= skipped;
+        response.events.drain(..skipped);
+        if skipped == 0 || !response.events.is_empty() {
             return false;
         }
         if !response.fragment {
-            (self.request.start_revision, self.told) = (self.request.start_revision + 1, 0);
+            (self.request.start_revision, self.delivered) = (self.request.start_revision + 1, 0);
         }
         true
     }
@@ -155,9 +157,9 @@ impl<'a> Watch<'a> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let last = response.events.last().map(revision_of);
         if let Some(last) = last.filter(|_| response.fragment) {
-            let told = response.events.iter().rev().take_while(|event| revision_of(event) == last).count();
-            let before = if last == self.request.start_revision { self.told } else { 0 };
-            (self.request.start_revision, self.told) = (last, before + told);
+            let count = response.events.iter().rev().take_while(|event| revision_of(event) == last).count();
+            let before = if last == self.request.start_revision { self.delivered } else { 0 };
+            (self.request.start_revision, self.delivered) = (last, before + count);
             return;
         }
         let needed = match last {
@@ -169,7 +171,7 @@ impl<'a> Watch<'a> {
             None => return,
         };
         if needed > self.request.start_revision {
-            (self.request.start_revision, self.told) = (needed, 0);
+            (self.request.start_revision, self.delivered) = (needed, 0);
         }
     }
 }
@@ -204,11 +206,11 @@ impl Seen {
             return Ok(());
         }
         let request = RangeRequest { key: readable_key.clone(), count_only: true, ..RangeRequest::default() };
-        let now = client.range(&request).await?.header.unwrap_or_default();
-        let why = if now.cluster_id != self.cluster_id {
-            format!("its ID changed from {:x} to {:x}", self.cluster_id, now.cluster_id)
-        } else if now.revision < self.revision {
-            format!("its revision went back from {} to {}", self.revision, now.revision)
+        let current = client.range(&request).await?.header.unwrap_or_default();
+        let reason = if current.cluster_id != self.cluster_id {
+            format!("its ID changed from {:x} to {:x}", self.cluster_id, current.cluster_id)
+        } else if current.revision < self.revision {
+            format!("its revision went back from {} to {}", self.revision, current.revision)
         } else if let Some(sample @ (key, revision, _)) = &self.sample {
             let request = RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
             match client.range(&request).await {
@@ -222,7 +224,7 @@ impl Seen {
             return Ok(());
         };
         let message =
-            format!("the watch cannot continue because the cluster was restored or replaced: {why}");
+            format!("the watch cannot continue because the cluster was restored or replaced: {reason}");
         Err(ClientError::Refused { code: ClientError::HISTORY_CHANGED, message })
     }
 }

@@ -7,11 +7,9 @@ use ::base64::{
 };
 use solder_base::types::Bytes;
 
-use super::{
-    Form,
-    proto::{Malformed, Wire},
-    scalar::{self, Scalar},
-};
+use super::Form;
+use super::proto::{Malformed, Wire};
+use super::scalar::{self, Scalar};
 
 const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
     // Go's decoder ignores unused bits at the end.
@@ -20,9 +18,9 @@ const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpo
 }
 
 static PADDED: GeneralPurpose = engine(&STANDARD, DecodePaddingMode::RequireCanonical);
-static BARE: GeneralPurpose = engine(&STANDARD, DecodePaddingMode::RequireNone);
+static UNPADDED: GeneralPurpose = engine(&STANDARD, DecodePaddingMode::RequireNone);
 static URL_PADDED: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::RequireCanonical);
-static URL_BARE: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::RequireNone);
+static URL_UNPADDED: GeneralPurpose = engine(&URL_SAFE, DecodePaddingMode::RequireNone);
 
 impl Scalar for Bytes {
     const KIND: &'static str = "bytes";
@@ -34,9 +32,9 @@ impl Scalar for Bytes {
         let url = bytes.iter().any(|byte| matches!(byte, b'-' | b'_'));
         let engine = match (url, bytes.len() % 4) {
             (false, 0) => &PADDED,
-            (false, _) => &BARE,
+            (false, _) => &UNPADDED,
             (true, 0) => &URL_PADDED,
-            (true, _) => &URL_BARE,
+            (true, _) => &URL_UNPADDED,
         };
         if bytes.iter().any(|byte| matches!(byte, b'\n' | b'\r')) {
             return decode(engine, text.replace(['\n', '\r'], "").as_bytes());
@@ -80,11 +78,11 @@ pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// The input bytes per chunk in `base64_pieces`. It is a multiple of three, so that only the last chunk is padded.
-const PIECE_BYTES: usize = 48 << 10;
+const CHUNK_BYTES: usize = 48 << 10;
 
 /// Encodes a large value as base64 in chunks, without quotes.
 pub fn base64_pieces(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    bytes.chunks(PIECE_BYTES).map(|piece| PADDED.encode(piece).into_bytes())
+    bytes.chunks(CHUNK_BYTES).map(|piece| PADDED.encode(piece).into_bytes())
 }
 
 #[cfg(test)]
@@ -118,7 +116,7 @@ mod tests {
 
     #[test]
     fn pieces_are_one_string() {
-        for len in [0, 1, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES + 2] {
+        for len in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES + 2] {
             let bytes: Vec<u8> = (0..len).map(|index| (index * 7) as u8).collect();
             let (mut whole, pieces) = (Vec::new(), base64_pieces(&bytes).collect::<Vec<_>>().concat());
             base64(&mut whole, &bytes);

@@ -2,10 +2,8 @@
 
 use serde::de::MapAccess;
 
-use super::{
-    Value,
-    message::{Field, Form, Message, MessageVisitor, SeenFields},
-};
+use super::Value;
+use super::message::{Field, Form, Message, MessageVisitor, SeenFields};
 
 message! {
     /// The body of an error response. etcd's current gateway sends `code` and `message`. Its previous gateway also sent

@@ -4,9 +4,8 @@ use std::iter::once;
 
 use solder_base::types::Bytes;
 
-use super::{
-    CompareResult, CompareTarget, SortOrder, SortTarget, base64, base64_pieces, member, proto::Writer,
-};
+use super::proto::Writer;
+use super::{CompareResult, CompareTarget, SortOrder, SortTarget, base64, base64_pieces, member};
 
 calls! {
     "/v3/kv/range" = Read KV.Range: RangeRequest => RangeResponse;

@@ -3,15 +3,11 @@
 
 use std::{borrow::Cow, cell::Cell, fmt, marker::PhantomData};
 
-use serde::{
-    Deserializer,
-    de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor},
-};
+use serde::Deserializer;
+use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::{
-    proto::{self, Malformed, Wire, Writer},
-    write,
-};
+use super::proto::{self, Malformed, Wire, Writer};
+use super::write;
 
 /// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
 pub trait Message: Default {
@@ -286,7 +282,7 @@ impl<T: Value + Default> Value for Vec<T> {
             Wire::Bytes(list) if T::IS_NUMBER => {
                 let mut rest = list.bytes;
                 while !rest.is_empty() {
-                    add(Wire::Number(proto::take_number(&mut rest)?))?;
+                    add(Wire::Number(proto::take_varint(&mut rest)?))?;
                 }
                 Ok(())
             }
@@ -296,7 +292,8 @@ impl<T: Value + Default> Value for Vec<T> {
 
     fn put_wire(&self, number: u32, out: &mut Writer) {
         if T::IS_NUMBER {
-            return out.nested(number, &|out| self.iter().for_each(|item| item.put_wire(proto::ITEM, out)));
+            return out
+                .nested(number, &|out| self.iter().for_each(|item| item.put_wire(proto::PACKED_ITEM, out)));
         }
         self.iter().for_each(|item| item.put_wire(number, out));
     }

@@ -1,11 +1,8 @@
 //! Encodes and decodes integer fields in JSON and protobuf.
 
-use super::{
-    Form,
-    proto::{Malformed, Wire},
-    scalar::{self, Number, Scalar},
-    write,
-};
+use super::proto::{Malformed, Wire};
+use super::scalar::{self, Number, Scalar};
+use super::{Form, write};
 
 /// Parses a JSON number that has an integer value: `10`, `1e1`, `10.0`, `-0`. Rejects a plus sign, a leading zero and
 /// whitespace.
@@ -18,18 +15,18 @@ fn parse(text: &str) -> Option<i128> {
         Some((mantissa, exponent)) => (mantissa, parse_exponent(exponent)?),
         None => (digits, 0),
     };
-    let (whole, fraction) = match mantissa.split_once('.') {
+    let (integer, fraction) = match mantissa.split_once('.') {
         Some((_, "")) => return None,
         Some(parts) => parts,
         None => (mantissa, ""),
     };
     let all_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-    let leading_zero = whole.len() > 1 && whole.starts_with('0');
-    if whole.is_empty() || leading_zero || !all_digits(whole) || !all_digits(fraction) {
+    let leading_zero = integer.len() > 1 && integer.starts_with('0');
+    if integer.is_empty() || leading_zero || !all_digits(integer) || !all_digits(fraction) {
         return None;
     }
     let magnitude =
-        scale(&[whole, fraction].concat(), exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?)?;
+        scale(&[integer, fraction].concat(), exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?)?;
     Some(if negative { -magnitude } else { magnitude })
 }
 

@@ -30,7 +30,7 @@ impl<'a> From<&'a [u8]> for Wire<'a> {
 const DEPTH_MAX: u8 = 128;
 
 /// A pseudo field number for the items of a packed list, which have no tag. No real field has the number 0.
-pub(super) const ITEM: u32 = 0;
+pub(super) const PACKED_ITEM: u32 = 0;
 
 /// Why protobuf decoding failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -64,12 +64,12 @@ pub(super) fn merge<M: Message>(message: &mut M, from: Nested<'_>) -> Result<(),
     }
     let mut rest = from.bytes;
     while !rest.is_empty() {
-        let tag = take_number(&mut rest)?;
+        let tag = take_varint(&mut rest)?;
         let (number, kind) = (u32::try_from(tag >> 3).map_err(|_| Malformed::Overflow)?, tag & 7);
         let wire = match kind {
-            0 => Wire::Number(take_number(&mut rest)?),
+            0 => Wire::Number(take_varint(&mut rest)?),
             2 => {
-                let bytes = usize::try_from(take_number(&mut rest)?).map_err(|_| Malformed::Cut)?;
+                let bytes = usize::try_from(take_varint(&mut rest)?).map_err(|_| Malformed::Cut)?;
                 Wire::Bytes(Nested { bytes: take(&mut rest, bytes)?, depth: from.depth + 1 })
             }
             // Skip fixed-size numbers, which only unknown fields can have.
@@ -95,7 +95,7 @@ fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], Malformed> {
 }
 
 /// Reads a varint: seven bits per byte, least significant first.
-pub(super) fn take_number(rest: &mut &[u8]) -> Result<u64, Malformed> {
+pub(super) fn take_varint(rest: &mut &[u8]) -> Result<u64, Malformed> {
     let mut number = 0;
     for (index, byte) in rest.iter().enumerate().take(10) {
         number |= u64::from(byte & 0x7f) << (7 * index);
@@ -134,7 +134,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn number(&mut self, mut number: u64) {
+    pub(super) fn put_varint(&mut self, mut number: u64) {
         let (mut bytes, mut len) = ([0; 10], 0);
         while number >= 0x80 {
             bytes[len] = number as u8 | 0x80;
@@ -145,14 +145,14 @@ impl Writer {
         self.put(&bytes[..=len]);
     }
 
-    /// Writes one field, even if it is zero. With `ITEM` as the field number, writes an item of a packed list.
+    /// Writes one field, even if it is zero. With `PACKED_ITEM` as the field number, writes an item of a packed list.
     pub fn field(&mut self, field: u32, wire: Wire<'_>) {
         match wire {
             Wire::Number(number) => {
-                if field != ITEM {
-                    self.number(u64::from(field) << 3);
+                if field != PACKED_ITEM {
+                    self.put_varint(u64::from(field) << 3);
                 }
-                self.number(number);
+                self.put_varint(number);
             }
             Wire::Bytes(value) => {
                 self.begin(field, value.bytes.len());
@@ -177,8 +177,8 @@ impl Writer {
 
     /// Writes the tag and length of a length-delimited field. The caller writes the payload next.
     pub fn begin(&mut self, field: u32, bytes: usize) {
-        self.number(u64::from(field) << 3 | 2);
-        self.number(bytes as u64);
+        self.put_varint(u64::from(field) << 3 | 2);
+        self.put_varint(bytes as u64);
     }
 
     /// Writes a nested message or a packed list, whose payload `write` produces.

@@ -13,7 +13,7 @@ use super::{Message, Value, message::ValueSeed};
 pub struct ParseError(String);
 
 impl ParseError {
-    fn of(error: &serde_json::Error) -> ParseError {
+    fn from_json(error: &serde_json::Error) -> ParseError {
         let (line, column) = (error.line(), error.column());
         let text = error.to_string();
         let text = text.strip_suffix(&format!(" at line {line} column {column}")).unwrap_or(&text);
@@ -24,7 +24,7 @@ impl ParseError {
         })
     }
 
-    fn token(token: &[u8]) -> ParseError {
+    fn unexpected_token(token: &[u8]) -> ParseError {
         let token: String = String::from_utf8_lossy(token).chars().take(40).collect();
         ParseError(format!("proto: syntax error (line 1:1): unexpected token {token}"))
     }
@@ -53,12 +53,12 @@ impl<'a, M: Message + Value> Documents<'a, M> {
 
     fn read(&mut self) -> Result<M, ParseError> {
         if self.rest[0] != b'{' {
-            return Err(ParseError::token(first_token(self.rest)));
+            return Err(ParseError::unexpected_token(first_token(self.rest)));
         }
         let mut deserializer = Deserializer::from_slice(self.rest);
         let message = ValueSeed::<M>(PhantomData)
             .deserialize(&mut deserializer)
-            .map_err(|error| ParseError::of(&error))?;
+            .map_err(|error| ParseError::from_json(&error))?;
         self.rest = &self.rest[deserializer.into_iter::<serde::de::IgnoredAny>().byte_offset()..];
         Ok(message.unwrap_or_default())
     }

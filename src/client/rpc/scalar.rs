@@ -4,10 +4,8 @@ use std::{fmt, marker::PhantomData};
 
 use serde::de::{Deserializer, Error, Visitor};
 
-use super::{
-    Form, Value,
-    proto::{Malformed, Wire, Writer},
-};
+use super::proto::{Malformed, Wire, Writer};
+use super::{Form, Value};
 
 /// A JSON number as serde_json reports it.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +86,7 @@ impl<T: Scalar> Value for T {
 struct ScalarVisitor<T>(PhantomData<T>);
 
 /// Returns the converted value, or an error that quotes the JSON token if the conversion failed.
-fn given<T: Scalar, E: Error>(value: Option<T>, token: impl fmt::Debug) -> Result<Option<T>, E> {
+fn or_invalid<T: Scalar, E: Error>(value: Option<T>, token: impl fmt::Debug) -> Result<Option<T>, E> {
     match value {
         Some(value) => Ok(Some(value)),
         None => Err(E::custom(format_args!("invalid value for {} field: {token:.60?}", T::KIND))),
@@ -107,23 +105,23 @@ impl<T: Scalar> Visitor<'_> for ScalarVisitor<T> {
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<Self::Value, E> {
-        given(T::from_bool(value), value)
+        or_invalid(T::from_bool(value), value)
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<Self::Value, E> {
-        given(T::from_number(Number::Signed(value)), value)
+        or_invalid(T::from_number(Number::Signed(value)), value)
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<Self::Value, E> {
-        given(T::from_number(Number::Unsigned(value)), value)
+        or_invalid(T::from_number(Number::Unsigned(value)), value)
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Self::Value, E> {
-        given(T::from_number(Number::Float(value)), value)
+        or_invalid(T::from_number(Number::Float(value)), value)
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Self::Value, E> {
-        given(T::from_text(value), value)
+        or_invalid(T::from_text(value), value)
     }
 }
 

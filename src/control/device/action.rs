@@ -7,7 +7,7 @@ use solder_base::input;
 use super::Level;
 
 /// The maximum number of characters of a client's value that an error message quotes.
-const SHOWN_CHARS_MAX: usize = 40;
+const EXCERPT_CHARS_MAX: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Action {
@@ -22,18 +22,19 @@ pub enum Action {
 
 impl Action {
     /// Parses `on`, `40%`, `on for 10min` or `pulse`.
-    pub fn parse(given: &str) -> Result<Action, String> {
-        let text = input::bare(given).to_ascii_lowercase();
-        let Some((level, time)) = text.split_once(" for") else {
-            return if text == "pulse" { Ok(Action::Pulse) } else { parse_level(given).map(Action::Level) };
+    pub fn parse(raw: &str) -> Result<Action, String> {
+        let text = input::unquote(raw).to_ascii_lowercase();
+        let Some((level, duration)) = text.split_once(" for") else {
+            return if text == "pulse" { Ok(Action::Pulse) } else { parse_level(raw).map(Action::Level) };
         };
-        let time = input::duration(time, input::SECOND).map_err(|error| truncated(&error, 160))?;
+        let duration =
+            input::parse_duration(duration, input::SECOND).map_err(|error| truncated(&error, 160))?;
         match level {
             "pulse" | "toggle" => {
                 Err("only a level can have a duration: write for example on for 10min".into())
             }
-            _ if time.is_zero() => Err("the duration is zero: write for example on for 10min".to_owned()),
-            level => Ok(Action::Timed(parse_level(level)?, time)),
+            _ if duration.is_zero() => Err("the duration is zero: write for example on for 10min".to_owned()),
+            level => Ok(Action::Timed(parse_level(level)?, duration)),
         }
     }
 
@@ -46,16 +47,16 @@ impl Action {
 }
 
 /// Parses `on`, `off`, `1`, `high` or `40%`.
-pub fn parse_level(given: &str) -> Result<Level, String> {
-    let text = input::bare(given);
+pub fn parse_level(raw: &str) -> Result<Level, String> {
+    let text = input::unquote(raw);
     let is_on = match text.to_ascii_lowercase().as_str() {
         "high" | "active" => Some(true),
         "low" | "inactive" => Some(false),
-        _ => input::switch(text),
+        _ => input::parse_bool(text),
     };
-    let percent = || Level::percent(text.strip_suffix('%')?.trim().parse().ok()?);
+    let percent = || Level::from_percent(text.strip_suffix('%')?.trim().parse().ok()?);
     let level = is_on.map(Level::from).or_else(percent);
-    level.ok_or_else(|| format!("{:?} is no level: write on, off or for example 40%", shown(text)))
+    level.ok_or_else(|| format!("{:?} is no level: write on, off or for example 40%", excerpt(text)))
 }
 
 /// The pull resistor of a line.
@@ -70,8 +71,8 @@ pub enum Bias {
 
 impl Bias {
     /// Parses the command that makes a free line an input, such as `input` or `input pull-up`.
-    pub fn of_command(command: &str) -> Option<Bias> {
-        match input::bare(command).to_ascii_lowercase().as_str() {
+    pub fn from_command(command: &str) -> Option<Bias> {
+        match input::unquote(command).to_ascii_lowercase().as_str() {
             "input" => Some(Bias::AsIs),
             "input none" => Some(Bias::None),
             "input pull-up" => Some(Bias::PullUp),
@@ -82,8 +83,8 @@ impl Bias {
 }
 
 /// Shortens a client's value for an error message, because such messages are stored with the device's state.
-pub(super) fn shown(text: &str) -> String {
-    truncated(text, SHOWN_CHARS_MAX)
+pub(super) fn excerpt(text: &str) -> String {
+    truncated(text, EXCERPT_CHARS_MAX)
 }
 
 fn truncated(text: &str, chars_max: usize) -> String {

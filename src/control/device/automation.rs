@@ -13,7 +13,7 @@ use std::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 use solder_base::input;
 
-use super::{DeviceName, IfUnknown, Part, Window, Wire, action::shown, parse_level};
+use super::{DeviceName, IfUnknown, KeyPart, Window, Wire, action::excerpt, parse_level};
 
 /// Limits the work of finding the next change.
 const WINDOWS_MAX: usize = 24;
@@ -54,7 +54,7 @@ pub struct Gate {
 /// What a threshold or a schedule is doing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Progress {
+pub struct AutomationStatus {
     /// `on` or `off`.
     pub wants: String,
     /// The time or the sensor value of its next change. Empty if no change is expected.
@@ -65,15 +65,15 @@ pub struct Progress {
 
 impl Automation {
     /// Parses the value of a key `wire/...` or `schedule`.
-    pub fn parse(part: &Part, given: &str) -> Result<Automation, String> {
-        let (text, lower) = (input::bare(given), input::bare(given).to_ascii_lowercase());
+    pub fn parse(part: &KeyPart, raw: &str) -> Result<Automation, String> {
+        let (text, lower) = (input::unquote(raw), input::unquote(raw).to_ascii_lowercase());
         let (rule, gate) = match lower.find(" while ") {
             Some(at) => (&lower[..at], Some(Gate::parse(&text[at + " while ".len()..])?)),
             None => (&*lower, None),
         };
         let (is_paused, rule) = rule.strip_prefix("paused").map_or((false, rule), |rest| (true, rest.trim()));
-        let rule = if *part == Part::Schedule {
-            Rule::Schedule(input::bare(rule).split(';').map(Window::parse).collect::<Result<_, _>>()?)
+        let rule = if *part == KeyPart::Schedule {
+            Rule::Schedule(input::unquote(rule).split(';').map(Window::parse).collect::<Result<_, _>>()?)
         } else if rule.starts_with("below") || rule.starts_with("above") {
             Rule::Threshold(Threshold::parse(rule)?)
         } else {
@@ -91,7 +91,7 @@ impl Automation {
     }
 
     /// The devices that the automation in this key reads.
-    pub fn inputs<'a>(&'a self, part: &'a Part) -> impl Iterator<Item = &'a DeviceName> {
+    pub fn inputs<'a>(&'a self, part: &'a KeyPart) -> impl Iterator<Item = &'a DeviceName> {
         part.input().into_iter().chain(self.gate.iter().map(|gate| &gate.device))
     }
 }
@@ -113,26 +113,26 @@ impl fmt::Display for Automation {
 
 impl Gate {
     /// Parses `attic/window off`.
-    pub fn parse(given: &str) -> Result<Gate, String> {
-        let gate = input::bare(given).rsplit_once([' ', '=']).and_then(|(name, level)| {
+    pub fn parse(raw: &str) -> Result<Gate, String> {
+        let gate = input::unquote(raw).rsplit_once([' ', '=']).and_then(|(name, level)| {
             let level = parse_level(level).ok().filter(|level| *level == level.is_on().into())?;
-            Some(Gate { device: DeviceName::exact(name.trim_end_matches([' ', '=']))?, is_on: level.is_on() })
+            Some(Gate { device: DeviceName::parse(name.trim_end_matches([' ', '=']))?, is_on: level.is_on() })
         });
         gate.ok_or_else(|| {
-            format!("{:?} is not a condition: write for example 'attic/window off'", shown(given))
+            format!("{:?} is not a condition: write for example 'attic/window off'", excerpt(raw))
         })
     }
 }
 
 impl Threshold {
     /// Parses a limit such as `20`, `-18.5` or `20,5`.
-    pub fn parse_limit(given: &str) -> Result<f64, String> {
-        let digits = input::bare(given).replace('−', "-");
+    pub fn parse_limit(raw: &str) -> Result<f64, String> {
+        let digits = input::unquote(raw).replace('−', "-");
         // "1,000" may mean a thousand.
         let is_ambiguous = digits.split_once(',').is_some_and(|(_, fraction)| fraction.len() == 3);
         let number = digits.replace(',', ".").parse().ok().filter(|number: &f64| number.abs() < 1e15);
-        let wrong = || format!("{:?} is not a number: write for example 20 or 20.5", shown(given));
-        number.filter(|_| !is_ambiguous).ok_or_else(wrong)
+        let invalid = || format!("{:?} is not a number: write for example 20 or 20.5", excerpt(raw));
+        number.filter(|_| !is_ambiguous).ok_or_else(invalid)
     }
 
     /// Checks that there is a hysteresis, and that it points the right way.
@@ -156,15 +156,15 @@ impl Threshold {
     fn parse(text: &str) -> Result<Threshold, String> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let is_known = |name| ["below", "above", "until", "min-on", "min-off", "if-unknown"].contains(&name);
-        if let Some(wrong) = words.chunks(2).find(|pair| pair.len() < 2 || !is_known(pair[0])) {
+        if let Some(invalid) = words.chunks(2).find(|pair| pair.len() < 2 || !is_known(pair[0])) {
             return Err(format!(
                 "{:?} is not valid in a threshold: write for example below 20 until 21",
-                shown(wrong[0])
+                excerpt(invalid[0])
             ));
         }
-        let value = |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| shown(pair[1]));
+        let value = |name| words.chunks(2).find(|pair| pair[0] == name).map(|pair| excerpt(pair[1]));
         let time =
-            |name| value(name).map_or(Ok(Duration::ZERO), |text| input::duration(&text, input::SECOND));
+            |name| value(name).map_or(Ok(Duration::ZERO), |text| input::parse_duration(&text, input::SECOND));
         let end = value("until").map(|text| Threshold::parse_limit(&text)).transpose()?;
         Ok(Threshold {
             min_on: time("min-on")?,
@@ -175,7 +175,7 @@ impl Threshold {
     }
 
     /// Applies the hysteresis.
-    pub(super) fn demands(&self, value: f64, was_on: bool) -> bool {
+    pub(super) fn wants_on(&self, value: f64, was_on: bool) -> bool {
         let limit = if was_on { self.end } else { self.start };
         if self.is_below { value < limit } else { value > limit }
     }

@@ -12,7 +12,7 @@ impl BoardList {
     /// consumer of a line, so a name may be truncated. Returns nothing for the list of a later version.
     pub fn v0_1_devices(&self) -> impl Iterator<Item = (&str, &ListedLine)> {
         let lines = self.lines.iter().filter(|_| self.devices.is_none());
-        let devices = lines.filter_map(|line| Some((line.user.strip_prefix("solder ")?, line)));
+        let devices = lines.filter_map(|line| Some((line.consumer.strip_prefix("solder ")?, line)));
         devices.filter(|(name, _)| !name.is_empty())
     }
 

@@ -11,14 +11,14 @@ impl Level {
     pub const ON: Level = Level(1_000_000);
 
     /// Values above one million are clamped to "on".
-    pub fn millionths(millionths: u32) -> Level {
+    pub fn from_millionths(millionths: u32) -> Level {
         Level(millionths.min(Level::ON.0))
     }
 
     /// Returns `None` unless the percentage is between 0 and 100.
-    pub fn percent(percent: f64) -> Option<Level> {
+    pub fn from_percent(percent: f64) -> Option<Level> {
         let is_level = (0.0..=100.0).contains(&percent);
-        is_level.then(|| Level::millionths((percent * 10_000.0).round() as u32))
+        is_level.then(|| Level::from_millionths((percent * 10_000.0).round() as u32))
     }
 
     pub fn as_millionths(self) -> u32 {
@@ -39,7 +39,7 @@ impl Level {
         match text {
             "on" => Some(Level::ON),
             "off" => Some(Level::OFF),
-            text => Level::percent(text.strip_suffix('%')?.parse().ok()?),
+            text => Level::from_percent(text.strip_suffix('%')?.parse().ok()?),
         }
     }
 }
@@ -78,7 +78,7 @@ mod tests {
             (1_000_000, "on"),
             (u32::MAX, "on"),
         ] {
-            let level = Level::millionths(millionths);
+            let level = Level::from_millionths(millionths);
             assert_eq!(level.to_string(), text);
             assert_eq!(Level::parse(text), Some(level));
         }

@@ -12,18 +12,18 @@
 //! | `devices/kitchen/lamp/schedule` | an [`Automation`] | clients |
 //! | `devices/kitchen` | a [`BoardList`] | the board |
 //!
-//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`House`]
-//! combines the keys of all boards into the [`State`] that the CLI, the web UI and MQTT show.
+//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`DeviceRegistry`]
+//! combines the keys of all boards into the [`DeviceState`] that the CLI, the web UI and MQTT show.
 
 mod action;
 mod automation;
-mod closed;
 mod compat;
 pub mod controller;
-mod house;
 mod level;
 mod name;
 mod overview;
+mod protected;
+mod registry;
 pub mod remote;
 mod report;
 mod rules;
@@ -33,18 +33,16 @@ mod sun;
 pub mod txn;
 mod wire;
 
-pub use self::{
-    action::{Action, Bias, parse_level},
-    automation::{Automation, Gate, Progress, Rule, Threshold},
-    closed::{closed_to_delete, closed_to_write},
-    house::{Changed, House},
-    level::Level,
-    name::{DEVICES, DeviceName, Part},
-    overview::{BoardOverview, Overview},
-    report::{Answer, BoardList, Listed, ListedLine, Report, UNKNOWN, direction},
-    rules::{Failsafe, Interlock, Rules},
-    schedule::{Calendar, Days, TimeOfDay, Window},
-    state::{Health, Kind, Label, State, Wanted},
-    sun::{Location, SunEvent},
-    wire::{Gesture, IfUnknown, Trigger, Wire},
-};
+pub use self::action::{Action, Bias, parse_level};
+pub use self::automation::{Automation, AutomationStatus, Gate, Rule, Threshold};
+pub use self::level::Level;
+pub use self::name::{DEVICES, DeviceName, KeyPart};
+pub use self::overview::{BoardOverview, Overview};
+pub use self::protected::{protected_from_delete, protected_from_write};
+pub use self::registry::{ChangeSet, DeviceRegistry};
+pub use self::report::{BoardList, ListedDevice, ListedLine, Outcome, Report, UNKNOWN, direction};
+pub use self::rules::{Failsafe, Interlock, OutputRules};
+pub use self::schedule::{Calendar, Days, TimeOfDay, Window};
+pub use self::state::{DeviceKind, DeviceState, Health, Label, PendingLevel};
+pub use self::sun::{Location, SunEvent};
+pub use self::wire::{Gesture, IfUnknown, Trigger, Wire};

@@ -15,7 +15,7 @@ pub struct DeviceName {
 
 /// Identifies one of a device's keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Part {
+pub enum KeyPart {
     State,
     Set,
     /// The client that wrote `set`. Both keys are written in the same revision.
@@ -34,35 +34,35 @@ pub enum Part {
     Wire(DeviceName),
 }
 
-impl Part {
+impl KeyPart {
     pub fn is_automation(&self) -> bool {
-        matches!(self, Part::Schedule | Part::Wire(_))
+        matches!(self, KeyPart::Schedule | KeyPart::Wire(_))
     }
 
     pub fn input(&self) -> Option<&DeviceName> {
-        if let Part::Wire(input) = self { Some(input) } else { None }
+        if let KeyPart::Wire(input) = self { Some(input) } else { None }
     }
 
     /// The name of an automation in reports and saved states: its input, or `schedule`.
-    pub fn source(&self) -> String {
+    pub fn automation_id(&self) -> String {
         self.input().map_or("schedule".to_owned(), DeviceName::to_string)
     }
 
-    /// The inverse of [`Part::source`].
-    pub fn of_source(source: &str) -> Part {
-        DeviceName::exact(source).map_or(Part::Schedule, Part::Wire)
+    /// The inverse of [`KeyPart::automation_id`].
+    pub fn from_automation_id(source: &str) -> KeyPart {
+        DeviceName::parse(source).map_or(KeyPart::Schedule, KeyPart::Wire)
     }
 }
 
-const NAMED_PARTS: [(Part, &str); 8] = [
-    (Part::Set, "set"),
-    (Part::Asked, "asked"),
-    (Part::Press, "press"),
-    (Part::Reason, "reason"),
-    (Part::Info, "info"),
-    (Part::Saved, "saved"),
-    (Part::Label, "label"),
-    (Part::Schedule, "schedule"),
+const KEY_SUFFIXES: [(KeyPart, &str); 8] = [
+    (KeyPart::Set, "set"),
+    (KeyPart::Asked, "asked"),
+    (KeyPart::Press, "press"),
+    (KeyPart::Reason, "reason"),
+    (KeyPart::Info, "info"),
+    (KeyPart::Saved, "saved"),
+    (KeyPart::Label, "label"),
+    (KeyPart::Schedule, "schedule"),
 ];
 
 impl DeviceName {
@@ -71,15 +71,15 @@ impl DeviceName {
     }
 
     /// Parses exactly the form `kitchen/lamp`.
-    pub fn exact(text: &str) -> Option<DeviceName> {
+    pub fn parse(text: &str) -> Option<DeviceName> {
         let (board, name) = text.split_once('/')?;
-        let is_whole = !board.is_empty() && !name.is_empty() && !name.contains('/');
-        is_whole.then(|| DeviceName::new(board, name))
+        let is_valid = !board.is_empty() && !name.is_empty() && !name.contains('/');
+        is_valid.then(|| DeviceName::new(board, name))
     }
 
-    pub fn key(&self, part: &Part) -> Bytes {
-        let key = match (part, NAMED_PARTS.iter().find(|(known, _)| known == part)) {
-            (Part::Wire(input), _) => format!("{DEVICES}{self}/wire/{input}"),
+    pub fn key(&self, part: &KeyPart) -> Bytes {
+        let key = match (part, KEY_SUFFIXES.iter().find(|(known, _)| known == part)) {
+            (KeyPart::Wire(input), _) => format!("{DEVICES}{self}/wire/{input}"),
             (_, Some((_, suffix))) => format!("{DEVICES}{self}/{suffix}"),
             (_, None) => format!("{DEVICES}{self}"),
         };
@@ -87,14 +87,14 @@ impl DeviceName {
     }
 
     /// Returns `None` if the key does not belong to a device.
-    pub fn of_key(key: &[u8]) -> Option<(DeviceName, Part)> {
+    pub fn from_key(key: &[u8]) -> Option<(DeviceName, KeyPart)> {
         let path = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
         let (board, rest) = path.split_once('/')?;
         let (name, part) = match rest.split_once('/') {
-            None => (rest, Part::State),
-            Some((name, suffix)) => match NAMED_PARTS.iter().find(|(_, known)| *known == suffix) {
+            None => (rest, KeyPart::State),
+            Some((name, suffix)) => match KEY_SUFFIXES.iter().find(|(_, known)| *known == suffix) {
                 Some((part, _)) => (name, part.clone()),
-                None => (name, Part::Wire(DeviceName::exact(suffix.strip_prefix("wire/")?)?)),
+                None => (name, KeyPart::Wire(DeviceName::parse(suffix.strip_prefix("wire/")?)?)),
             },
         };
         (!board.is_empty() && !name.is_empty()).then(|| (DeviceName::new(board, name), part))
@@ -108,20 +108,20 @@ mod tests {
     #[test]
     fn keys_and_names() {
         let lamp = DeviceName::new("kitchen", "lamp");
-        let wire = Part::Wire(DeviceName::new("hall", "button"));
+        let wire = KeyPart::Wire(DeviceName::new("hall", "button"));
         for (part, key) in [
-            (Part::State, "devices/kitchen/lamp"),
-            (Part::Set, "devices/kitchen/lamp/set"),
-            (Part::Asked, "devices/kitchen/lamp/asked"),
-            (Part::Press, "devices/kitchen/lamp/press"),
-            (Part::Reason, "devices/kitchen/lamp/reason"),
-            (Part::Info, "devices/kitchen/lamp/info"),
-            (Part::Saved, "devices/kitchen/lamp/saved"),
-            (Part::Label, "devices/kitchen/lamp/label"),
+            (KeyPart::State, "devices/kitchen/lamp"),
+            (KeyPart::Set, "devices/kitchen/lamp/set"),
+            (KeyPart::Asked, "devices/kitchen/lamp/asked"),
+            (KeyPart::Press, "devices/kitchen/lamp/press"),
+            (KeyPart::Reason, "devices/kitchen/lamp/reason"),
+            (KeyPart::Info, "devices/kitchen/lamp/info"),
+            (KeyPart::Saved, "devices/kitchen/lamp/saved"),
+            (KeyPart::Label, "devices/kitchen/lamp/label"),
             (wire, "devices/kitchen/lamp/wire/hall/button"),
         ] {
             assert_eq!(lamp.key(&part)[..], *key.as_bytes());
-            assert_eq!(DeviceName::of_key(key.as_bytes()), Some((lamp.clone(), part)));
+            assert_eq!(DeviceName::from_key(key.as_bytes()), Some((lamp.clone(), part)));
         }
         for key in [
             "devices/kitchen",
@@ -131,7 +131,7 @@ mod tests {
             "devices/a/b/c",
             "devices/a/b/wire/c",
         ] {
-            assert_eq!(DeviceName::of_key(key.as_bytes()), None, "{key}");
+            assert_eq!(DeviceName::from_key(key.as_bytes()), None, "{key}");
         }
     }
 }

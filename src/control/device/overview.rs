@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Automation, BoardList, DeviceName, Gesture, House, Kind, ListedLine, Part, Rule, State, Window};
+use super::{
+    Automation, BoardList, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Gesture, KeyPart, ListedLine,
+    Rule, Window,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Overview {
     /// By `board/name`.
-    pub devices: BTreeMap<String, State>,
+    pub devices: BTreeMap<String, DeviceState>,
     pub boards: BTreeMap<String, BoardOverview>,
     /// One message for each dangling reference, such as a wire to a removed device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -36,20 +39,27 @@ pub struct BoardOverview {
 
 impl Overview {
     /// Checks that the devices of an automation exist and fit it, and that their boards can run it.
-    pub fn check(&self, output: &DeviceName, part: &Part, automation: &Automation) -> Result<(), String> {
+    pub fn check_automation(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        automation: &Automation,
+    ) -> Result<(), String> {
         let state = |name: &DeviceName| self.devices.get(&name.to_string());
         let kind = |name| state(name).map(|state| state.kind);
         let is_threshold = matches!(automation.rule, Rule::Threshold(_));
         if let Some(input) = part.input() {
             match (kind(input), kind(output)) {
-                (Some(Kind::Output), Some(Kind::Input | Kind::Sensor)) => Err(format!(
+                (Some(DeviceKind::Output), Some(DeviceKind::Input | DeviceKind::Sensor)) => Err(format!(
                     "{input} is an output and {output} an input: the input comes first, as in `solder gpio wire {output} {input}`"
                 )),
-                (Some(Kind::Output), _) => Err(format!("{input} is an output, so it cannot switch anything")),
-                (Some(Kind::Sensor), _) if !is_threshold => Err(format!(
+                (Some(DeviceKind::Output), _) => {
+                    Err(format!("{input} is an output, so it cannot switch anything"))
+                }
+                (Some(DeviceKind::Sensor), _) if !is_threshold => Err(format!(
                     "{input} is a sensor, so it needs a threshold: add for example --below 20 --until 21"
                 )),
-                (Some(Kind::Input), _) if is_threshold => {
+                (Some(DeviceKind::Input), _) if is_threshold => {
                     Err(format!("{input} is on or off, so it cannot have a threshold"))
                 }
                 (None, _) => Err(format!(
@@ -62,29 +72,34 @@ impl Overview {
             (None, _) => {
                 Err(format!("{output} is a free line: `solder gpio set {output} off` makes an output of it"))
             }
-            (Some(Kind::Input | Kind::Sensor), _) => {
+            (Some(DeviceKind::Input | DeviceKind::Sensor), _) => {
                 Err(format!("{output} is no output, so it cannot be switched"))
             }
-            (_, Some(gate)) if gate == output || matches!(kind(gate), None | Some(Kind::Sensor)) => {
+            (_, Some(gate)) if gate == output || matches!(kind(gate), None | Some(DeviceKind::Sensor)) => {
                 Err(format!("--while needs an input or another output, and {gate} is neither"))
             }
             _ => self.check_boards(output, part, automation),
         }
     }
 
-    fn check_boards(&self, output: &DeviceName, part: &Part, automation: &Automation) -> Result<(), String> {
+    fn check_boards(
+        &self,
+        output: &DeviceName,
+        part: &KeyPart,
+        automation: &Automation,
+    ) -> Result<(), String> {
         let board = |device: &DeviceName| self.boards.get(&device.board);
         let require = |device: &DeviceName, protocol, feature| {
-            let older = format!(
+            let too_old = format!(
                 "{} or this server runs an older version of Solder, which has no {feature}. Upgrade it first",
                 device.board
             );
-            if board(device).is_some_and(|board| board.protocol >= protocol) { Ok(()) } else { Err(older) }
+            if board(device).is_some_and(|board| board.protocol >= protocol) { Ok(()) } else { Err(too_old) }
         };
         match (&automation.rule, part.input()) {
             (Rule::Wire(wire), Some(input)) if wire.gesture != Gesture::Press => {
                 require(output, 2, "--on")?;
-                wire.gesture.slot().map_or(Ok(()), |_| require(input, 2, "--on"))
+                wire.gesture.counter_index().map_or(Ok(()), |_| require(input, 2, "--on"))
             }
             (Rule::Wire(_), _) if automation.is_paused => require(output, 2, "--pause"),
             (Rule::Wire(wire), _) => wire.if_unknown.map_or(Ok(()), |_| require(output, 1, "--if-unknown")),
@@ -105,11 +120,11 @@ impl Overview {
     }
 }
 
-impl House {
+impl DeviceRegistry {
     /// Tells why one of an output's automations cannot work, if it is invalid or reads a device that does not exist.
-    pub fn broken_automation(&self, state: &State) -> Option<String> {
-        let wires = state.wires.iter().map(|(input, text)| (Part::of_source(input), text));
-        wires.chain(state.schedule.iter().map(|text| (Part::Schedule, text))).find_map(|(part, text)| {
+    pub fn broken_automation(&self, state: &DeviceState) -> Option<String> {
+        let wires = state.wires.iter().map(|(input, text)| (KeyPart::from_automation_id(input), text));
+        wires.chain(state.schedule.iter().map(|text| (KeyPart::Schedule, text))).find_map(|(part, text)| {
             match Automation::parse(&part, text) {
                 Err(error) => Some(format!("an automation is ignored: {error}")),
                 // A plain wire may wait for its device.

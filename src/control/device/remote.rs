@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use solder_base::types::Revision;
 
-use super::{Answer, Level, Report, UNKNOWN};
+use super::{Level, Outcome, Report, UNKNOWN};
 
 /// How long a board may take to claim a command.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the result from a board of version 0.2.0 or older may still be in transit after a withdrawal.
-const GRACE: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The state machine of a client that has sent one command.
 pub struct RemoteCommand {
@@ -38,13 +38,13 @@ pub struct RemoteCommand {
 
 /// What the caller must do next.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Pass reports to [`RemoteCommand::answer`] for this long, then call [`RemoteCommand::timed_out`].
+pub enum NextStep {
+    /// Pass reports to [`RemoteCommand::outcome_in`] for this long, then call [`RemoteCommand::timed_out`].
     Wait(Duration),
     /// Withdraw the command, then call [`RemoteCommand::withdrawn`].
     Withdraw,
     /// The board has not answered.
-    GiveUp(Answer),
+    GiveUp(Outcome),
 }
 
 /// The result of an attempt to withdraw a command.
@@ -60,46 +60,55 @@ pub enum Withdrawal {
 
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
-    pub fn new(board: &str, revision: Revision, expected_state: Option<String>) -> (RemoteCommand, Step) {
+    pub fn new(board: &str, revision: Revision, expected_state: Option<String>) -> (RemoteCommand, NextStep) {
         let (board, has_tried_withdrawal) = (board.to_owned(), false);
-        (RemoteCommand { board, revision, expected_state, has_tried_withdrawal }, Step::Wait(CLAIM_TIMEOUT))
+        (
+            RemoteCommand { board, revision, expected_state, has_tried_withdrawal },
+            NextStep::Wait(CLAIM_TIMEOUT),
+        )
     }
 
     /// Returns the outcome of the command, if this report has it.
-    pub fn answer(&self, report: &Report) -> Option<Answer> {
+    pub fn outcome_in(&self, report: &Report) -> Option<Outcome> {
         let revision = self.revision.0.unsigned_abs();
         let Some(expected) = &self.expected_state else { return report.answers.get(&revision).cloned() };
         if report.set < revision {
             return None;
         }
         if !report.error.is_empty() {
-            return Some(Answer::Failed(report.error.clone()));
+            return Some(Outcome::Failed(report.error.clone()));
         }
         let state = &report.state;
         let differs = state == UNKNOWN || Level::parse(expected).is_some() && state != expected;
-        let replaced = || Answer::Failed(format!("it is {state}, because something else has switched it"));
-        report.wanted.is_empty().then(|| if differs { replaced() } else { Answer::Done })
+        let replaced = || Outcome::Failed(format!("it is {state}, because something else has switched it"));
+        report.wanted.is_empty().then(|| if differs { replaced() } else { Outcome::Done })
     }
 
-    pub fn timed_out(&mut self) -> Step {
-        if std::mem::replace(&mut self.has_tried_withdrawal, true) { self.give_up() } else { Step::Withdraw }
+    pub fn timed_out(&mut self) -> NextStep {
+        if std::mem::replace(&mut self.has_tried_withdrawal, true) {
+            self.give_up()
+        } else {
+            NextStep::Withdraw
+        }
     }
 
-    pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> Step {
+    pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> NextStep {
         match withdrawal {
-            Withdrawal::Unclaimed if self.expected_state.is_none() => Step::GiveUp(Answer::Failed(format!(
-                "{} did not respond within {} s, so the command was withdrawn",
-                self.board,
-                CLAIM_TIMEOUT.as_secs()
-            ))),
+            Withdrawal::Unclaimed if self.expected_state.is_none() => {
+                NextStep::GiveUp(Outcome::Failed(format!(
+                    "{} did not respond within {} s, so the command was withdrawn",
+                    self.board,
+                    CLAIM_TIMEOUT.as_secs()
+                )))
+            }
             // Version 0.2.0 and older act without claiming.
-            Withdrawal::Unclaimed => Step::Wait(GRACE),
-            Withdrawal::TooLate => Step::Wait(EXECUTION_TIMEOUT),
+            Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),
+            Withdrawal::TooLate => NextStep::Wait(EXECUTION_TIMEOUT),
             Withdrawal::Failed => self.give_up(),
         }
     }
 
-    fn give_up(&self) -> Step {
-        Step::GiveUp(Answer::Unknown(format!("{} did not confirm the command", self.board)))
+    fn give_up(&self) -> NextStep {
+        NextStep::GiveUp(Outcome::Unknown(format!("{} did not confirm the command", self.board)))
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 
-use super::{DEVICES, Progress};
+use super::{AutomationStatus, DEVICES};
 
 /// The state of a device whose board does not know its real state.
 pub const UNKNOWN: &str = "unknown";
@@ -20,7 +20,7 @@ pub struct Report {
     /// The state of the hardware: `on`, `off`, a percentage, a measurement, or `unknown`.
     pub state: String,
     #[serde(flatten)]
-    pub device: Listed,
+    pub device: ListedDevice,
     /// How often an input has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
@@ -32,16 +32,16 @@ pub struct Report {
     /// one of them.
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
-    /// After 0.2.0: the thresholds and the schedule of an output, by `Part::source`.
+    /// After 0.2.0: the thresholds and the schedule of an output, by `Part::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub progress: BTreeMap<String, Progress>,
+    pub progress: BTreeMap<String, AutomationStatus>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
     /// After 0.2.0: the results of commands, by their revision. Each result appears in at least one report.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub answers: BTreeMap<u64, Answer>,
+    pub answers: BTreeMap<u64, Outcome>,
     /// Since 0.2.0: the requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
@@ -79,7 +79,7 @@ impl Report {
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Answer {
+pub enum Outcome {
     Done,
     /// The command will never take effect.
     Failed(String),
@@ -89,18 +89,18 @@ pub enum Answer {
     Late,
 }
 
-impl From<Result<(), String>> for Answer {
-    fn from(result: Result<(), String>) -> Answer {
-        result.map_or_else(Answer::Failed, |()| Answer::Done)
+impl From<Result<(), String>> for Outcome {
+    fn from(result: Result<(), String>) -> Outcome {
+        result.map_or_else(Outcome::Failed, |()| Outcome::Done)
     }
 }
 
-impl Answer {
+impl Outcome {
     pub fn error(&self) -> Option<&str> {
         match self {
-            Answer::Done => None,
-            Answer::Failed(error) | Answer::Unknown(error) => Some(error),
-            Answer::Late => Some("the command arrived late, so it was dropped"),
+            Outcome::Done => None,
+            Outcome::Failed(error) | Outcome::Unknown(error) => Some(error),
+            Outcome::Late => Some("the command arrived late, so it was dropped"),
         }
     }
 }
@@ -120,7 +120,7 @@ pub struct BoardList {
     pub host: String,
     /// Since 0.2.0. `None` means that the board runs version 0.1, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub devices: Option<BTreeMap<String, Listed>>,
+    pub devices: Option<BTreeMap<String, ListedDevice>>,
     /// After 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
@@ -146,7 +146,7 @@ impl BoardList {
     }
 
     /// Returns the board's name if the key has the form `devices/<board>`.
-    pub fn board_of(key: &[u8]) -> Option<&str> {
+    pub fn board_from_key(key: &[u8]) -> Option<&str> {
         let board = std::str::from_utf8(key).ok()?.strip_prefix(DEVICES)?;
         (!board.is_empty() && !board.contains('/')).then_some(board)
     }
@@ -156,21 +156,21 @@ impl BoardList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ListedLine {
-    /// For example `GPIO17`. A line without a name uses its `place` instead.
+    /// For example `GPIO17`. A line without a name uses its `address` instead.
     pub name: String,
     /// The chip's label with the offset: `pinctrl-bcm2711:17`.
     #[serde(rename = "place")]
-    pub place: String,
+    pub address: String,
     pub direction: String,
     /// The consumer name of the program that holds the line. Empty if the line is free.
     #[serde(rename = "user")]
-    pub user: String,
+    pub consumer: String,
 }
 
 /// The static properties of a device. They appear both in its reports and in its board's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Listed {
+pub struct ListedDevice {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub unit: String,
     /// `input` or `output`.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Level;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct OutputRules {
     /// The level after a start, unless the output is restored.
     pub initial: Level,
     /// After a start, the output returns to the level that was last requested.
@@ -13,11 +13,11 @@ pub struct Rules {
     /// With `None`, the output keeps its level when the board loses the quorum.
     pub failsafe: Option<Failsafe>,
     /// The output goes off after this time.
-    pub on_max: Option<Duration>,
+    pub longest_on: Option<Duration>,
     pub interlock: Option<Interlock>,
     /// While the board is cut off, the output rejects commands from other machines. Their permissions may have been
     /// revoked.
-    pub is_shut_alone: bool,
+    pub wires_only_when_cut_off: bool,
     /// The output is momentary: "on" is a pulse of this length.
     pub pulse: Option<Duration>,
     /// The output is driven when Solder starts, even if its level has not changed.
@@ -39,26 +39,26 @@ pub struct Interlock {
     pub pause: Duration,
 }
 
-impl Default for Rules {
-    fn default() -> Rules {
-        Rules {
+impl Default for OutputRules {
+    fn default() -> OutputRules {
+        OutputRules {
             initial: Level::OFF,
             is_restored: true,
             failsafe: None,
-            on_max: None,
+            longest_on: None,
             interlock: None,
-            is_shut_alone: false,
+            wires_only_when_cut_off: false,
             pulse: None,
             runs_at_startup: true,
         }
     }
 }
 
-impl Rules {
+impl OutputRules {
     /// Returns an error message if the rules contradict each other.
-    pub fn check(&self) -> Result<(), &'static str> {
+    pub fn validate(&self) -> Result<(), &'static str> {
         let (fails_on, starts_on) = (self.safe_level().is_on(), self.initial.is_on());
-        Err(match (self.on_max, &self.interlock, self.pulse) {
+        Err(match (self.longest_on, &self.interlock, self.pulse) {
             // `longest-on` would switch the output off and the failsafe would switch it on again, forever.
             (Some(_), ..) if fails_on => {
                 "an output with a longest time on cannot have an 'on' as its failsafe"
@@ -80,12 +80,12 @@ impl Rules {
 
     /// Tells whether the output's safety always depends on a running process. It then goes to its safe level when
     /// Solder stops.
-    pub fn is_guarded(&self) -> bool {
-        self.failsafe.is_some() || self.on_max.is_some() || self.pulse.is_some()
+    pub fn needs_supervision(&self) -> bool {
+        self.failsafe.is_some() || self.longest_on.is_some() || self.pulse.is_some()
     }
 
     /// Tells whether the output resumes its level after a restart. Other outputs never switch on by catching up.
-    pub(super) fn restores(&self) -> bool {
-        self.is_restored && self.on_max.is_none() && self.interlock.is_none() && self.pulse.is_none()
+    pub(super) fn resumes_level(&self) -> bool {
+        self.is_restored && self.longest_on.is_none() && self.interlock.is_none() && self.pulse.is_none()
     }
 }

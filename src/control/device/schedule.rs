@@ -2,14 +2,11 @@
 
 use std::fmt;
 
-use jiff::{
-    Timestamp,
-    civil::Date,
-    tz::{AmbiguousOffset, TimeZone},
-};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::{Timestamp, civil::Date};
 use solder_base::input;
 
-use super::{Location, SunEvent, action::shown};
+use super::{Location, SunEvent, action::excerpt};
 
 const HOUR_S: i64 = 3600;
 const NOON_S: i64 = 12 * HOUR_S;
@@ -55,15 +52,15 @@ pub struct Days([bool; 7]);
 
 impl TimeOfDay {
     /// Parses `18:00`, `6:30pm`, `sunrise` or `sunset-30m`.
-    pub fn parse(given: &str) -> Result<TimeOfDay, String> {
-        let text = input::bare(given).to_ascii_lowercase().replace(' ', "").replace('−', "-");
+    pub fn parse(raw: &str) -> Result<TimeOfDay, String> {
+        let text = input::unquote(raw).to_ascii_lowercase().replace(' ', "").replace('−', "-");
         let time = match (text.strip_prefix("sunrise"), text.strip_prefix("sunset")) {
             (Some(offset), _) => parse_offset(offset).map(TimeOfDay::Sunrise),
             (_, Some(offset)) => parse_offset(offset).map(TimeOfDay::Sunset),
             _ => parse_clock(&text.replace("midnight", "0").replace("noon", "12")).map(TimeOfDay::Clock),
         };
         time.ok_or_else(|| {
-            let text = shown(given);
+            let text = excerpt(raw);
             format!(
                 "{text:?} is not a time of day: write for example 18:00, sunrise or sunset-30m (at most 6h)"
             )
@@ -75,7 +72,7 @@ impl TimeOfDay {
     }
 
     /// Returns the Unix time on this date. `None`: a window that starts or ends here does not open.
-    fn on(self, date: Date, calendar: &Calendar, is_start: bool) -> Option<i64> {
+    fn unix_time_on(self, date: Date, calendar: &Calendar, is_start: bool) -> Option<i64> {
         let (is_sunset, offset_s) = match self {
             TimeOfDay::Clock(seconds) => return local_time(date, seconds, &calendar.zone),
             TimeOfDay::Sunrise(offset_s) => (false, offset_s),
@@ -93,7 +90,7 @@ impl TimeOfDay {
 
 fn parse_offset(text: &str) -> Option<i64> {
     let Some(time) = text.strip_prefix(['+', '-']) else { return text.is_empty().then_some(0) };
-    let seconds = input::whole_seconds(input::duration(time, 60 * input::SECOND).ok()?);
+    let seconds = input::ceil_seconds(input::parse_duration(time, 60 * input::SECOND).ok()?);
     (seconds <= OFFSET_MAX_S).then_some(if text.starts_with('-') { -seconds } else { seconds })
 }
 
@@ -101,8 +98,8 @@ fn parse_clock(text: &str) -> Option<i64> {
     let half_day = text.strip_suffix("am").or(text.strip_suffix("pm"));
     let mut parts = half_day.unwrap_or(text).split([':', '.']);
     let hour = i64::from(parts.next()?.parse::<u8>().ok()?);
-    let sixtieths = |part: &str| part.parse::<u8>().ok().filter(|number| *number < 60 && part.len() == 2);
-    let after_hour = match parts.map(sixtieths).collect::<Option<Vec<u8>>>()?[..] {
+    let base_60 = |part: &str| part.parse::<u8>().ok().filter(|number| *number < 60 && part.len() == 2);
+    let after_hour = match parts.map(base_60).collect::<Option<Vec<u8>>>()?[..] {
         [] => 0,
         [minute] => 60 * i64::from(minute),
         [minute, second] => 60 * i64::from(minute) + i64::from(second),
@@ -146,10 +143,10 @@ impl Days {
     pub const ALL: Days = Days([true; 7]);
 
     /// Parses `mon-fri`, `sat,sun`, `weekends` or `daily`.
-    pub fn parse(given: &str) -> Result<Days, String> {
-        let wrong =
-            || format!("{:?} are not days of the week: write for example mon-fri or sat,sun", shown(given));
-        let text = input::bare(given).to_ascii_lowercase().replace('–', "-").replace(" - ", "-");
+    pub fn parse(raw: &str) -> Result<Days, String> {
+        let invalid =
+            || format!("{:?} are not days of the week: write for example mon-fri or sat,sun", excerpt(raw));
+        let text = input::unquote(raw).to_ascii_lowercase().replace('–', "-").replace(" - ", "-");
         let number = |name: &str| DAY_NAMES.iter().position(|day| name.len() >= 2 && day.starts_with(name));
         let mut days = [false; 7];
         for item in text.split([',', ' ']).filter(|item| !item.is_empty()) {
@@ -159,10 +156,10 @@ impl Days {
                 "weekend" | "weekends" => ("sat", "sun"),
                 _ => item.split_once('-').unwrap_or((item, item)),
             };
-            let (first, last) = number(first).zip(number(last)).ok_or_else(wrong)?;
+            let (first, last) = number(first).zip(number(last)).ok_or_else(invalid)?;
             (first..=first + (last + 7 - first) % 7).for_each(|day| days[day % 7] = true);
         }
-        if days.contains(&true) { Ok(Days(days)) } else { Err(wrong()) }
+        if days.contains(&true) { Ok(Days(days)) } else { Err(invalid()) }
     }
 }
 
@@ -180,12 +177,12 @@ impl fmt::Display for Days {
 
 impl Window {
     /// Parses `sunset-30m to 23:00 on mon-fri`.
-    pub fn parse(given: &str) -> Result<Window, String> {
-        let text = given.to_ascii_lowercase();
+    pub fn parse(raw: &str) -> Result<Window, String> {
+        let text = raw.to_ascii_lowercase();
         let (times, days) = text.split_once(" on ").unwrap_or((&text, "daily"));
-        let wrong =
-            || format!("{:?} is not a window: write for example 18:00 to 23:00 on mon-fri", shown(given));
-        let (from, to) = times.split_once(" to ").ok_or_else(wrong)?;
+        let invalid =
+            || format!("{:?} is not a window: write for example 18:00 to 23:00 on mon-fri", excerpt(raw));
+        let (from, to) = times.split_once(" to ").ok_or_else(invalid)?;
         Window::new(TimeOfDay::parse(from)?, TimeOfDay::parse(to)?, Days::parse(days)?)
     }
 
@@ -207,7 +204,7 @@ impl Window {
     }
 
     /// The start and end of the window that starts on this date.
-    fn on(&self, date: Date, calendar: &Calendar) -> Option<(i64, i64)> {
+    fn span_on(&self, date: Date, calendar: &Calendar) -> Option<(i64, i64)> {
         // "sunset to 21:00" must stay closed on a summer evening, instead of running until the next one.
         let crosses_midnight = match (self.from, self.to) {
             (TimeOfDay::Clock(start), TimeOfDay::Clock(end)) => end < start,
@@ -216,7 +213,8 @@ impl Window {
         };
         let end_date = if crosses_midnight { date.tomorrow().ok()? } else { date };
         let is_listed = self.days.0[date.weekday().to_monday_zero_offset() as usize];
-        let times = self.from.on(date, calendar, true).zip(self.to.on(end_date, calendar, false));
+        let times =
+            self.from.unix_time_on(date, calendar, true).zip(self.to.unix_time_on(end_date, calendar, false));
         times.filter(|(start, end)| is_listed && start < end)
     }
 }
@@ -237,15 +235,15 @@ impl Calendar {
         let mut state = (false, None);
         let dates =
             std::iter::successors(Some(self.zone.to_datetime(first).date()), |date| date.tomorrow().ok());
-        for (passed, date) in dates.take(SEARCH_DAYS).enumerate() {
-            spans.extend(windows.iter().filter_map(|window| window.on(date, self)));
+        for (day_index, date) in dates.take(SEARCH_DAYS).enumerate() {
+            spans.extend(windows.iter().filter_map(|window| window.span_on(date, self)));
             spans.sort_unstable();
             let extend = |end: i64, span: &(i64, i64)| if span.0 <= end { end.max(span.1) } else { end };
             let end = spans.iter().fold(now_s, extend);
             let next_start = spans.iter().map(|span| span.0).find(|start| *start > now_s);
             state = if end > now_s { (true, Some(end)) } else { (false, next_start) };
             // The windows of later dates start too late to matter.
-            if state.1.is_some_and(|change| change < now_s + (passed as i64 - 4) * DAY_S) {
+            if state.1.is_some_and(|change| change < now_s + (day_index as i64 - 4) * DAY_S) {
                 return state;
             }
         }

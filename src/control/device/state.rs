@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Level, Progress, report::UNKNOWN};
+use super::{AutomationStatus, Level, report::UNKNOWN};
 
 /// Longer texts do not fit on a screen. They are truncated when they are read, and the key keeps the full text.
 const LABEL_CHARS_MAX: usize = 80;
@@ -12,8 +12,8 @@ const LABEL_CHARS_MAX: usize = 80;
 /// A device as users see it: its report, combined with its label, its automations and any pending command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct State {
-    pub kind: Kind,
+pub struct DeviceState {
+    pub kind: DeviceKind,
     /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
@@ -41,7 +41,7 @@ pub struct State {
     pub reason: String,
     /// A requested level that the device does not have yet.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub wanted: Option<Wanted>,
+    pub wanted: Option<PendingLevel>,
     /// When the device entered this state, in UTC. Empty if its board did not know the time.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub since: String,
@@ -56,14 +56,14 @@ pub struct State {
     pub wires: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// What its thresholds and its schedule are doing, by `Part::source`.
+    /// What its thresholds and its schedule are doing, by `Part::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub progress: BTreeMap<String, Progress>,
+    pub progress: BTreeMap<String, AutomationStatus>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum DeviceKind {
     #[default]
     Input,
     Output,
@@ -86,7 +86,7 @@ pub enum Health {
 /// A requested level that an output does not have yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Wanted {
+pub struct PendingLevel {
     pub level: String,
     /// What requested the level. Empty if unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -132,10 +132,10 @@ impl Label {
     }
 }
 
-impl State {
+impl DeviceState {
     /// Returns `None` for a sensor, or if the state is unknown.
     pub fn level(&self) -> Option<Level> {
-        (self.kind != Kind::Sensor).then(|| Level::parse(&self.state)).flatten()
+        (self.kind != DeviceKind::Sensor).then(|| Level::parse(&self.state)).flatten()
     }
 
     pub fn is_known(&self) -> bool {

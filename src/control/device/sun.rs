@@ -32,8 +32,8 @@ pub enum SunEvent {
 
 impl Location {
     /// Parses `52.52, 13.40`.
-    pub fn parse(given: &str) -> Result<Location, String> {
-        let text = input::bare(given).replace('−', "-");
+    pub fn parse(raw: &str) -> Result<Location, String> {
+        let text = input::unquote(raw).replace('−', "-");
         let numbers = text.split([',', ' ', '°']).filter(|word| !word.is_empty()).map(str::parse::<f64>);
         match numbers.collect::<Result<Vec<_>, _>>().as_deref() {
             Ok(&[latitude, longitude]) if latitude.abs() <= 90.0 && longitude.abs() <= 180.0 => {
@@ -54,7 +54,7 @@ impl Location {
         let mut days = noon;
         // The sun moves during the day, so each round uses its position at the previous estimate.
         for _ in 0..3 {
-            let (declination, ahead_degrees) = position(days);
+            let (declination, ahead_degrees) = sun_position(days);
             let cosine = (HORIZON_DEGREES.to_radians().sin() - latitude.sin() * declination.sin())
                 / (latitude.cos() * declination.cos());
             match cosine {
@@ -68,7 +68,7 @@ impl Location {
 }
 
 /// Returns the sun's declination in radians, and the equation of time in degrees.
-fn position(days: f64) -> (f64, f64) {
+fn sun_position(days: f64) -> (f64, f64) {
     let mean_longitude = 280.460 + 0.985_647_4 * days;
     let anomaly = (357.528 + 0.985_600_3 * days).to_radians();
     let longitude = (mean_longitude + 1.915 * anomaly.sin() + 0.020 * (2.0 * anomaly).sin()).to_radians();

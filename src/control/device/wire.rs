@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use solder_base::input;
 
-use super::action::shown;
+use super::action::excerpt;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wire {
@@ -53,15 +53,15 @@ const GESTURES: [(&str, Gesture); 5] = [
 ];
 
 impl Gesture {
-    pub fn parse(given: &str) -> Result<Gesture, String> {
-        let text = input::bare(given).to_ascii_lowercase().replace([' ', '_'], "-");
+    pub fn parse(raw: &str) -> Result<Gesture, String> {
+        let text = input::unquote(raw).to_ascii_lowercase().replace([' ', '_'], "-");
         let found = GESTURES.iter().find(|(name, _)| *name == text).map(|(_, gesture)| *gesture);
         let names = || GESTURES.map(|(name, _)| name).join(", ");
-        found.ok_or_else(|| format!("a wire cannot act on {:?}: write one of {}", shown(given), names()))
+        found.ok_or_else(|| format!("a wire cannot act on {:?}: write one of {}", excerpt(raw), names()))
     }
 
     /// Its index in `Report::gestures`, if the input's board has to time it.
-    pub(super) fn slot(self) -> Option<usize> {
+    pub(super) fn counter_index(self) -> Option<usize> {
         [Gesture::Short, Gesture::Long, Gesture::Double].iter().position(|timed| *timed == self)
     }
 }
@@ -77,11 +77,11 @@ pub enum IfUnknown {
 
 impl IfUnknown {
     pub fn parse(text: &str) -> Result<IfUnknown, String> {
-        match input::bare(text).to_ascii_lowercase().as_str() {
+        match input::unquote(text).to_ascii_lowercase().as_str() {
             "off" => Ok(IfUnknown::Off),
             "on" => Ok(IfUnknown::On),
             "hold" => Ok(IfUnknown::Hold),
-            other => Err(format!("{:?} is not valid for if-unknown: write off, on or hold", shown(other))),
+            other => Err(format!("{:?} is not valid for if-unknown: write off, on or hold", excerpt(other))),
         }
     }
 }
@@ -89,14 +89,14 @@ impl IfUnknown {
 impl Wire {
     /// Parses `follow`, `toggle` or `hold 30s`, optionally followed by `on long-press`, `invert`, `debounce 20ms` and
     /// `if-unknown off`.
-    pub fn parse(given: &str) -> Result<Wire, String> {
-        let text = input::bare(given).to_ascii_lowercase();
+    pub fn parse(raw: &str) -> Result<Wire, String> {
+        let text = input::unquote(raw).to_ascii_lowercase();
         let mut wire = Wire::default();
         let mut words = text.split([' ', ',']).filter(|word| !word.is_empty());
         while let Some(word) = words.next() {
             let mut time = || {
                 let missing = || format!("{word} needs a time: write for example {word} 30s");
-                input::duration(&shown(words.next().ok_or_else(missing)?), input::SECOND)
+                input::parse_duration(&excerpt(words.next().ok_or_else(missing)?), input::SECOND)
             };
             match word {
                 "follow" => wire.trigger = Trigger::Follow,
@@ -109,7 +109,7 @@ impl Wire {
                 other => {
                     return Err(format!(
                         "a wire cannot {:?}: write follow, toggle or hold 30s, and invert, debounce 20ms or if-unknown off",
-                        shown(other)
+                        excerpt(other)
                     ));
                 }
             }

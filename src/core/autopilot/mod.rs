@@ -20,75 +20,73 @@
 //!
 //! This module does no I/O and does not call Raft. The caller passes in the time.
 
+mod explain;
 mod plan;
-mod sentence;
 #[cfg(test)]
 mod tests;
-mod watch;
+mod tracker;
 
 use std::time::Duration;
 
 use solder_base::types::{Bugs, Bytes, MembershipChange, NodeId};
 
-pub use self::{
-    sentence::{Contact, awaited, span},
-    watch::Autopilot,
-};
+pub use self::explain::{Contact, as_pending, span};
+pub use self::tracker::Autopilot;
 
 /// How long a learner must be continuously reachable and caught up before it may be promoted. A flapping voter could
 /// cost the cluster its quorum each time it goes offline.
-pub const STEADY: Duration = Duration::from_secs(5);
+pub const STABILIZATION_TIME: Duration = Duration::from_secs(5);
 
 /// The cluster's settings, and what follows from them.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct AutopilotSettings {
     /// The largest number of voters. An even number is rounded down.
     pub voters_max: usize,
     /// A voter that is unreachable for this long is replaced.
     pub replace_after: Duration,
-    /// `STEADY`, or zero while a cluster is being formed, which no client uses yet.
-    pub steady: Duration,
+    /// `STABILIZATION_TIME`, or zero while a cluster is being formed, which no client uses yet.
+    pub stabilization: Duration,
     /// How long a member that has died may still appear reachable.
-    pub blind: Duration,
+    pub detection_delay: Duration,
     pub bugs: Bugs,
 }
 
 /// The leader's observation of one member at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sighting {
+pub struct Observation {
     pub id: NodeId,
     pub is_voter: bool,
     /// The member holds data only and never votes.
     pub is_replica: bool,
     /// Identifies the member's hardware. Empty if unknown.
-    pub board: Bytes,
+    pub hardware_id: Bytes,
     /// The member is connected, or answers. The leader always reaches itself.
-    pub is_reached: bool,
+    pub is_reachable: bool,
     /// The member has nearly all that the leader has.
     pub is_caught_up: bool,
     /// The member has the CA key, which voters need to admit boards, or there is no member that could give it one.
-    pub has_key: bool,
-    /// The member has tested its connections to the voters and to the other learners in `Advice::tried`, or its version
+    pub has_ca_key: bool,
+    /// The member has tested its connections to the voters and to the other learners in `Advice::to_test`, or its version
     /// cannot report that.
-    pub is_tried: bool,
+    pub is_tested: bool,
     /// Reachable members to which this one has no connection, according to either of the two.
-    pub cut_from: Vec<NodeId>,
+    pub unreachable_peers: Vec<NodeId>,
 }
 
 /// One membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     Promote(NodeId),
     Demote(NodeId),
     Remove(NodeId),
 }
 
-impl Step {
+impl MembershipStep {
     pub fn change(self) -> MembershipChange {
         match self {
-            Step::Promote(id) => MembershipChange::Promote(id),
-            Step::Demote(id) => MembershipChange::Demote(id),
-            Step::Remove(id) => MembershipChange::Remove(id),
+            MembershipStep::Promote(id) => MembershipChange::Promote(id),
+            MembershipStep::Demote(id) => MembershipChange::Demote(id),
+            MembershipStep::Remove(id) => MembershipChange::Remove(id),
         }
     }
 }
@@ -97,38 +95,38 @@ impl Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Advice {
     /// The change, with its reason.
-    pub step: Option<(Step, String)>,
+    pub step: Option<(MembershipStep, String)>,
     /// The reason for each member's role, ordered by member ID.
-    pub whys: Vec<(NodeId, String)>,
+    pub reasons: Vec<(NodeId, String)>,
     /// Members that may be promoted soon and first need the CA key. The most urgent comes first.
-    pub keyless: Vec<NodeId>,
+    pub need_ca_key: Vec<NodeId>,
     /// Learners that may be promoted soon and must first test their connections to the voters and to each other.
-    pub tried: Vec<NodeId>,
+    pub to_test: Vec<NodeId>,
     /// Members that report the same hardware ID but are different boards. The caller should clear their hardware IDs.
     pub distinct: Vec<NodeId>,
 }
 
 /// A member, with the time that it has spent in its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Member {
+struct MemberState {
     id: NodeId,
     is_voter: bool,
     is_replica: bool,
     is_caught_up: bool,
-    has_key: bool,
-    is_tried: bool,
-    cut_from: Vec<NodeId>,
+    has_ca_key: bool,
+    is_tested: bool,
+    unreachable_peers: Vec<NodeId>,
     /// `None`: it is reachable.
-    unreached_for: Option<Duration>,
+    unreachable_for: Option<Duration>,
     /// How long it has been reachable and caught up without a break. `None`: it is not.
-    steady_for: Option<Duration>,
+    stable_for: Option<Duration>,
     /// How long it has had its role, voter or learner, as far as this leader has seen.
     role_for: Duration,
     /// Set if this member's board lost its data and rejoined. Holds the new member's ID.
-    back_as: Option<NodeId>,
+    rejoined_as: Option<NodeId>,
 }
 
 /// The largest odd number that is not above `count`.
-fn odd(count: usize) -> usize {
+fn round_down_to_odd(count: usize) -> usize {
     count.saturating_sub((count + 1) % 2)
 }

@@ -7,41 +7,41 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn settings(voters_max: usize) -> Settings {
-    Settings {
+fn settings(voters_max: usize) -> AutopilotSettings {
+    AutopilotSettings {
         voters_max,
         replace_after: 10 * MINUTE,
-        steady: STEADY,
-        blind: 2 * SECOND,
+        stabilization: STABILIZATION_TIME,
+        detection_delay: 2 * SECOND,
         bugs: Bugs::default(),
     }
 }
 
 /// Parses a cluster: `1 2 -3 | 4 5~ 6r -7` lists voters, then learners. `-`: unreachable, `~`: catching up, `r`: a
 /// replica, `k`: has no CA key. `=b` after a member gives its hardware ID.
-fn cluster(text: &str) -> Vec<Sighting> {
+fn cluster(text: &str) -> Vec<Observation> {
     let (voters, learners) = text.split_once('|').unwrap_or((text, ""));
     let voters = voters.split_whitespace().map(|word| sighting(word, true));
-    let mut members: Vec<Sighting> =
+    let mut members: Vec<Observation> =
         voters.chain(learners.split_whitespace().map(|word| sighting(word, false))).collect();
     members.sort_by_key(|member| member.id);
     members
 }
 
-fn sighting(word: &str, is_voter: bool) -> Sighting {
+fn sighting(word: &str, is_voter: bool) -> Observation {
     let (word, board) = word.split_once('=').unwrap_or((word, ""));
     let digits: String = word.chars().filter(char::is_ascii_digit).collect();
-    let is_reached = !word.starts_with('-');
-    Sighting {
+    let is_reachable = !word.starts_with('-');
+    Observation {
         id: NodeId(digits.parse().expect("a number")),
         is_voter,
         is_replica: word.ends_with('r'),
-        board: Bytes::from(board),
-        is_reached,
-        is_caught_up: is_reached && !word.ends_with('~'),
-        has_key: !word.ends_with('k'),
-        is_tried: true,
-        cut_from: Vec::new(),
+        hardware_id: Bytes::from(board),
+        is_reachable,
+        is_caught_up: is_reachable && !word.ends_with('~'),
+        has_ca_key: !word.ends_with('k'),
+        is_tested: true,
+        unreachable_peers: Vec::new(),
     }
 }
 
@@ -49,21 +49,21 @@ fn sighting(word: &str, is_voter: bool) -> Sighting {
 struct World {
     autopilot: Autopilot,
     now: Duration,
-    settings: Settings,
-    members: Vec<Sighting>,
+    settings: AutopilotSettings,
+    members: Vec<Observation>,
 }
 
 impl World {
-    fn new(settings: Settings, text: &str) -> World {
+    fn new(settings: AutopilotSettings, text: &str) -> World {
         World { autopilot: Autopilot::default(), now: SECOND, settings, members: cluster(text) }
     }
 
     fn look(&mut self) -> Advice {
-        self.autopilot.look(self.now, &self.settings, NodeId(1), &self.members)
+        self.autopilot.advise(self.now, &self.settings, NodeId(1), &self.members)
     }
 
     /// Runs autopilot once a second. Returns the first change, and when it came.
-    fn first(&mut self, within: Duration) -> Option<(Step, Duration)> {
+    fn first(&mut self, within: Duration) -> Option<(MembershipStep, Duration)> {
         let begun = self.now;
         while self.now <= begun + within {
             if let Some((step, _)) = self.look().step {
@@ -74,13 +74,13 @@ impl World {
         None
     }
 
-    fn take(&mut self, step: Step) {
+    fn take(&mut self, step: MembershipStep) {
         let id = step.change().node();
         match step {
-            Step::Remove(_) => self.members.retain(|member| member.id != id),
-            Step::Promote(_) | Step::Demote(_) => {
+            MembershipStep::Remove(_) => self.members.retain(|member| member.id != id),
+            MembershipStep::Promote(_) | MembershipStep::Demote(_) => {
                 let member = self.members.iter_mut().find(|member| member.id == id).expect("a member");
-                let becomes_voter = matches!(step, Step::Promote(_));
+                let becomes_voter = matches!(step, MembershipStep::Promote(_));
                 assert_ne!(member.is_voter, becomes_voter, "{step:?}");
                 member.is_voter = becomes_voter;
             }
@@ -93,9 +93,9 @@ impl World {
         let mut story = Vec::new();
         while let Some((step, _)) = self.first(end.saturating_sub(self.now)) {
             let sign = match step {
-                Step::Promote(_) => '+',
-                Step::Demote(_) => '-',
-                Step::Remove(_) => 'x',
+                MembershipStep::Promote(_) => '+',
+                MembershipStep::Demote(_) => '-',
+                MembershipStep::Remove(_) => 'x',
             };
             story.push(format!("{sign}{}@{}", step.change().node(), self.now.as_secs() - 1));
             self.take(step);
@@ -105,7 +105,7 @@ impl World {
     }
 
     fn why(&mut self, id: u64) -> String {
-        let whys = self.look().whys;
+        let whys = self.look().reasons;
         whys.into_iter().find(|(of, _)| *of == NodeId(id)).expect("a member").1
     }
 }
@@ -117,7 +117,7 @@ fn tells(voters_max: usize, text: &str, story: &str) {
 
 #[test]
 fn odd_numbers() {
-    let odds: Vec<usize> = (0..8).map(odd).collect();
+    let odds: Vec<usize> = (0..8).map(round_down_to_odd).collect();
     assert_eq!(odds, [0, 1, 1, 3, 3, 5, 5, 7]);
 }
 
@@ -145,23 +145,23 @@ fn unfit_learners_do_not_vote() {
 
 #[test]
 fn a_cluster_in_formation_promotes_at_once() {
-    let founding = Settings { steady: Duration::ZERO, ..settings(5) };
+    let founding = AutopilotSettings { stabilization: Duration::ZERO, ..settings(5) };
     assert_eq!(World::new(founding, "1 | 2 3").story(MINUTE), "+2@0 +3@0");
 }
 
 #[test]
 fn the_second_of_two_promotions_may_fail() {
     let mut world = World::new(settings(5), "1 | 2 3");
-    assert_eq!(world.first(MINUTE), Some((Step::Promote(NodeId(2)), STEADY)));
-    world.take(Step::Promote(NodeId(2)));
-    world.members[2].is_reached = false;
+    assert_eq!(world.first(MINUTE), Some((MembershipStep::Promote(NodeId(2)), STABILIZATION_TIME)));
+    world.take(MembershipStep::Promote(NodeId(2)));
+    world.members[2].is_reachable = false;
     assert_eq!(world.look().step, None, "it may come back");
     assert_eq!(world.why(2), "voter: one of 2, an even number until another member can vote");
-    assert_eq!(world.first(20 * MINUTE), Some((Step::Demote(NodeId(2)), 10 * MINUTE)));
-    world.take(Step::Demote(NodeId(2)));
+    assert_eq!(world.first(20 * MINUTE), Some((MembershipStep::Demote(NodeId(2)), 10 * MINUTE)));
+    world.take(MembershipStep::Demote(NodeId(2)));
     assert_eq!(world.story(20 * MINUTE), "");
-    world.members[2].is_reached = true;
-    assert_eq!(world.first(MINUTE), Some((Step::Promote(NodeId(2)), STEADY)));
+    world.members[2].is_reachable = true;
+    assert_eq!(world.first(MINUTE), Some((MembershipStep::Promote(NodeId(2)), STABILIZATION_TIME)));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_replaced_voter_returns_as_a_learner() {
     let mut world = World::new(settings(3), "1 2 -3 | 4");
     assert_eq!(world.story(30 * MINUTE), "-3@600 +4@600");
     let three = world.members.iter_mut().find(|member| member.id == NodeId(3)).expect("a member");
-    (three.is_reached, three.is_caught_up) = (true, true);
+    (three.is_reachable, three.is_caught_up) = (true, true);
     assert_eq!(world.story(60 * MINUTE), "");
     assert_eq!(world.why(3), "learner: the cluster has all 3 voters that it may have");
 }
@@ -204,8 +204,8 @@ fn a_replaced_voter_returns_as_a_learner() {
 fn a_new_leader_waits_for_the_whole_time_again() {
     let mut world = World::new(settings(3), "1 2 -3 | 4");
     assert_eq!(world.story(9 * MINUTE), "");
-    world.autopilot.begin_reign();
-    assert_eq!(world.first(30 * MINUTE), Some((Step::Demote(NodeId(3)), 10 * MINUTE)));
+    world.autopilot.reset_leader_view();
+    assert_eq!(world.first(30 * MINUTE), Some((MembershipStep::Demote(NodeId(3)), 10 * MINUTE)));
 }
 
 #[test]
@@ -213,9 +213,9 @@ fn a_voter_that_returns_in_time_stays() {
     let mut world = World::new(settings(3), "1 2 -3 | 4");
     for _ in 0..10 {
         assert_eq!(world.story(9 * MINUTE), "");
-        world.members[2].is_reached = true;
+        world.members[2].is_reachable = true;
         assert_eq!(world.story(SECOND), "");
-        world.members[2].is_reached = false;
+        world.members[2].is_reachable = false;
     }
 }
 
@@ -279,12 +279,12 @@ fn boards_with_equal_marks() {
     assert_eq!(world.look().distinct, []);
     assert_eq!(world.story(MINUTE), "");
     assert_eq!(world.look().distinct, [NodeId(4), NodeId(5)], "what their rows say is to count no more");
-    world.members[4].is_reached = false;
+    world.members[4].is_reachable = false;
     assert_eq!(world.story(60 * MINUTE), "", "this leader knows");
     // Later leaders see member rows without a hardware ID.
-    world.autopilot.begin_reign();
-    world.members[3].board = Bytes::default();
-    world.members[4].board = Bytes::default();
+    world.autopilot.reset_leader_view();
+    world.members[3].hardware_id = Bytes::default();
+    world.members[4].hardware_id = Bytes::default();
     assert_eq!(world.story(60 * MINUTE), "");
     assert_eq!(world.look().distinct, []);
 }
@@ -297,7 +297,7 @@ fn a_board_that_returns_quickly_is_one_board() {
     assert_eq!(world.story(SECOND), "");
     world.members.push(four);
     assert_eq!(world.story(2 * SECOND), "");
-    world.members[2].is_reached = false;
+    world.members[2].is_reachable = false;
     assert_eq!(world.story(MINUTE), "x3@10 +4@10");
 }
 
@@ -309,11 +309,13 @@ fn a_new_leader_remembers_which_member_was_first() {
         for text in before {
             for _ in 0..10 {
                 let members = cluster(text).into_iter();
-                world.autopilot.notice(world.now, members.map(|member| (member.id, member.is_reached)));
+                world
+                    .autopilot
+                    .record_members(world.now, members.map(|member| (member.id, member.is_reachable)));
                 world.now += SECOND;
             }
         }
-        world.autopilot.begin_reign();
+        world.autopilot.reset_leader_view();
         world.story(30 * MINUTE)
     };
     assert_eq!(story(["1 2 3=b", "1 2 3=b"]), "x3@25 +4@25");
@@ -391,7 +393,7 @@ fn any_cluster_keeps_its_majority_and_comes_to_rest() {
             let mut member = sighting(&id.to_string(), id == 1 || source.ratio(1, 2)?);
             member.is_replica = !member.is_voter && source.ratio(1, 8)?;
             if source.ratio(1, 4)? {
-                member.board = Bytes::from(["a", "b"][source.choose_index(2)?]);
+                member.hardware_id = Bytes::from(["a", "b"][source.choose_index(2)?]);
             }
             members.push(member);
         }
@@ -401,8 +403,8 @@ fn any_cluster_keeps_its_majority_and_comes_to_rest() {
             let place = source.choose_index(world.members.len())?;
             if source.ratio(1, 2)? && world.members[place].id != NodeId(1) {
                 let member = &mut world.members[place];
-                member.is_reached = source.arbitrary()?;
-                member.is_caught_up = member.is_reached && source.arbitrary()?;
+                member.is_reachable = source.arbitrary()?;
+                member.is_caught_up = member.is_reachable && source.arbitrary()?;
             }
             world.now += Duration::from_secs(source.int_in_range(0..=700)?);
             step(&mut world);
@@ -412,22 +414,22 @@ fn any_cluster_keeps_its_majority_and_comes_to_rest() {
     });
 }
 
-fn has_majority(members: &[Sighting]) -> bool {
-    let voters: Vec<&Sighting> = members.iter().filter(|member| member.is_voter).collect();
-    voters.iter().filter(|voter| voter.is_reached).count() > voters.len() / 2
+fn has_majority(members: &[Observation]) -> bool {
+    let voters: Vec<&Observation> = members.iter().filter(|member| member.is_voter).collect();
+    voters.iter().filter(|voter| voter.is_reachable).count() > voters.len() / 2
 }
 
-fn step(world: &mut World) -> Option<Step> {
+fn step(world: &mut World) -> Option<MembershipStep> {
     let before = world.members.clone();
     let (step, _) = world.look().step?;
     assert!(has_majority(&before), "{step:?} could not be committed: {before:?}");
     let member = before.iter().find(|member| member.id == step.change().node()).expect("of a member");
     match step {
-        Step::Promote(_) => {
-            assert!(member.is_reached && member.is_caught_up && !member.is_replica, "{member:?}")
+        MembershipStep::Promote(_) => {
+            assert!(member.is_reachable && member.is_caught_up && !member.is_replica, "{member:?}")
         }
-        Step::Demote(id) => assert_ne!(id, NodeId(1), "the leader itself"),
-        Step::Remove(_) => assert!(!member.is_reached, "{member:?}"),
+        MembershipStep::Demote(id) => assert_ne!(id, NodeId(1), "the leader itself"),
+        MembershipStep::Remove(_) => assert!(!member.is_reachable, "{member:?}"),
     }
     world.take(step);
     assert!(has_majority(&world.members), "{step:?} left no majority of {before:?}");
@@ -450,10 +452,10 @@ fn rests(world: &mut World) {
         return;
     }
     let voters = world.members.iter().filter(|member| member.is_voter).count();
-    assert!(voters % 2 == 1 && voters <= odd(world.settings.voters_max), "{:?}", world.members);
-    let fit = |member: &&Sighting| !member.is_voter && !member.is_replica && member.is_caught_up;
+    assert!(voters % 2 == 1 && voters <= round_down_to_odd(world.settings.voters_max), "{:?}", world.members);
+    let fit = |member: &&Observation| !member.is_voter && !member.is_replica && member.is_caught_up;
     let fit = world.members.iter().filter(fit).count();
-    let is_one_gone = world.members.iter().any(|member| member.is_voter && !member.is_reached);
+    let is_one_gone = world.members.iter().any(|member| member.is_voter && !member.is_reachable);
     assert!(!is_one_gone || fit == 0, "{:?}", world.members);
     assert!(is_one_gone || fit < 2 || voters + 2 > world.settings.voters_max, "{:?}", world.members);
 }
@@ -465,7 +467,7 @@ fn learners_without_the_ca_key_do_not_vote() {
     let keyless = |text: &str, minutes: u32| {
         let mut world = World::new(settings(5), text);
         assert_eq!(world.first(minutes * MINUTE), None, "{text}");
-        world.look().keyless.iter().map(|id| id.0).collect::<Vec<_>>()
+        world.look().need_ca_key.iter().map(|id| id.0).collect::<Vec<_>>()
     };
     assert_eq!(keyless("1 | 2k 3k 4k", 5), [2, 3]);
     assert_eq!(keyless("1 | 2k 3 4k", 5), [2]);
@@ -486,7 +488,7 @@ fn cut(world: &mut World, pairs: &[(u64, u64)]) {
             _ if id == *other => Some(NodeId(*one)),
             _ => None,
         };
-        member.cut_from = pairs.iter().filter_map(other).collect();
+        member.unreachable_peers = pairs.iter().filter_map(other).collect();
     }
 }
 
@@ -532,14 +534,14 @@ fn the_reason_for_a_learner_that_reaches_only_the_leader() {
 #[test]
 fn learners_are_tested_before_they_vote() {
     let mut world = World::new(settings(3), "1 | 2 3 4 5 6 7 8 9");
-    world.members[1..].iter_mut().for_each(|member| member.is_tried = false);
+    world.members[1..].iter_mut().for_each(|member| member.is_tested = false);
     assert_eq!(world.first(20 * MINUTE), None);
-    assert_eq!(world.look().tried, [2, 3, 4, 5, 6, 7].map(NodeId), "a few of them");
-    world.members[3].is_tried = true;
+    assert_eq!(world.look().to_test, [2, 3, 4, 5, 6, 7].map(NodeId), "a few of them");
+    world.members[3].is_tested = true;
     assert_eq!(world.look().step, None, "one alone makes an even number");
-    world.members[5].is_tried = true;
-    assert_eq!(world.look().step.map(|(step, _)| step), Some(Step::Promote(NodeId(4))));
+    world.members[5].is_tested = true;
+    assert_eq!(world.look().step.map(|(step, _)| step), Some(MembershipStep::Promote(NodeId(4))));
     let mut world = World::new(settings(3), "1 2 3 | 4 5");
     world.first(MINUTE);
-    assert_eq!(world.look().tried, [], "as many vote as may");
+    assert_eq!(world.look().to_test, [], "as many vote as may");
 }

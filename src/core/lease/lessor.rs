@@ -4,41 +4,41 @@ use std::{collections::BTreeMap, time::Duration};
 
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Term};
 
-use super::{Change, Options, PACE, queue::Queue};
+use super::{LeaseChange, Options, REVOKE_INTERVAL, queue::DeadlineQueue};
 
 /// A very long lease is checkpointed only once per hundredth of its TTL, so it may gain that much at a restart. This
 /// saves an idle board from writing every five minutes for a lease that lasts a week.
-const LONGEST_SHARE: u32 = 100;
+const CHECKPOINTS_PER_TTL_MAX: u32 = 100;
 
 #[derive(Default)]
 pub struct Lessor {
     options: Options,
-    leases: BTreeMap<LeaseId, Lease>,
+    leases: BTreeMap<LeaseId, LeaseState>,
     /// The term in which the member leads. `None`: it does not lead.
-    leads: Option<Term>,
+    leader_term: Option<Term>,
     /// The expiry times of leases. Those about to be revoked are not in it.
-    expiring: Queue,
+    expiry_queue: DeadlineQueue,
     /// When each long lease is due for its next checkpoint.
-    recording: Queue,
+    checkpoint_queue: DeadlineQueue,
     /// The rate limit for revocations: when its current interval began, and how many were proposed since then.
     interval_start: Duration,
     interval_revokes: usize,
 }
 
 #[derive(Default)]
-struct Lease {
+struct LeaseState {
     ttl_s: i64,
     /// The remaining time at the last checkpoint, from which the next leader would count. `None` means the full TTL.
-    recorded_s: Option<i64>,
+    checkpointed_s: Option<i64>,
     /// When the lease expires, by this leader's measure.
-    ends: Duration,
+    expires_at: Duration,
     /// Its entry in `expiry_queue`: `expires_at`, or the time to retry a rejected revocation. `None` while a revocation
     /// is pending, and on a follower.
-    expires: Option<Duration>,
+    revoke_at: Option<Duration>,
     /// Its entry in `checkpoint_queue`, if a checkpoint is scheduled.
-    records: Option<Duration>,
+    checkpoint_at: Option<Duration>,
     /// The number of proposed checkpoints that are neither applied nor rejected yet.
-    records_under_way: u32,
+    pending_checkpoints: u32,
 }
 
 /// The result of a request to renew a lease.
@@ -48,13 +48,13 @@ pub enum Renewal {
     Renewed(i64),
     /// The lease is renewed for this many seconds once this command is applied. The command resets a checkpoint that is
     /// below the full TTL.
-    Record(i64, Command),
+    NeedsCheckpoint(i64, Command),
     /// The lease has expired, but that is final only once its revocation is applied. Wait until it is gone, or this member no
     /// longer leads.
     Expiring,
     /// There is no such lease.
-    Unknown,
-    NotLeading,
+    NotFound,
+    NotLeader,
 }
 
 impl Lessor {
@@ -63,8 +63,8 @@ impl Lessor {
     }
 
     /// The TTL that is granted for a requested one. The store refuses a TTL that is too long.
-    pub fn ttl_s(&self, asked_s: i64) -> i64 {
-        asked_s.max(self.options.ttl_min_s)
+    pub fn granted_ttl_s(&self, requested_s: i64) -> i64 {
+        requested_s.max(self.options.ttl_min_s)
     }
 
     /// Changes the minimum for leases that are granted from now on.
@@ -76,9 +76,11 @@ impl Lessor {
     pub fn restore(&mut self, leases: impl IntoIterator<Item = (LeaseId, i64, Option<i64>)>) {
         self.demote();
         self.leases.clear();
-        for (id, ttl_s, recorded_s) in leases {
-            let lease =
-                Lease { recorded_s: recorded_s.filter(|&left_s| left_s < ttl_s), ..Lease::new(ttl_s) };
+        for (id, ttl_s, checkpointed_s) in leases {
+            let lease = LeaseState {
+                checkpointed_s: checkpointed_s.filter(|&remaining_s| remaining_s < ttl_s),
+                ..LeaseState::new(ttl_s)
+            };
             self.leases.insert(id, lease);
         }
     }
@@ -87,190 +89,195 @@ impl Lessor {
     /// applied or never will be.
     pub fn promote(&mut self, term: Term, now: Duration) {
         self.demote();
-        self.leads = Some(term);
+        self.leader_term = Some(term);
         for id in self.leases.keys().copied().collect::<Vec<_>>() {
             let lease = &self.leases[&id];
-            let left_s = lease.recorded_s.unwrap_or(lease.ttl_s);
-            self.count(id, left_s, now);
+            let remaining_s = lease.checkpointed_s.unwrap_or(lease.ttl_s);
+            self.start_timer(id, remaining_s, now);
         }
     }
 
     /// Discards all timers when this member stops being the leader.
     pub fn demote(&mut self) {
-        self.leads = None;
-        self.expiring.clear();
-        self.recording.clear();
+        self.leader_term = None;
+        self.expiry_queue.clear();
+        self.checkpoint_queue.clear();
         for lease in self.leases.values_mut() {
-            (lease.expires, lease.records, lease.records_under_way) = (None, None, 0);
+            (lease.revoke_at, lease.checkpoint_at, lease.pending_checkpoints) = (None, None, 0);
         }
     }
 
     /// Updates the leases after a command was applied. Every member calls this, leader or not.
-    pub fn applied(&mut self, change: &Change, now: Duration) {
+    pub fn apply(&mut self, change: &LeaseChange, now: Duration) {
         match change {
-            Change::Granted { id, ttl_s } => self.granted(*id, *ttl_s, now),
-            Change::Revoked { id } => self.revoked(*id),
-            Change::Recorded(leases) => {
+            LeaseChange::Granted { id, ttl_s } => self.on_grant(*id, *ttl_s, now),
+            LeaseChange::Revoked { id } => self.on_revoke(*id),
+            LeaseChange::Checkpointed(leases) => {
                 for &LeaseRemaining { id, remaining_s } in leases {
-                    self.recorded(id, remaining_s, now);
+                    self.on_checkpoint(id, remaining_s, now);
                 }
             }
         }
     }
 
-    fn granted(&mut self, id: LeaseId, ttl_s: i64, now: Duration) {
-        let before = self.leases.insert(id, Lease::new(ttl_s));
-        assert!(before.is_none(), "lease {id} was granted twice");
-        if self.leads.is_some() {
-            self.count(id, ttl_s, now);
+    fn on_grant(&mut self, id: LeaseId, ttl_s: i64, now: Duration) {
+        let previous = self.leases.insert(id, LeaseState::new(ttl_s));
+        assert!(previous.is_none(), "lease {id} was granted twice");
+        if self.leader_term.is_some() {
+            self.start_timer(id, ttl_s, now);
         }
     }
 
-    fn revoked(&mut self, id: LeaseId) {
+    fn on_revoke(&mut self, id: LeaseId) {
         let lease =
             self.leases.remove(&id).unwrap_or_else(|| panic!("lease {id} was revoked and is not there"));
-        self.expiring.shift(id, lease.expires, None);
-        self.recording.shift(id, lease.records, None);
+        self.expiry_queue.reschedule(id, lease.revoke_at, None);
+        self.checkpoint_queue.reschedule(id, lease.checkpoint_at, None);
     }
 
     /// Applies a checkpoint. Does nothing if the lease no longer exists.
-    fn recorded(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
+    fn on_checkpoint(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
-        lease.recorded_s = Some(remaining_s).filter(|&left_s| left_s < lease.ttl_s);
-        lease.records_under_way = lease.records_under_way.saturating_sub(1);
-        if self.leads.is_some() {
-            self.plan_record(id, now);
+        lease.checkpointed_s = Some(remaining_s).filter(|&left_s| left_s < lease.ttl_s);
+        lease.pending_checkpoints = lease.pending_checkpoints.saturating_sub(1);
+        if self.leader_term.is_some() {
+            self.schedule_checkpoint(id, now);
         }
     }
 
     /// Starts or restarts the timer of a lease with this much time left, and schedules its next checkpoint.
-    fn count(&mut self, id: LeaseId, left_s: i64, now: Duration) {
-        let ends = now + seconds(left_s);
+    fn start_timer(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
+        let expires_at = now + seconds(remaining_s);
         let lease = self.leases.get_mut(&id).expect("a lease that is there");
-        lease.ends = ends;
-        self.expiring.shift(id, lease.expires.replace(ends), Some(ends));
-        self.plan_record(id, now);
+        lease.expires_at = expires_at;
+        self.expiry_queue.reschedule(id, lease.revoke_at.replace(expires_at), Some(expires_at));
+        self.schedule_checkpoint(id, now);
     }
 
     /// Schedules the next checkpoint, if the lease has enough time left. A very long TTL gets a longer interval.
-    fn plan_record(&mut self, id: LeaseId, now: Duration) {
+    fn schedule_checkpoint(&mut self, id: LeaseId, now: Duration) {
         let lease = self.leases.get_mut(&id).expect("a lease that is there");
-        let interval = self.options.checkpoint_interval.max(seconds(lease.ttl_s) / LONGEST_SHARE);
-        let due = (lease.ends > now + interval).then_some(now + interval);
-        self.recording.shift(id, std::mem::replace(&mut lease.records, due), due);
+        let interval = self.options.checkpoint_interval.max(seconds(lease.ttl_s) / CHECKPOINTS_PER_TTL_MAX);
+        let due = (lease.expires_at > now + interval).then_some(now + interval);
+        self.checkpoint_queue.reschedule(id, std::mem::replace(&mut lease.checkpoint_at, due), due);
     }
 
     /// Renews a lease for its full TTL. Only the leader can.
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
-        let Some(term) = self.leads else { return Renewal::NotLeading };
-        let Some(lease) = self.leases.get_mut(&id) else { return Renewal::Unknown };
+        let Some(term) = self.leader_term else { return Renewal::NotLeader };
+        let Some(lease) = self.leases.get_mut(&id) else { return Renewal::NotFound };
         let ttl_s = lease.ttl_s;
-        let to_record = lease.recorded_s.is_some() || lease.records_under_way > 0;
-        if lease.has_ended(now) {
+        let needs_checkpoint = lease.checkpointed_s.is_some() || lease.pending_checkpoints > 0;
+        if lease.is_expired(now) {
             return Renewal::Expiring;
         }
-        lease.records_under_way += u32::from(to_record);
-        self.count(id, ttl_s, now);
-        if !to_record {
+        lease.pending_checkpoints += u32::from(needs_checkpoint);
+        self.start_timer(id, ttl_s, now);
+        if !needs_checkpoint {
             return Renewal::Renewed(ttl_s);
         }
         let full = LeaseRemaining { id, remaining_s: ttl_s };
-        Renewal::Record(ttl_s, Command::LeaseCheckpoint { leases: vec![full], only_in: Some(term) })
+        Renewal::NeedsCheckpoint(ttl_s, Command::LeaseCheckpoint { leases: vec![full], only_in: Some(term) })
     }
 
     /// The commands to propose now. Each is proposed only once, unless `on_rejected` reports that it failed. A proposal
     /// with an unknown outcome is either in the log, or its term is over.
-    pub fn due(&mut self, now: Duration) -> Vec<Command> {
-        let Some(term) = self.leads else { return Vec::new() };
-        let mut commands = self.due_revokes(term, now);
-        commands.extend(self.due_records(term, now));
+    pub fn take_due(&mut self, now: Duration) -> Vec<Command> {
+        let Some(term) = self.leader_term else { return Vec::new() };
+        let mut commands = self.take_due_revokes(term, now);
+        commands.extend(self.take_due_checkpoints(term, now));
         commands
     }
 
     /// Revokes the expired leases, as far as the rate limit allows.
-    fn due_revokes(&mut self, term: Term, now: Duration) -> Vec<Command> {
-        if now >= self.interval_start + PACE {
+    fn take_due_revokes(&mut self, term: Term, now: Duration) -> Vec<Command> {
+        if now >= self.interval_start + REVOKE_INTERVAL {
             (self.interval_start, self.interval_revokes) = (now, 0);
         }
-        let room = self.options.revokes_per_pace_max - self.interval_revokes;
-        let ended: Vec<LeaseId> = self.expiring.until(now).take(room).collect();
-        self.interval_revokes += ended.len();
-        for &id in &ended {
+        let budget = self.options.revoke_rate_max - self.interval_revokes;
+        let expired: Vec<LeaseId> = self.expiry_queue.due_by(now).take(budget).collect();
+        self.interval_revokes += expired.len();
+        for &id in &expired {
             let lease = self.leases.get_mut(&id).expect("a lease that is there");
-            self.expiring.shift(id, lease.expires.take(), None);
-            self.recording.shift(id, lease.records.take(), None);
+            self.expiry_queue.reschedule(id, lease.revoke_at.take(), None);
+            self.checkpoint_queue.reschedule(id, lease.checkpoint_at.take(), None);
         }
-        ended.into_iter().map(|id| Command::LeaseRevoke { id, only_in: Some(term) }).collect()
+        expired.into_iter().map(|id| Command::LeaseRevoke { id, only_in: Some(term) }).collect()
     }
 
     /// Once one checkpoint is due, checkpoints all leases that are due within the checkpoint window.
-    fn due_records(&mut self, term: Term, now: Duration) -> Vec<Command> {
-        if self.recording.first().is_none_or(|(due, _)| due > now) {
+    fn take_due_checkpoints(&mut self, term: Term, now: Duration) -> Vec<Command> {
+        if self.checkpoint_queue.first().is_none_or(|(due, _)| due > now) {
             return Vec::new();
         }
-        let together: Vec<LeaseId> = self.recording.until(now + self.options.checkpoint_together).collect();
-        let mut records = Vec::with_capacity(together.len());
-        for id in together {
+        let due_ids: Vec<LeaseId> =
+            self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
+        let mut remaining = Vec::with_capacity(due_ids.len());
+        for id in due_ids {
             let lease = self.leases.get_mut(&id).expect("a lease that is there");
-            self.recording.shift(id, lease.records.take(), None);
-            lease.records_under_way += 1;
-            records.push(LeaseRemaining { id, remaining_s: lease.left_s_ceil(now) });
+            self.checkpoint_queue.reschedule(id, lease.checkpoint_at.take(), None);
+            lease.pending_checkpoints += 1;
+            remaining.push(LeaseRemaining { id, remaining_s: lease.remaining_s_ceil(now) });
         }
-        let batches = records.chunks(self.options.checkpoint_leases_max);
-        batches.map(|some| Command::LeaseCheckpoint { leases: some.to_vec(), only_in: Some(term) }).collect()
+        let batches = remaining.chunks(self.options.checkpoint_leases_max);
+        batches
+            .map(|batch| Command::LeaseCheckpoint { leases: batch.to_vec(), only_in: Some(term) })
+            .collect()
     }
 
-    /// Reports that a command from `due` or `keep_alive` was certainly rejected. If it is still needed, it is retried
-    /// at the time `again`.
-    pub fn refused(&mut self, command: &Command, again: Duration) {
-        if self.leads.is_none() {
+    /// Reports that a command from `take_due` or `keep_alive` was certainly rejected. If it is still needed, it is retried
+    /// at the time `retry_at`.
+    pub fn on_rejected(&mut self, command: &Command, retry_at: Duration) {
+        if self.leader_term.is_none() {
             return;
         }
         match command {
-            Command::LeaseRevoke { id, only_in } if *only_in == self.leads => self.not_revoked(*id, again),
-            Command::LeaseCheckpoint { leases, only_in } if *only_in == self.leads => {
+            Command::LeaseRevoke { id, only_in } if *only_in == self.leader_term => {
+                self.retry_revoke(*id, retry_at)
+            }
+            Command::LeaseCheckpoint { leases, only_in } if *only_in == self.leader_term => {
                 for lease in leases {
-                    self.not_recorded(lease, again);
+                    self.retry_checkpoint(lease, retry_at);
                 }
             }
             _ => {}
         }
     }
 
-    fn not_revoked(&mut self, id: LeaseId, again: Duration) {
-        let Some(lease) = self.leases.get_mut(&id).filter(|lease| lease.expires.is_none()) else { return };
-        lease.expires = Some(again);
-        self.expiring.shift(id, None, lease.expires);
+    fn retry_revoke(&mut self, id: LeaseId, retry_at: Duration) {
+        let Some(lease) = self.leases.get_mut(&id).filter(|lease| lease.revoke_at.is_none()) else { return };
+        lease.revoke_at = Some(retry_at);
+        self.expiry_queue.reschedule(id, None, lease.revoke_at);
     }
 
     /// Schedules a rejected checkpoint again, unless the lease was renewed since or is being revoked.
-    fn not_recorded(&mut self, record: &LeaseRemaining, again: Duration) {
-        let Some(lease) = self.leases.get_mut(&record.id) else { return };
-        lease.records_under_way = lease.records_under_way.saturating_sub(1);
-        let renewed_since = lease.records.is_some() || record.remaining_s >= lease.ttl_s;
-        if lease.expires.is_some() && !renewed_since {
-            lease.records = Some(again);
-            self.recording.shift(record.id, None, lease.records);
+    fn retry_checkpoint(&mut self, checkpoint: &LeaseRemaining, retry_at: Duration) {
+        let Some(lease) = self.leases.get_mut(&checkpoint.id) else { return };
+        lease.pending_checkpoints = lease.pending_checkpoints.saturating_sub(1);
+        let renewed_since = lease.checkpoint_at.is_some() || checkpoint.remaining_s >= lease.ttl_s;
+        if lease.revoke_at.is_some() && !renewed_since {
+            lease.checkpoint_at = Some(retry_at);
+            self.checkpoint_queue.reschedule(checkpoint.id, None, lease.checkpoint_at);
         }
     }
 
-    /// When `due` must be called next.
+    /// When `take_due` must be called next.
     pub fn deadline(&self) -> Option<Duration> {
-        let is_throttled = self.interval_revokes >= self.options.revokes_per_pace_max;
-        let next_ration = if is_throttled { self.interval_start + PACE } else { Duration::ZERO };
-        let revoke = self.expiring.first().map(|(moment, _)| moment.max(next_ration));
-        let record = self.recording.first().map(|(moment, _)| moment);
-        revoke.into_iter().chain(record).min()
+        let is_throttled = self.interval_revokes >= self.options.revoke_rate_max;
+        let not_before = if is_throttled { self.interval_start + REVOKE_INTERVAL } else { Duration::ZERO };
+        let revoke = self.expiry_queue.first().map(|(at, _)| at.max(not_before));
+        let checkpoint = self.checkpoint_queue.first().map(|(at, _)| at);
+        revoke.into_iter().chain(checkpoint).min()
     }
 
     /// The term in which the member leads.
-    pub fn leads(&self) -> Option<Term> {
-        self.leads
+    pub fn leader_term(&self) -> Option<Term> {
+        self.leader_term
     }
 
     /// Tells whether the lease has expired but still exists.
     pub fn is_expiring(&self, id: LeaseId, now: Duration) -> bool {
-        self.leads.is_some() && self.leases.get(&id).is_some_and(|lease| lease.has_ended(now))
+        self.leader_term.is_some() && self.leases.get(&id).is_some_and(|lease| lease.is_expired(now))
     }
 
     pub fn len(&self) -> usize {
@@ -282,33 +289,33 @@ impl Lessor {
     }
 
     /// The remaining time of a lease, and its full TTL in seconds. Only a leader knows the remaining time.
-    pub fn time_left(&self, id: LeaseId, now: Duration) -> Option<(Duration, i64)> {
+    pub fn time_to_live(&self, id: LeaseId, now: Duration) -> Option<(Duration, i64)> {
         let lease = self.leases.get(&id)?;
-        Some((lease.ends.saturating_sub(now), lease.ttl_s))
+        Some((lease.expires_at.saturating_sub(now), lease.ttl_s))
     }
 
     /// All leases, in order of expiry.
     pub fn ids(&self) -> Vec<LeaseId> {
         let mut all: Vec<(Duration, LeaseId)> =
-            self.leases.iter().map(|(id, lease)| (lease.ends, *id)).collect();
+            self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
         all.sort_unstable();
         all.into_iter().map(|(_, id)| id).collect()
     }
 }
 
-impl Lease {
-    fn new(ttl_s: i64) -> Lease {
-        Lease { ttl_s, ..Lease::default() }
+impl LeaseState {
+    fn new(ttl_s: i64) -> LeaseState {
+        LeaseState { ttl_s, ..LeaseState::default() }
     }
 
-    fn has_ended(&self, now: Duration) -> bool {
-        self.ends <= now
+    fn is_expired(&self, now: Duration) -> bool {
+        self.expires_at <= now
     }
 
     /// The remaining time in whole seconds, rounded up.
-    fn left_s_ceil(&self, now: Duration) -> i64 {
-        let left = self.ends.saturating_sub(now);
-        left.as_secs() as i64 + i64::from(left.subsec_nanos() > 0)
+    fn remaining_s_ceil(&self, now: Duration) -> i64 {
+        let remaining = self.expires_at.saturating_sub(now);
+        remaining.as_secs() as i64 + i64::from(remaining.subsec_nanos() > 0)
     }
 }
 

@@ -34,12 +34,12 @@ pub struct Options {
     /// The interval between checkpoints. Leases with less time left than this are not checkpointed.
     pub checkpoint_interval: Duration,
     /// A checkpoint also includes the leases that are due within this time, so that many share one log entry.
-    pub checkpoint_together: Duration,
+    pub checkpoint_window: Duration,
     /// The most leases in one checkpoint entry, as in etcd.
     pub checkpoint_leases_max: usize,
-    /// The most revocations proposed per `PACE`. The default matches etcd's 1000 per second. When a site loses power,
+    /// The most revocations proposed per `REVOKE_INTERVAL`. The default matches etcd's 1000 per second. When a site loses power,
     /// thousands of leases expire at once, and they must not block other clients' writes.
-    pub revokes_per_pace_max: usize,
+    pub revoke_rate_max: usize,
 }
 
 /// The minimum TTL. As in etcd, it is 1.5 election timeouts, rounded up, because a client may be unable to renew during
@@ -49,37 +49,37 @@ pub fn ttl_min_s(election: Duration) -> i64 {
 }
 
 /// The interval of the rate limit for revocations.
-const PACE: Duration = Duration::from_millis(100);
+const REVOKE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Default for Options {
     fn default() -> Options {
         Options {
             ttl_min_s: 2,
             checkpoint_interval: Duration::from_secs(300),
-            checkpoint_together: Duration::from_secs(60),
+            checkpoint_window: Duration::from_secs(60),
             checkpoint_leases_max: 1000,
-            revokes_per_pace_max: 100,
+            revoke_rate_max: 100,
         }
     }
 }
 
 /// The effect of an applied command on leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum LeaseChange {
     Granted { id: LeaseId, ttl_s: i64 },
     Revoked { id: LeaseId },
-    Recorded(Vec<LeaseRemaining>),
+    Checkpointed(Vec<LeaseRemaining>),
 }
 
-impl Change {
+impl LeaseChange {
     /// The effect of an encoded command with this outcome. Only commands about leases are decoded.
-    pub fn of(data: &[u8], outcome: &Outcome) -> Option<Change> {
+    pub fn from_applied(data: &[u8], outcome: &Outcome) -> Option<LeaseChange> {
         match outcome {
-            Outcome::LeaseGranted { id, ttl_s, .. } => Some(Change::Granted { id: *id, ttl_s: *ttl_s }),
+            Outcome::LeaseGranted { id, ttl_s, .. } => Some(LeaseChange::Granted { id: *id, ttl_s: *ttl_s }),
             Outcome::LeaseRevoked { .. } | Outcome::LeasesCheckpointed { .. } => {
                 match Command::decode(data) {
-                    Ok(Command::LeaseRevoke { id, .. }) => Some(Change::Revoked { id }),
-                    Ok(Command::LeaseCheckpoint { leases, .. }) => Some(Change::Recorded(leases)),
+                    Ok(Command::LeaseRevoke { id, .. }) => Some(LeaseChange::Revoked { id }),
+                    Ok(Command::LeaseCheckpoint { leases, .. }) => Some(LeaseChange::Checkpointed(leases)),
                     other => panic!("{outcome:?} came of {other:?}"),
                 }
             }

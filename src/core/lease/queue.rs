@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, time::Duration};
 use solder_base::types::LeaseId;
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct DeadlineQueue {
     entries: BTreeSet<(Duration, LeaseId)>,
 }
 
-impl Queue {
+impl DeadlineQueue {
     /// Moves a lease from one time to another. `None` means that it is not in the queue.
-    pub(super) fn shift(&mut self, id: LeaseId, from: Option<Duration>, to: Option<Duration>) {
+    pub(super) fn reschedule(&mut self, id: LeaseId, from: Option<Duration>, to: Option<Duration>) {
         if let Some(from) = from {
             assert!(self.entries.remove(&(from, id)), "lease {id} is not queued at {from:?}");
         }
@@ -22,8 +22,8 @@ impl Queue {
         self.entries.first().copied()
     }
 
-    pub(super) fn until(&self, moment: Duration) -> impl Iterator<Item = LeaseId> + '_ {
-        self.entries.iter().take_while(move |&&(at, _)| at <= moment).map(|&(_, id)| id)
+    pub(super) fn due_by(&self, deadline: Duration) -> impl Iterator<Item = LeaseId> + '_ {
+        self.entries.iter().take_while(move |&&(at, _)| at <= deadline).map(|&(_, id)| id)
     }
 
     pub(super) fn clear(&mut self) {

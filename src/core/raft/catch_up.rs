@@ -16,24 +16,24 @@
 
 use solder_base::types::{EntryId, Index, Membership, NodeId};
 
-use super::{Node, membership::Members, node::State};
+use super::{Node, membership::MembershipTracker, node::RoleState};
 
 impl Node {
     /// Must be called when a transfer starts to fill the store. Panics on a leader, since no member is ahead of it.
     pub fn begin_catch_up(&mut self) {
-        assert!(!matches!(self.state, State::Leader(_)), "a leader cannot be caught up");
-        if matches!(self.state, State::Candidate(_)) {
+        assert!(!matches!(self.state, RoleState::Leader(_)), "a leader cannot be caught up");
+        if matches!(self.state, RoleState::Candidate(_)) {
             self.become_follower(self.hard_state.term, None);
         }
         self.catching_up = true;
-        self.relaying.defers_writes = false;
+        self.relay_state.defers_writes = false;
     }
 
     /// Returns whether a store at index `at` would be ahead of this node. If the node does not know its cluster yet,
     /// even an empty store is. A restarted leader that has not learned the commit index has nothing else to offer, and
     /// may need this node's acknowledgement to learn it.
-    pub fn is_led_further_by(&self, at: Index) -> bool {
-        at > self.log.applied() || self.members.latest().is_blank()
+    pub fn would_advance_to(&self, at: Index) -> bool {
+        at > self.log.applied() || self.members.latest().is_unknown()
     }
 
     /// Ends a catch-up. The store is durable at `at`, which must be ahead of this node. `membership` is the membership
@@ -41,19 +41,19 @@ impl Node {
     pub fn finish_catch_up(&mut self, at: EntryId, membership: Membership) {
         let applied = self.log.applied();
         assert!(self.catching_up, "a catch-up ends at {at} that never began");
-        assert!(self.is_led_further_by(at.index), "a catch-up ends at {at}, {applied} was applied before");
-        if self.log.holds(at) {
+        assert!(self.would_advance_to(at.index), "a catch-up ends at {at}, {applied} was applied before");
+        if self.log.contains(at) {
             self.log.skip_to(at);
         } else {
             self.log.restart_after(at);
         }
-        self.members = Members::new(membership, &self.log.slice(at.index.next(), u64::MAX));
+        self.members = MembershipTracker::new(membership, &self.log.slice(at.index.next(), u64::MAX));
         self.members.committed_to(self.log.commit());
         if at.term > self.hard_state.term {
             self.become_follower(at.term, None);
         }
         self.catching_up = false;
-        self.recover_if_whole();
+        self.maybe_finish_recovery();
         self.trim_log();
     }
 
@@ -63,17 +63,18 @@ impl Node {
     /// it catches up, so without this call the two could deadlock. A leader has every committed entry (thesis 3.6.3),
     /// so an ID that is not in its log is ignored.
     pub fn learn_committed(&mut self, id: EntryId) {
-        if matches!(self.state, State::Leader(_)) && id.index > self.log.commit() && self.log.holds(id) {
+        if matches!(self.state, RoleState::Leader(_)) && id.index > self.log.commit() && self.log.contains(id)
+        {
             self.commit_to(id.index);
             self.serve_reads();
-            self.leave_if_no_voter();
+            self.maybe_step_down();
         }
     }
 
     /// Leader: keeps the entries after `from` in memory for a peer whose transfer will end at `from`. They are released
     /// when the peer acknowledges `from` or is removed, or the leader changes. This costs at most `tail_bytes_max`
     /// extra.
-    pub fn keep_tail_for(&mut self, peer: NodeId, from: Index) {
+    pub fn pin_log_for(&mut self, peer: NodeId, from: Index) {
         if let Some(peer) = self.state.peer_mut(peer) {
             peer.pinned = Some(from);
         }

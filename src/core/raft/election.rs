@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use solder_base::types::{Bug, EntryId, HardState, NodeId, Payload, Term};
 
-use super::{Envelope, Message, Node, leader::Leader, node::State, quorum};
+use super::{Envelope, Message, Node, leader::Leader, node::RoleState, quorum};
 
 /// A learner campaigns after it has rejected this many candidates without hearing from a leader. Ordinary elections end sooner.
 const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
@@ -36,20 +36,21 @@ pub(super) struct Candidacy {
 }
 
 impl Node {
-    pub(super) fn tick_unled(&mut self) {
+    pub(super) fn tick_election(&mut self) {
         if self.is_unchecked() {
             return;
         }
-        let may_stand = self.may_stand();
+        let may_campaign = self.may_campaign();
         // Learners hear from the leader less often. So a node that cannot campaign waits longer: until halfway
         // between its own timeout and the longest possible one.
-        let latest = self.options.election_ticks.saturating_mul(2);
-        let later = self.patience_ticks.saturating_add(latest.saturating_sub(self.patience_ticks) / 2);
-        if self.elapsed_ticks >= if may_stand { self.patience_ticks } else { later } {
-            self.restart_clock();
+        let longest_timeout = self.options.election_ticks.saturating_mul(2);
+        let learner_timeout =
+            self.timeout_ticks.saturating_add(longest_timeout.saturating_sub(self.timeout_ticks) / 2);
+        if self.elapsed_ticks >= if may_campaign { self.timeout_ticks } else { learner_timeout } {
+            self.reset_election_timer();
             self.leader = None;
-            if may_stand {
-                self.stand(true, false);
+            if may_campaign {
+                self.campaign(true, false);
             }
         }
     }
@@ -60,32 +61,32 @@ impl Node {
     /// report grant pre-votes immediately, so a quorum of them can elect a new leader. If the report is wrong, the
     /// pre-vote fails and the leader stays.
     pub fn peer_lost(&mut self, id: NodeId) {
-        self.peer_unmet(id);
-        self.relay_lost(id);
+        self.peer_disconnected(id);
+        self.relay_on_peer_lost(id);
         if self.leader != Some(id) || id == self.options.id {
             return;
         }
         self.leader = None;
-        self.stand_in_turn(Some(id));
+        self.schedule_campaign(Some(id));
     }
 
     /// Shortens the time until this node campaigns. Voters take turns in ID order, far enough apart for one election.
     /// If all campaigned at once, each would vote for itself.
-    pub(super) fn stand_in_turn(&mut self, gone: Option<NodeId>) {
-        let stands = |voter: NodeId| Some(voter) != gone && !self.is_known_to_lack(voter);
-        let before = |voter: &&NodeId| **voter < self.options.id && stands(**voter);
+    pub(super) fn schedule_campaign(&mut self, lost: Option<NodeId>) {
+        let can_campaign = |voter: NodeId| Some(voter) != lost && !self.has_stale_log(voter);
+        let before = |voter: &&NodeId| **voter < self.options.id && can_campaign(**voter);
         let rank = self.members.latest().voters.iter().filter(before).count() as u32;
         let wait_ticks = (1 + rank.saturating_mul(2)).min(self.options.election_ticks);
-        self.patience_ticks = self.patience_ticks.min(self.elapsed_ticks.saturating_add(wait_ticks));
+        self.timeout_ticks = self.timeout_ticks.min(self.elapsed_ticks.saturating_add(wait_ticks));
     }
 
     /// Returns whether this node may campaign. A node that is catching up could not lead, and a learner normally does
     /// not campaign. But a node must campaign while its removal or demotion is not known to be committed, because it
     /// may have the only log that can win (thesis 4.2.2, figure 4.6). Its own vote does not count then.
-    fn may_stand(&self) -> bool {
+    fn may_campaign(&self) -> bool {
         !self.catching_up
-            && self.is_sound()
-            && self.is_long_enough(self.log.last())
+            && self.is_storage_trusted()
+            && self.is_log_up_to_date(self.log.last())
             && (self.members.may_be_voter(self.options.id) || self.is_blocking_election())
     }
 
@@ -95,29 +96,29 @@ impl Node {
     }
 
     pub(super) fn on_timeout_now(&mut self) {
-        if matches!(self.state, State::Follower) && self.may_stand() {
-            self.restart_clock();
-            self.stand(false, true);
+        if matches!(self.state, RoleState::Follower) && self.may_campaign() {
+            self.reset_election_timer();
+            self.campaign(false, true);
         }
     }
 
-    fn stand(&mut self, pre: bool, transfer: bool) {
-        let own = self.options.id;
+    fn campaign(&mut self, pre: bool, transfer: bool) {
+        let own_id = self.options.id;
         let term = self.hard_state.term.next();
         self.leader = None;
         // A node grants itself the pre-vote at once. Its real vote counts once that is durable.
-        let votes = BTreeMap::from([(own, true)]);
-        self.state = State::Candidate(Candidacy { pre, votes });
+        let votes = BTreeMap::from([(own_id, true)]);
+        self.state = RoleState::Candidate(Candidacy { pre, votes });
         if !pre {
-            self.met = None;
-            self.hard_state = HardState { term, vote: Some(own) };
-            self.relaying.begin_term();
+            self.connected_voters = None;
+            self.hard_state = HardState { term, vote: Some(own_id) };
+            self.relay_state.begin_term();
         }
         let message = Message::VoteRequest { pre, last: self.log.last(), transfer };
         let others: Vec<NodeId> =
-            self.members.latest().voters.iter().copied().filter(|id| *id != own).collect();
+            self.members.latest().voters.iter().copied().filter(|id| *id != own_id).collect();
         for to in others {
-            let envelope = Envelope { from: own, to, term, message: message.clone() };
+            let envelope = Envelope { from: own_id, to, term, message: message.clone() };
             let queue = if pre { &mut self.out.send } else { &mut self.out.send_after_persist };
             queue.push(envelope);
         }
@@ -132,59 +133,59 @@ impl Node {
         last: EntryId,
         transfer: bool,
     ) {
-        self.wait_for_longest(last);
+        self.extend_restart_wait(last);
         if term > self.hard_state.term {
             if self.leader == Some(from) {
                 self.leader = None;
-                self.stand_in_turn(Some(from));
+                self.schedule_campaign(Some(from));
             }
-            if !transfer && self.hears_leader() {
+            if !transfer && self.has_live_leader() {
                 return;
             }
             if !pre {
                 self.become_follower(term, None);
             }
         }
-        let is_free = if pre {
+        let can_vote = if pre {
             term > self.hard_state.term
         } else {
             let vote = self.hard_state.vote;
             term == self.hard_state.term && (vote == Some(from) || (vote.is_none() && self.leader.is_none()))
         };
         // Thesis 3.6.1: the candidate's log must hold everything that may be committed.
-        if is_free && self.is_long_enough(last) {
-            self.grant(from, term, pre);
+        if can_vote && self.is_log_up_to_date(last) {
+            self.grant_vote(from, term, pre);
         } else {
             // The response carries this node's term, so that a stale candidate learns it.
-            self.say(from, Message::VoteResponse { pre, granted: false });
+            self.send(from, Message::VoteResponse { pre, granted: false });
             if pre && last < self.log.last() {
                 self.rejected_candidates = self.rejected_candidates.saturating_add(1);
-                self.offer_to(from);
+                self.announce_candidacy(from);
             }
         }
     }
 
     /// Sends a pre-vote request to a member with a shorter log, if this node could be elected. That member may be
     /// waiting for this node to campaign, and the request keeps it waiting (see `rollback`).
-    fn offer_to(&mut self, waiting: NodeId) {
-        if !self.hears_leader() && self.may_stand() {
-            self.ask_early(waiting);
+    fn announce_candidacy(&mut self, peer: NodeId) {
+        if !self.has_live_leader() && self.may_campaign() {
+            self.send_pre_vote_request(peer);
         }
     }
 
     /// Sends a pre-vote request without becoming a candidate. The response is not counted.
-    pub(super) fn ask_early(&mut self, to: NodeId) {
+    pub(super) fn send_pre_vote_request(&mut self, to: NodeId) {
         let message = Message::VoteRequest { pre: true, last: self.log.last(), transfer: false };
         let (from, term) = (self.options.id, self.hard_state.term.next());
         self.out.send.push(Envelope { from, to, term, message });
     }
 
-    fn hears_leader(&self) -> bool {
-        let leads = matches!(self.state, State::Leader(_));
+    fn has_live_leader(&self) -> bool {
+        let leads = matches!(self.state, RoleState::Leader(_));
         leads || (self.leader.is_some() && self.elapsed_ticks < self.options.election_ticks)
     }
 
-    fn grant(&mut self, to: NodeId, term: Term, pre: bool) {
+    fn grant_vote(&mut self, to: NodeId, term: Term, pre: bool) {
         let message = Message::VoteResponse { pre, granted: true };
         let envelope = Envelope { from: self.options.id, to, term, message };
         if pre {
@@ -193,8 +194,8 @@ impl Node {
             return;
         }
         self.hard_state.vote = Some(to);
-        self.met = None;
-        self.restart_clock();
+        self.connected_voters = None;
+        self.reset_election_timer();
         if self.options.bugs.has(Bug::VoteNotSynced) {
             self.out.send.push(envelope);
             return;
@@ -211,7 +212,7 @@ impl Node {
 
     pub(super) fn on_vote_response(&mut self, from: NodeId, pre: bool, granted: bool) {
         let is_voter = self.members.is_voter(from);
-        if let State::Candidate(candidacy) = &mut self.state
+        if let RoleState::Candidate(candidacy) = &mut self.state
             && candidacy.pre == pre
             && is_voter
         {
@@ -221,13 +222,13 @@ impl Node {
     }
 
     pub(super) fn count_votes(&mut self) {
-        let State::Candidate(candidacy) = &self.state else { return };
+        let RoleState::Candidate(candidacy) = &self.state else { return };
         let voters = &self.members.latest().voters;
-        let said = |answer| quorum::holds(voters, |id| candidacy.votes.get(&id) == Some(&answer));
-        match (said(true), said(false), candidacy.pre) {
+        let has_quorum = |answer| quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&answer));
+        match (has_quorum(true), has_quorum(false), candidacy.pre) {
             (true, _, true) => {
-                self.restart_clock();
-                self.stand(false, false);
+                self.reset_election_timer();
+                self.campaign(false, false);
             }
             (true, _, false) if self.writes.durable() == self.hard_state => self.become_leader(),
             (false, true, _) => self.become_follower(self.hard_state.term, None),
@@ -240,8 +241,8 @@ impl Node {
         self.leader = Some(self.options.id);
         (self.elapsed_ticks, self.rejected_candidates) = (0, 0);
         let next = self.log.last().index.next();
-        self.state = State::Leader(Box::new(Leader::new(next)));
-        self.follow_membership();
+        self.state = RoleState::Leader(Box::new(Leader::new(next)));
+        self.sync_peers();
         // The empty first entry of the term commits the entries of earlier terms (thesis 6.4).
         self.append(Payload::Empty);
     }
@@ -249,18 +250,18 @@ impl Node {
     /// Becomes a follower in this or a later term, of `leader` if that is known.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.hard_state.term {
-            self.hard_state = HardState { term, vote: self.storage.no_vote() };
-            self.doubt_leader();
-            self.relaying.begin_term();
+            self.hard_state = HardState { term, vote: self.storage_state.initial_vote() };
+            self.unconfirm_leader();
+            self.relay_state.begin_term();
         }
         self.leader = leader;
-        self.forget_who_knows_of_room();
+        self.reset_disk_full_timers();
         if leader.is_some() {
-            self.met = None;
+            self.connected_voters = None;
         }
-        self.restart_clock();
-        if let State::Leader(was) = std::mem::replace(&mut self.state, State::Follower) {
-            self.abdicate(*was);
+        self.reset_election_timer();
+        if let RoleState::Leader(old_leader) = std::mem::replace(&mut self.state, RoleState::Follower) {
+            self.on_step_down(*old_leader);
         }
     }
 }

@@ -15,34 +15,34 @@ use solder_base::types::NodeId;
 use super::{Node, quorum};
 
 /// The voters that are connected. `None`: a member has led or campaigned since the start.
-pub(super) type Met = Option<BTreeSet<NodeId>>;
+pub(super) type ConnectedVoters = Option<BTreeSet<NodeId>>;
 
 impl Node {
     /// Reports that this peer is connected in both directions.
-    pub fn peer_met(&mut self, id: NodeId) {
-        self.ask_soon(id);
-        let own = self.options.id;
+    pub fn peer_connected(&mut self, id: NodeId) {
+        self.schedule_heartbeat(id);
+        let own_id = self.options.id;
         let voters = &self.members.latest().voters;
-        let Some(met) = &mut self.met else { return };
-        if id == own || !voters.contains(&id) {
+        let Some(connected) = &mut self.connected_voters else { return };
+        if id == own_id || !voters.contains(&id) {
             return;
         }
-        met.insert(id);
-        self.stand_soon_if_met();
+        connected.insert(id);
+        self.maybe_campaign_early();
     }
 
     /// Schedules an early campaign if a majority is connected and has no leader yet.
-    pub(super) fn stand_soon_if_met(&mut self) {
-        let (own, voters) = (self.options.id, &self.members.latest().voters);
-        let Some(met) = &self.met else { return };
-        if quorum::holds(voters, |voter| voter == own || met.contains(&voter)) {
-            self.stand_in_turn(None);
+    pub(super) fn maybe_campaign_early(&mut self) {
+        let (own_id, voters) = (self.options.id, &self.members.latest().voters);
+        let Some(connected) = &self.connected_voters else { return };
+        if quorum::has_quorum(voters, |voter| voter == own_id || connected.contains(&voter)) {
+            self.schedule_campaign(None);
         }
     }
 
-    pub(super) fn peer_unmet(&mut self, id: NodeId) {
-        if let Some(met) = &mut self.met {
-            met.remove(&id);
+    pub(super) fn peer_disconnected(&mut self, id: NodeId) {
+        if let Some(connected) = &mut self.connected_voters {
+            connected.remove(&id);
         }
     }
 }

@@ -8,36 +8,33 @@ use std::collections::BTreeMap;
 
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload};
 
-use super::{
-    Message, Node, Notice, Refusal,
-    node::{INDEX_MAX, State},
-    progress::Progress,
-    proposals::Proposals,
-    quorum,
-    reads::Reads,
-    relay::Tree,
-    room::NO_ROOM,
-    transfer::Transfer,
-};
+use super::disk_space::DISK_FULL_INDEX;
+use super::node::{INDEX_MAX, RoleState};
+use super::progress::Progress;
+use super::proposals::SeenProposals;
+use super::reads::ReadQueue;
+use super::relay::RelayTree;
+use super::transfer::LeaderTransfer;
+use super::{Message, Node, Notice, RejectReason, quorum};
 
 #[derive(Debug, Default)]
 pub(super) struct Leader {
     /// All other members, except the learners that `tree` has given a source.
     pub(super) peers: BTreeMap<NodeId, Progress>,
-    pub(super) tree: Tree,
-    pub(super) reads: Reads,
-    pub(super) proposals: Proposals,
+    pub(super) tree: RelayTree,
+    pub(super) reads: ReadQueue,
+    pub(super) proposals: SeenProposals,
     /// The index of the first entry of this term. Once it is committed, so is everything that earlier leaders
     /// committed.
     pub(super) term_start: Index,
-    pub(super) transfer: Option<Transfer>,
+    pub(super) transfer: Option<LeaderTransfer>,
     /// Ticks for which this board has had no space for proposals. Reset at each attempt to transfer leadership for that
     /// reason.
-    pub(super) closed_ticks: u32,
+    pub(super) no_space_ticks: u32,
     /// Ticks since it was elected.
     pub(super) age_ticks: u32,
     /// A quorum of the voters is reachable and has free disk space.
-    pub(super) has_roomy_majority: bool,
+    pub(super) quorum_has_space: bool,
     heartbeat_elapsed_ticks: u32,
 }
 
@@ -49,33 +46,37 @@ impl Leader {
 
 impl Node {
     /// Appends a proposal, unless a leadership transfer, a full disk or a memory limit prevents it.
-    pub(super) fn append_proposal(&mut self, payload: Payload) -> Result<(), Refusal> {
-        let State::Leader(leader) = &self.state else { return Err(Refusal::NotLeader) };
+    pub(super) fn append_proposal(&mut self, payload: Payload) -> Result<(), RejectReason> {
+        let RoleState::Leader(leader) = &self.state else { return Err(RejectReason::NotLeader) };
         if leader.transfer.is_some() {
             // Nothing was appended, and there will soon be another leader to ask.
-            return Err(Refusal::LeaderChanged);
+            return Err(RejectReason::LeaderChanged);
         }
-        if let Some(reason) = self.closed {
+        if let Some(reason) = self.reject_reason {
             // If another voter can take over, return a retryable error.
-            return Err(if self.relief().is_some() { Refusal::TooManyRequests } else { reason });
+            return Err(if self.successor_with_space().is_some() {
+                RejectReason::TooManyRequests
+            } else {
+                reason
+            });
         }
         if self.is_blocked_by_full_disk() {
-            return Err(Refusal::NoSpace);
+            return Err(RejectReason::NoSpace);
         }
         let id = EntryId { term: self.hard_state.term, index: self.log.last().index.next() };
         let entry = Entry { id, payload };
-        if !self.has_room_for(entry.weight_bytes()) {
-            return Err(Refusal::TooManyRequests);
+        if !self.fits_in_memory(entry.weight_bytes()) {
+            return Err(RejectReason::TooManyRequests);
         }
         self.append(entry.payload);
         Ok(())
     }
 
     /// Checks both memory limits. Each admits an entry of any size if nothing else counts against it.
-    fn has_room_for(&self, bytes: u64) -> bool {
-        let fits = |taken: u64, max| taken == 0 || taken.saturating_add(bytes) <= max;
+    fn fits_in_memory(&self, bytes: u64) -> bool {
+        let fits = |used: u64, max| used == 0 || used.saturating_add(bytes) <= max;
         fits(self.log.uncommitted_bytes(), self.options.uncommitted_bytes_max)
-            && fits(self.log.held_bytes(), self.held_bytes_max())
+            && fits(self.log.pinned_bytes(), self.pinned_bytes_max())
     }
 
     pub(super) fn append(&mut self, payload: Payload) {
@@ -88,14 +89,14 @@ impl Node {
     pub(super) fn tick_leader(&mut self) {
         if self.elapsed_ticks >= self.options.election_ticks {
             self.elapsed_ticks = 0;
-            if !self.is_heard() {
+            if !self.check_quorum() {
                 self.become_follower(self.hard_state.term, None);
                 return;
             }
         }
         self.tick_transfer();
-        self.tick_relief();
-        let State::Leader(leader) = &mut self.state else { return };
+        self.tick_no_space_transfer();
+        let RoleState::Leader(leader) = &mut self.state else { return };
         for ticks in leader.peers.values_mut().filter_map(|peer| peer.silent_ticks.as_mut()) {
             *ticks = ticks.saturating_add(1);
         }
@@ -104,7 +105,7 @@ impl Node {
         if leader.heartbeat_elapsed_ticks >= self.options.heartbeat_ticks {
             self.start_round();
         }
-        self.weigh_room();
+        self.update_paused_peers();
         self.tick_learners();
     }
 
@@ -114,136 +115,136 @@ impl Node {
     /// A peer that is reported as lost (`peer_lost`) still counts for the current period. Its link may only have
     /// dropped briefly, and the leader would step down needlessly. A leader without a quorum is harmless for one
     /// timeout: it commits nothing and confirms no reads.
-    fn is_heard(&mut self) -> bool {
-        let own = self.options.id;
-        let State::Leader(leader) = &mut self.state else { return false };
-        let is_active = |id| id == own || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
-        let is_heard = quorum::holds(&self.members.latest().voters, is_active);
+    fn check_quorum(&mut self) -> bool {
+        let own_id = self.options.id;
+        let RoleState::Leader(leader) = &mut self.state else { return false };
+        let is_active = |id| id == own_id || leader.peers.get(&id).is_some_and(|peer| peer.is_active);
+        let has_quorum = quorum::has_quorum(&self.members.latest().voters, is_active);
         for peer in leader.peers.values_mut() {
-            peer.has_room &= peer.is_active;
+            peer.has_space &= peer.is_active;
             peer.is_active = false;
         }
-        is_heard
+        has_quorum
     }
 
-    pub(super) fn start_round_if_wanted(&mut self) {
-        if matches!(&self.state, State::Leader(leader) if leader.reads.want_round()) {
+    pub(super) fn maybe_start_round(&mut self) {
+        if matches!(&self.state, RoleState::Leader(leader) if leader.reads.needs_round()) {
             self.start_round();
         }
     }
 
     /// Starts a round of heartbeats. It goes to the voters only, since other responses do not count.
     fn start_round(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         leader.heartbeat_elapsed_ticks = 0;
         let round = leader.reads.start_round();
         let voters = &self.members.latest().voters;
         let others = leader.peers.iter_mut().filter(|(id, _)| voters.contains(id));
         let heartbeats: Vec<(NodeId, Message)> =
             others.map(|(id, peer)| (*id, peer.heartbeat(&self.log, round))).collect();
-        heartbeats.into_iter().for_each(|(to, message)| self.say(to, message));
+        heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
     /// Sends heartbeats to learners. An up-to-date learner only needs to know the leader, so it gets one per half
     /// election timeout. At the full rate, a hundred learners would dominate idle traffic. These heartbeats reuse the
     /// number of the latest round.
     fn tick_learners(&mut self) {
-        let (often, seldom) = (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
-        let State::Leader(leader) = &mut self.state else { return };
+        let (interval, idle_interval) = (self.options.heartbeat_ticks, self.learner_heartbeat_ticks());
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let round = leader.reads.round();
         let voters = &self.members.latest().voters;
         let mut heartbeats = Vec::new();
         for (id, peer) in leader.peers.iter_mut().filter(|(id, _)| !voters.contains(id)) {
-            peer.unasked_ticks = peer.unasked_ticks.saturating_add(1);
-            let is_idle = peer.is_spared || peer.is_up_to_date(&self.log);
-            if peer.unasked_ticks >= if is_idle { seldom } else { often } {
-                peer.unasked_ticks = 0;
+            peer.heartbeat_elapsed = peer.heartbeat_elapsed.saturating_add(1);
+            let is_idle = peer.is_paused || peer.is_up_to_date(&self.log);
+            if peer.heartbeat_elapsed >= if is_idle { idle_interval } else { interval } {
+                peer.heartbeat_elapsed = 0;
                 heartbeats.push((*id, peer.heartbeat(&self.log, round)));
             }
         }
-        heartbeats.into_iter().for_each(|(to, message)| self.say(to, message));
+        heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
     /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it learns of the leader at once.
-    pub(super) fn ask_soon(&mut self, id: NodeId) {
+    pub(super) fn schedule_heartbeat(&mut self, id: NodeId) {
         if let Some(peer) = self.state.peer_mut(id) {
-            peer.unasked_ticks = u32::MAX;
+            peer.heartbeat_elapsed = u32::MAX;
         }
     }
 
     /// Sends each peer the entries that its window allows, or just the new commit index. Reports peers that need a copy
     /// of the store.
     pub(super) fn replicate(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let mut messages = Vec::new();
         for (id, peer) in &mut leader.peers {
-            if peer.is_too_old(&self.log) {
+            if peer.needs_catch_up(&self.log) {
                 peer.enter_catch_up();
                 self.out.catch_up.push(*id);
             }
             while let Some(append) = peer.take_append(&self.log, &self.options) {
                 messages.push((*id, append));
             }
-            if peer.wants_news(&self.log) {
+            if peer.needs_commit_update(&self.log) {
                 messages.push((*id, peer.heartbeat(&self.log, 0)));
             }
         }
-        messages.into_iter().for_each(|(to, message)| self.say(to, message));
+        messages.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
     /// Records that a peer has responded, and returns its progress.
-    fn peer(&mut self, id: NodeId) -> Option<&mut Progress> {
+    fn mark_active(&mut self, id: NodeId) -> Option<&mut Progress> {
         let peer = self.state.peer_mut(id)?;
-        peer.heard();
+        peer.mark_active();
         Some(peer)
     }
 
     pub(super) fn on_append_accepted(&mut self, from: NodeId, matched: Index) {
         let last = self.log.last().index;
-        if let Some(peer) = self.peer(from)
+        if let Some(peer) = self.mark_active(from)
             && matched <= last
         {
-            let lost = peer.accepted(matched);
-            self.tell_of_loss(from, lost);
+            let lost = peer.on_accepted(matched);
+            self.report_lost_entries(from, lost);
             self.advance_commit();
-            self.hand_over_if_ready();
+            self.maybe_send_timeout_now();
             self.trim_log();
         }
     }
 
     pub(super) fn on_append_rejected(&mut self, from: NodeId, prev: Index, hint: EntryId, catching_up: bool) {
-        if prev == NO_ROOM && !catching_up {
-            return self.hears_of_room(from, false);
+        if prev == DISK_FULL_INDEX && !catching_up {
+            return self.on_disk_space_report(from, false);
         }
         let Some(peer) = self.state.peer_mut(from) else { return };
-        peer.heard();
-        peer.is_old |= prev == INDEX_MAX;
+        peer.mark_active();
+        peer.is_rolled_back |= prev == INDEX_MAX;
         if !catching_up {
-            let lost = peer.rejected(prev, hint, &self.log);
-            self.tell_of_loss(from, lost);
-        } else if peer.is_lost(prev) {
+            let lost = peer.on_rejected(prev, hint, &self.log);
+            self.report_lost_entries(from, lost);
+        } else if peer.is_current_rejection(prev) {
             peer.enter_catch_up();
             self.out.catch_up.push(from);
         }
     }
 
-    fn tell_of_loss(&mut self, peer: NodeId, lost: Option<Index>) {
+    fn report_lost_entries(&mut self, peer: NodeId, lost: Option<Index>) {
         let lost = lost.filter(|index| *index > Index(0));
         self.out.notices.extend(lost.map(|acknowledged| Notice::PeerIsOld { peer, acknowledged }));
     }
 
-    pub(super) fn on_heartbeat_ack(&mut self, from: NodeId, round: u64, has_room: bool) {
-        let State::Leader(leader) = &self.state else { return };
+    pub(super) fn on_heartbeat_ack(&mut self, from: NodeId, round: u64, has_space: bool) {
+        let RoleState::Leader(leader) = &self.state else { return };
         let started = leader.reads.round();
-        if let Some(peer) = self.peer(from)
+        if let Some(peer) = self.mark_active(from)
             && (1..=started).contains(&round)
         {
-            peer.is_old = false;
-            peer.has_room = has_room;
+            peer.is_rolled_back = false;
+            peer.has_space = has_space;
             peer.round = peer.round.max(round);
-            peer.heartbeat_answered();
-            if has_room {
-                self.hears_of_room(from, true);
+            peer.on_heartbeat_ack();
+            if has_space {
+                self.on_disk_space_report(from, true);
             }
             self.serve_reads();
         }
@@ -251,26 +252,26 @@ impl Node {
 
     /// Commits what a majority of the voters holds durably. This board's own disk is one of them.
     pub(super) fn advance_commit(&mut self) {
-        let own = self.options.id;
-        let State::Leader(leader) = &self.state else { return };
+        let own_id = self.options.id;
+        let RoleState::Leader(leader) = &self.state else { return };
         let durable = self.log.durable();
         let matched =
-            |id| if id == own { durable } else { leader.peers.get(&id).map_or(Index(0), |p| p.matched) };
-        let reached = quorum::reached(&self.members.latest().voters, matched).unwrap_or_default();
+            |id| if id == own_id { durable } else { leader.peers.get(&id).map_or(Index(0), |p| p.matched) };
+        let reached = quorum::quorum_value(&self.members.latest().voters, matched).unwrap_or_default();
         // Thesis 3.6.2: only entries of the leader's own term are committed by counting copies, and with them all earlier ones.
-        let is_own = reached >= leader.term_start || self.options.bugs.has(Bug::CommitOlderTerm);
-        if reached > self.log.commit() && is_own {
+        let is_own_term = reached >= leader.term_start || self.options.bugs.has(Bug::CommitOlderTerm);
+        if reached > self.log.commit() && is_own_term {
             self.commit_to(reached);
             self.serve_reads();
-            self.leave_if_no_voter();
+            self.maybe_step_down();
         }
     }
 
     /// Cleans up after losing leadership, and rejects the waiting reads. Proposals in the log get no response, because
     /// a later leader may still commit them.
-    pub(super) fn abdicate(&mut self, was: Leader) {
-        for (from, id) in was.reads.into_waiting() {
-            self.refuse(from, id, Refusal::LeaderChanged, true);
+    pub(super) fn on_step_down(&mut self, old_leader: Leader) {
+        for (from, id) in old_leader.reads.into_waiting() {
+            self.reject_request(from, id, RejectReason::LeaderChanged, true);
         }
         self.trim_log();
     }

@@ -21,65 +21,65 @@ use std::collections::VecDeque;
 
 use solder_base::types::{Bug, Bugs, Entry, EntryId, Index, Term};
 
-use super::{Ticket, queue::pop_front_if};
+use super::{WriteTicket, queue::pop_front_if};
 
 #[derive(Debug)]
-pub(super) struct Log {
+pub(super) struct RaftLog {
     /// The entry before the first one in memory.
     before: EntryId,
-    slots: VecDeque<Slot>,
+    slots: VecDeque<LogSlot>,
     commit: Index,
     applied: Index,
-    given: Index,
+    applying: Index,
     durable: Index,
     written: Index,
     /// Pending writes, in ascending order of ticket and index. Together they cover `durable + 1 ..= written`.
-    writes: VecDeque<Write>,
+    writes: VecDeque<LogWrite>,
     /// Set if the log on disk must be dropped and begin after this entry.
-    start: Option<EntryId>,
+    new_start: Option<EntryId>,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct LogSlot {
     entry: Entry,
     /// Bytes of all entries up to and including this one, from an arbitrary origin: only differences are used.
-    sum_bytes: u64,
+    cumulative_bytes: u64,
 }
 
 #[derive(Debug)]
-struct Write {
-    ticket: Ticket,
+struct LogWrite {
+    ticket: WriteTicket,
     last: Index,
 }
 
-impl Log {
+impl RaftLog {
     /// The log after `applied`, as read from disk.
-    pub(super) fn new(applied: EntryId, entries: Vec<Entry>) -> Log {
-        let mut log = Log::starting_after(applied);
+    pub(super) fn new(applied: EntryId, entries: Vec<Entry>) -> RaftLog {
+        let mut log = RaftLog::starting_after(applied);
         entries.into_iter().for_each(|entry| log.append(entry));
         log.written = log.last().index;
         log.durable = log.last().index;
         log
     }
 
-    fn starting_after(at: EntryId) -> Log {
-        Log {
+    fn starting_after(at: EntryId) -> RaftLog {
+        RaftLog {
             before: at,
             slots: VecDeque::new(),
             commit: at.index,
             applied: at.index,
-            given: at.index,
+            applying: at.index,
             durable: at.index,
             written: at.index,
             writes: VecDeque::new(),
-            start: None,
+            new_start: None,
         }
     }
 
     /// Drops everything. The log, here and on disk, now begins after `at`.
     pub(super) fn restart_after(&mut self, at: EntryId) {
         assert!(self.commit <= at.index, "committed {} dropped for a start after {at}", self.commit);
-        *self = Log { start: Some(at), ..Log::starting_after(at) };
+        *self = RaftLog { new_start: Some(at), ..RaftLog::starting_after(at) };
     }
 
     pub(super) fn before(&self) -> EntryId {
@@ -110,29 +110,29 @@ impl Log {
         self.slot(index).map(|slot| slot.entry.id.term)
     }
 
-    pub(super) fn holds(&self, id: EntryId) -> bool {
+    pub(super) fn contains(&self, id: EntryId) -> bool {
         self.term_at(id.index) == Some(id.term)
     }
 
-    fn slot(&self, index: Index) -> Option<&Slot> {
+    fn slot(&self, index: Index) -> Option<&LogSlot> {
         let offset = index.0.checked_sub(self.before.index.0)?.checked_sub(1)?;
         self.slots.get(usize::try_from(offset).ok()?)
     }
 
     /// Bytes of the entries after `after`, up to and including `last`. Both must be in memory.
     pub(super) fn bytes_between(&self, after: Index, last: Index) -> u64 {
-        self.sum_at(last).saturating_sub(self.sum_at(after))
+        self.cumulative_at(last).saturating_sub(self.cumulative_at(after))
     }
 
-    fn sum_at(&self, index: Index) -> u64 {
+    fn cumulative_at(&self, index: Index) -> u64 {
         match self.slot(index) {
-            Some(slot) => slot.sum_bytes,
-            None => self.slots.front().map_or(0, |slot| slot.sum_bytes - slot.entry.weight_bytes()),
+            Some(slot) => slot.cumulative_bytes,
+            None => self.slots.front().map_or(0, |slot| slot.cumulative_bytes - slot.entry.weight_bytes()),
         }
     }
 
     /// Bytes that must stay in memory because they are not applied or not durable yet.
-    pub(super) fn held_bytes(&self) -> u64 {
+    pub(super) fn pinned_bytes(&self) -> u64 {
         self.bytes_between(self.applied.min(self.durable), self.last().index)
     }
 
@@ -146,7 +146,7 @@ impl Log {
 
     /// The last entry up to `index` with a term that is not above `term`. If another log has an entry of `term` at `index`, all
     /// later entries here are certain to differ from it. `None` if that entry is no longer in memory.
-    pub(super) fn last_up_to(&self, index: Index, term: Term) -> Option<EntryId> {
+    pub(super) fn find_conflict(&self, index: Index, term: Term) -> Option<EntryId> {
         let held = index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
         // Terms never decrease along the log, so the matching slots are a prefix.
         let fits = self.slots.partition_point(|slot| slot.entry.id.term <= term) as u64;
@@ -169,9 +169,10 @@ impl Log {
     /// Returns the entries `from ..= last`, stopping when the bytes after `base` would exceed `bytes_max`. The first
     /// entry after `base` always fits.
     fn range(&self, from: Index, last: Index, base: Index, bytes_max: u64) -> Vec<Entry> {
-        let base_sum = self.sum_at(base);
-        let fits =
-            |slot: &&Slot| slot.entry.id.index == base.next() || slot.sum_bytes - base_sum <= bytes_max;
+        let base_sum = self.cumulative_at(base);
+        let fits = |slot: &&LogSlot| {
+            slot.entry.id.index == base.next() || slot.cumulative_bytes - base_sum <= bytes_max
+        };
         let slots = (from.0..=last.0).map_while(|index| self.slot(Index(index)));
         slots.take_while(fits).map(|slot| slot.entry.clone()).collect()
     }
@@ -183,8 +184,8 @@ impl Log {
             "{} appended behind {last}",
             entry.id
         );
-        let sum_bytes = self.sum_at(last.index) + entry.weight_bytes();
-        self.slots.push_back(Slot { entry, sum_bytes });
+        let cumulative_bytes = self.cumulative_at(last.index) + entry.weight_bytes();
+        self.slots.push_back(LogSlot { entry, cumulative_bytes });
     }
 
     /// Drops the entry at `from` and all after it.
@@ -195,35 +196,35 @@ impl Log {
         self.durable = self.durable.min(kept);
         self.written = self.written.min(kept);
         while self.writes.back().is_some_and(|write| write.last > kept) {
-            let cut = self.writes.pop_back().map(|write| Write { last: kept, ..write });
+            let cut = self.writes.pop_back().map(|write| LogWrite { last: kept, ..write });
             let begins_after = self.writes.back().map_or(self.durable, |write| write.last);
             self.writes.extend(cut.filter(|_| begins_after < kept));
         }
     }
 
     pub(super) fn has_unwritten(&self) -> bool {
-        self.written < self.last().index || self.start.is_some()
+        self.written < self.last().index || self.new_start.is_some()
     }
 
     /// The entries that the disk does not have yet, and the new start of the log, if it has one. They are written under `ticket`.
-    pub(super) fn hand_out(&mut self, ticket: Ticket) -> (Option<EntryId>, Vec<Entry>) {
+    pub(super) fn take_unwritten(&mut self, ticket: WriteTicket) -> (Option<EntryId>, Vec<Entry>) {
         let last = self.last().index;
         let entries = self.range(self.written.next(), last, self.written, u64::MAX);
         if !entries.is_empty() {
-            self.writes.push_back(Write { ticket, last });
+            self.writes.push_back(LogWrite { ticket, last });
         }
         self.written = last;
-        (self.start.take(), entries)
+        (self.new_start.take(), entries)
     }
 
-    /// Marks all writes up to `ticket` as durable. `named` is the greatest index in those writes, even if its entry has
+    /// Marks all writes up to `ticket` as durable. `max_index` is the greatest index in those writes, even if its entry has
     /// since been replaced.
-    pub(super) fn persisted(&mut self, ticket: Ticket, named: Index, bugs: Bugs) {
+    pub(super) fn persisted(&mut self, ticket: WriteTicket, max_index: Index, bugs: Bugs) {
         while let Some(write) = pop_front_if(&mut self.writes, |write| write.ticket <= ticket) {
             self.durable = write.last;
         }
         if bugs.has(Bug::PersistedByIndexAlone) {
-            self.durable = self.durable.max(named.min(self.last().index));
+            self.durable = self.durable.max(max_index.min(self.last().index));
         }
     }
 
@@ -233,30 +234,30 @@ impl Log {
         self.commit = self.commit.max(index);
     }
 
-    pub(super) fn can_give(&self, bytes_max: u64) -> bool {
-        let next = self.given.next();
+    pub(super) fn has_unapplied(&self, bytes_max: u64) -> bool {
+        let next = self.applying.next();
         next <= self.commit
-            && (self.given == self.applied || self.bytes_between(self.applied, next) <= bytes_max)
+            && (self.applying == self.applied || self.bytes_between(self.applied, next) <= bytes_max)
     }
 
     /// Committed entries to be applied, as long as those not yet applied stay within `bytes_max`.
-    pub(super) fn give(&mut self, bytes_max: u64) -> Vec<Entry> {
-        let entries = self.range(self.given.next(), self.commit, self.applied, bytes_max);
-        self.given = entries.last().map_or(self.given, Entry::index);
+    pub(super) fn take_unapplied(&mut self, bytes_max: u64) -> Vec<Entry> {
+        let entries = self.range(self.applying.next(), self.commit, self.applied, bytes_max);
+        self.applying = entries.last().map_or(self.applying, Entry::index);
         entries
     }
 
     pub(super) fn applied_to(&mut self, index: Index) {
-        assert!(index <= self.given, "applied {index}, given only up to {}", self.given);
+        assert!(index <= self.applying, "applied {index}, given only up to {}", self.applying);
         self.applied = self.applied.max(index);
     }
 
     /// Marks everything up to `at` as applied, because the store received it in a transfer. The log must contain `at`.
     pub(super) fn skip_to(&mut self, at: EntryId) {
-        assert!(self.holds(at), "{at} skipped to is not in the log {} .. {}", self.before, self.last());
+        assert!(self.contains(at), "{at} skipped to is not in the log {} .. {}", self.before, self.last());
         self.commit = self.commit.max(at.index);
         self.applied = at.index;
-        self.given = at.index;
+        self.applying = at.index;
     }
 
     /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each pin allows extra bytes for the
@@ -280,21 +281,21 @@ mod tests {
     use solder_base::types::Payload;
 
     /// A log that starts after `applied`, with entries of these terms.
-    fn log(applied: EntryId, terms: &[u64]) -> Log {
+    fn log(applied: EntryId, terms: &[u64]) -> RaftLog {
         let entries = terms.iter().zip(applied.index.0 + 1..).map(|(term, index)| entry(index, *term));
-        Log::new(applied, entries.collect())
+        RaftLog::new(applied, entries.collect())
     }
 
     fn entry(index: u64, term: u64) -> Entry {
         Entry { id: EntryId::new(term, index), payload: Payload::Empty }
     }
 
-    fn hand_out(log: &mut Log, ticket: u64) -> usize {
-        log.hand_out(Ticket(ticket)).1.len()
+    fn take_unwritten(log: &mut RaftLog, ticket: u64) -> usize {
+        log.take_unwritten(WriteTicket(ticket)).1.len()
     }
 
-    fn persisted(log: &mut Log, ticket: u64) -> u64 {
-        log.persisted(Ticket(ticket), Index(0), Bugs::default());
+    fn persisted(log: &mut RaftLog, ticket: u64) -> u64 {
+        log.persisted(WriteTicket(ticket), Index(0), Bugs::default());
         log.durable().0
     }
 
@@ -312,7 +313,7 @@ mod tests {
             (9, 2, None),
         ];
         for (index, term, expected) in cases {
-            assert_eq!(log.last_up_to(Index(index), Term(term)), expected, "{index}@{term}");
+            assert_eq!(log.find_conflict(Index(index), Term(term)), expected, "{index}@{term}");
         }
     }
 
@@ -321,11 +322,11 @@ mod tests {
         let mut log = log(EntryId::default(), &[1, 1]);
         for index in 3..=6 {
             log.append(entry(index, 2));
-            assert_eq!(hand_out(&mut log, index), 1);
+            assert_eq!(take_unwritten(&mut log, index), 1);
         }
         log.truncate_from(Index(5));
         log.append(entry(5, 3));
-        assert_eq!(hand_out(&mut log, 7), 1);
+        assert_eq!(take_unwritten(&mut log, 7), 1);
         assert_eq!(persisted(&mut log, 3), 3);
         assert_eq!(persisted(&mut log, 6), 4);
         assert_eq!(persisted(&mut log, 7), 5);
@@ -335,12 +336,12 @@ mod tests {
     fn truncation_inside_a_write() {
         let mut log = log(EntryId::default(), &[1]);
         (2..=9).for_each(|index| log.append(entry(index, 1)));
-        assert_eq!(hand_out(&mut log, 1), 8);
+        assert_eq!(take_unwritten(&mut log, 1), 8);
         log.truncate_from(Index(4));
         assert_eq!((log.last().index, log.durable()), (Index(3), Index(1)));
         log.truncate_from(Index(3));
         (3..=5).for_each(|index| log.append(entry(index, 2)));
-        assert_eq!(hand_out(&mut log, 2), 3);
+        assert_eq!(take_unwritten(&mut log, 2), 3);
         assert_eq!(persisted(&mut log, 1), 2);
         assert_eq!(persisted(&mut log, 2), 5);
     }
@@ -352,7 +353,7 @@ mod tests {
         log.truncate_from(Index(2));
         log.append(entry(2, 2));
         assert_eq!(log.durable(), Index(1));
-        assert_eq!(hand_out(&mut log, 1), 1);
+        assert_eq!(take_unwritten(&mut log, 1), 1);
         assert_eq!(persisted(&mut log, 1), 2);
     }
 
@@ -369,11 +370,11 @@ mod tests {
         let each = entry(1, 1).weight_bytes();
         let mut log = log(EntryId::default(), &[1; 10]);
         log.commit_to(Index(8));
-        assert_eq!(log.give(u64::MAX).len(), 8);
+        assert_eq!(log.take_unapplied(u64::MAX).len(), 8);
         log.applied_to(Index(6));
         log.trim(2 * each, [(None, 0); 2]);
         assert_eq!(log.before().index, Index(4));
-        assert_eq!(log.held_bytes(), 4 * each);
+        assert_eq!(log.pinned_bytes(), 4 * each);
         assert_eq!(log.uncommitted_bytes(), 2 * each);
         assert_eq!(log.slice(Index(5), 3 * each).len(), 3);
         assert_eq!(log.slice(Index(5), 1).len(), 1);
@@ -390,22 +391,22 @@ mod tests {
         let each = entry(1, 1).weight_bytes();
         let mut log = log(EntryId::default(), &[1; 6]);
         log.commit_to(Index(5));
-        assert_eq!(log.give(1).len(), 1, "one at least");
-        assert!(!log.can_give(1));
-        assert_eq!(log.give(3 * each).len(), 2);
+        assert_eq!(log.take_unapplied(1).len(), 1, "one at least");
+        assert!(!log.has_unapplied(1));
+        assert_eq!(log.take_unapplied(3 * each).len(), 2);
         log.applied_to(Index(3));
-        assert_eq!(log.give(u64::MAX).len(), 2, "what is committed and no more");
-        assert!(!log.can_give(u64::MAX));
+        assert_eq!(log.take_unapplied(u64::MAX).len(), 2, "what is committed and no more");
+        assert!(!log.has_unapplied(u64::MAX));
     }
 
     #[test]
     fn a_log_starts_anew() {
         let mut log = log(EntryId::default(), &[1, 1, 1]);
         log.append(entry(4, 1));
-        assert_eq!(hand_out(&mut log, 1), 1);
+        assert_eq!(take_unwritten(&mut log, 1), 1);
         log.restart_after(EntryId::new(2, 9));
         log.append(entry(10, 2));
-        assert_eq!(log.hand_out(Ticket(2)), (Some(EntryId::new(2, 9)), vec![entry(10, 2)]));
+        assert_eq!(log.take_unwritten(WriteTicket(2)), (Some(EntryId::new(2, 9)), vec![entry(10, 2)]));
         assert_eq!(persisted(&mut log, 1), 9, "what was dropped does not count");
         assert_eq!(persisted(&mut log, 2), 10);
     }

@@ -12,31 +12,30 @@ use std::collections::VecDeque;
 
 use solder_base::types::{Bytes, Entry, Index, Membership, MembershipChange, NodeId, Payload, ProposalId};
 
-use super::{
-    Message, Node, Refusal,
-    node::State,
-    progress::{Progress, Stage},
-    queue::pop_front_if,
-};
+use super::progress::{Progress, ProgressState};
+use super::{Message, Node, RejectReason, node::RoleState, queue::pop_front_if};
 
 /// The committed membership, and the membership after each uncommitted change.
 #[derive(Debug)]
-pub(super) struct Members {
-    settled: Membership,
+pub(super) struct MembershipTracker {
+    committed: Membership,
     /// Changes that are not known to be committed; ascending.
     changes: VecDeque<(Index, Membership)>,
 }
 
-impl Members {
-    pub(super) fn new<'a>(settled: Membership, entries: impl IntoIterator<Item = &'a Entry>) -> Members {
-        let mut members = Members { settled, changes: VecDeque::new() };
+impl MembershipTracker {
+    pub(super) fn new<'a>(
+        committed: Membership,
+        entries: impl IntoIterator<Item = &'a Entry>,
+    ) -> MembershipTracker {
+        let mut members = MembershipTracker { committed, changes: VecDeque::new() };
         entries.into_iter().for_each(|entry| members.appended(entry));
         members
     }
 
     /// The membership in effect, including uncommitted changes.
     pub(super) fn latest(&self) -> &Membership {
-        self.changes.back().map_or(&self.settled, |(_, membership)| membership)
+        self.changes.back().map_or(&self.committed, |(_, membership)| membership)
     }
 
     pub(super) fn is_voter(&self, id: NodeId) -> bool {
@@ -45,16 +44,16 @@ impl Members {
 
     /// Tells whether the node is a voter as of the last entry, or as of the last committed one.
     pub(super) fn may_be_voter(&self, id: NodeId) -> bool {
-        self.is_voter(id) || self.settled.voters.contains(&id)
+        self.is_voter(id) || self.committed.voters.contains(&id)
     }
 
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_committed(&self) -> bool {
         self.changes.is_empty()
     }
 
     pub(super) fn appended(&mut self, entry: &Entry) {
         if let Payload::Membership { change, .. } = entry.payload
-            && let Some(next) = self.latest().with(change)
+            && let Some(next) = self.latest().with_change(change)
         {
             self.changes.push_back((entry.index(), next));
         }
@@ -66,27 +65,27 @@ impl Members {
 
     pub(super) fn committed_to(&mut self, commit: Index) {
         while let Some((_, membership)) = pop_front_if(&mut self.changes, |(index, _)| *index <= commit) {
-            self.settled = membership;
+            self.committed = membership;
         }
     }
 }
 
 /// Why `change` is not possible in `membership`.
-fn misfit(membership: &Membership, change: MembershipChange) -> Option<Refusal> {
+fn check_change(membership: &Membership, change: MembershipChange) -> Option<RejectReason> {
     let id = change.node();
     let refusal = match change {
-        _ if membership.removed.contains(&id) => Refusal::MemberRemoved(id),
+        _ if membership.removed.contains(&id) => RejectReason::MemberRemoved(id),
         MembershipChange::AddVoter(_) | MembershipChange::AddLearner(_) if membership.contains(id) => {
-            Refusal::MemberExists
+            RejectReason::MemberExists
         }
-        MembershipChange::Promote(_) if membership.voters.contains(&id) => Refusal::NotLearner,
-        MembershipChange::Demote(_) if membership.learners.contains(&id) => Refusal::MemberNotFound,
+        MembershipChange::Promote(_) if membership.voters.contains(&id) => RejectReason::NotLearner,
+        MembershipChange::Demote(_) if membership.learners.contains(&id) => RejectReason::MemberNotFound,
         MembershipChange::Remove(_) | MembershipChange::Demote(_) if membership.contains(id) => {
-            Refusal::LastVoter
+            RejectReason::LastVoter
         }
-        _ => Refusal::MemberNotFound,
+        _ => RejectReason::MemberNotFound,
     };
-    membership.with(change).is_none().then_some(refusal)
+    membership.with_change(change).is_none().then_some(refusal)
 }
 
 impl Node {
@@ -96,34 +95,34 @@ impl Node {
         id: ProposalId,
         change: MembershipChange,
         info: Bytes,
-    ) -> Result<(), Refusal> {
-        let State::Leader(leader) = &self.state else { return Err(Refusal::NotLeader) };
+    ) -> Result<(), RejectReason> {
+        let RoleState::Leader(leader) = &self.state else { return Err(RejectReason::NotLeader) };
         // The membership is uncertain until the previous change and the first entry of this term are committed.
-        if !self.members.is_settled() || self.log.commit() < leader.term_start {
-            return Err(Refusal::MembershipBusy);
+        if !self.members.is_committed() || self.log.commit() < leader.term_start {
+            return Err(RejectReason::MembershipBusy);
         }
-        if let Some(refusal) = misfit(self.members.latest(), change) {
+        if let Some(refusal) = check_change(self.members.latest(), change) {
             return Err(refusal);
         }
         if let MembershipChange::Promote(learner) = change {
             if !self.prepare_promotion(learner) {
-                return Err(Refusal::MembershipBusy);
+                return Err(RejectReason::MembershipBusy);
             }
-            if !self.keeps_up(learner) {
-                return Err(Refusal::LearnerNotReady);
+            if !self.is_caught_up(learner) {
+                return Err(RejectReason::LearnerNotReady);
             }
         }
         self.append_proposal(Payload::Membership { id, change, info })?;
-        self.follow_membership();
+        self.sync_peers();
         Ok(())
     }
 
     /// Leader: returns whether the peer is replicating and at most one window behind, or is fed by a relay source.
-    pub fn keeps_up(&self, id: NodeId) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
-        leader.tree.is_fed(id)
+    pub fn is_caught_up(&self, id: NodeId) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
+        leader.tree.is_relayed(id)
             || leader.peers.get(&id).is_some_and(|peer| {
-                peer.stage == Stage::Replicate
+                peer.stage == ProgressState::Replicate
                     && peer.matched >= self.log.before().index
                     && self.log.bytes_between(peer.matched, self.log.last().index)
                         <= self.options.window_bytes
@@ -131,12 +130,12 @@ impl Node {
     }
 
     /// Leader: starts tracking the progress of new members, and drops removed members.
-    pub(super) fn follow_membership(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+    pub(super) fn sync_peers(&mut self) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let membership = self.members.latest();
         leader.peers.retain(|id, _| membership.contains(*id));
         leader.tree.set_learners(&membership.learners, self.options.election_ticks);
-        for id in membership.members().filter(|id| *id != self.options.id && !leader.tree.is_fed(*id)) {
+        for id in membership.members().filter(|id| *id != self.options.id && !leader.tree.is_relayed(*id)) {
             leader.peers.entry(id).or_insert_with(|| Progress::new(self.log.last().index.next()));
         }
         if leader.transfer.as_ref().is_some_and(|transfer| !membership.voters.contains(&transfer.to)) {
@@ -146,16 +145,16 @@ impl Node {
 
     /// Leader: steps down once its own removal or demotion is committed. Until then it leads without counting itself
     /// (thesis 4.2.2). Before stepping down, it sends the commit index and tells the best successor to campaign.
-    pub(super) fn leave_if_no_voter(&mut self) {
-        let State::Leader(leader) = &self.state else { return };
+    pub(super) fn maybe_step_down(&mut self) {
+        let RoleState::Leader(leader) = &self.state else { return };
         // A learner that was elected to end a deadlock (see `election`) must first commit an entry of its term.
-        let is_needed = !self.members.is_settled() || self.log.commit() < leader.term_start;
+        let is_needed = !self.members.is_committed() || self.log.commit() < leader.term_start;
         if is_needed || self.members.is_voter(self.options.id) {
             return;
         }
         self.replicate();
         if let Some(to) = self.best_successor() {
-            self.say(to, Message::TimeoutNow);
+            self.send(to, Message::TimeoutNow);
         }
         self.become_follower(self.hard_state.term, None);
     }

@@ -3,10 +3,8 @@
 
 use std::fmt;
 
-use serde::{
-    Deserialize, Deserializer, Serialize,
-    de::{Error as _, SeqAccess, Visitor},
-};
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use solder_base::types::{
     Bytes, Entry, EntryId, Error, Index, MembershipChange, NodeId, ProposalId, Term, limits,
 };
@@ -38,7 +36,7 @@ pub enum Message {
     /// Entries that directly follow `prev`. An Append without entries is a probe, or carries a new commit index.
     Append {
         prev: EntryId,
-        #[serde(deserialize_with = "so_many")]
+        #[serde(deserialize_with = "bounded_entries")]
         entries: Vec<Entry>,
         commit: Index,
     },
@@ -87,19 +85,19 @@ pub enum Message {
     /// The sender rejected a forwarded request. With `is_certain`, no other member has accepted it or ever will.
     Refuse {
         id: ProposalId,
-        reason: Refusal,
+        reason: RejectReason,
         is_certain: bool,
     },
     /// Tells the receiver to start an election immediately (thesis 3.10).
     TimeoutNow,
     /// Sent only to members that set `Memory::relays` in their handshake.
-    Relay(super::Relay),
+    Relay(super::RelayMessage),
 }
 
 /// Why the leader, or a member that was mistaken for it, rejected a forwarded request. This is a fixed-size wire form
 /// of the errors that Raft can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum RejectReason {
     TooManyRequests,
     NoLeader,
     NotLeader,
@@ -120,7 +118,7 @@ pub enum Refusal {
 
 /// Deserializes a list of entries, and fails as soon as it exceeds `APPEND_ENTRIES_MAX`. An entry can be as small as
 /// three bytes on the wire, but takes far more memory.
-pub(super) fn so_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
+pub(super) fn bounded_entries<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Entry>, D::Error> {
     struct Entries;
 
     impl<'de> Visitor<'de> for Entries {
@@ -145,24 +143,24 @@ pub(super) fn so_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<
     deserializer.deserialize_seq(Entries)
 }
 
-impl From<Refusal> for Error {
-    fn from(reason: Refusal) -> Error {
+impl From<RejectReason> for Error {
+    fn from(reason: RejectReason) -> Error {
         match reason {
-            Refusal::TooManyRequests => Error::TooManyRequests,
-            Refusal::NoLeader => Error::NoLeader,
-            Refusal::NotLeader => Error::NotLeader,
-            Refusal::LeaderChanged => Error::LeaderChanged,
-            Refusal::MemberNotFound => Error::MemberNotFound,
-            Refusal::MemberExists => Error::MemberExists,
-            Refusal::MemberRemoved(id) => Error::MemberRemoved(id),
-            Refusal::NotLearner => Error::NotLearner,
-            Refusal::LearnerNotReady => Error::LearnerNotReady,
-            Refusal::MembershipBusy => Error::MembershipBusy,
-            Refusal::LastVoter => Error::NotEnoughStartedMembers,
-            Refusal::NoSpace => Error::NoSpace,
-            Refusal::NameTaken => Error::NameTaken,
-            Refusal::PeerUrlExists => Error::PeerUrlExists,
-            Refusal::TooManyLearners => Error::TooManyLearners,
+            RejectReason::TooManyRequests => Error::TooManyRequests,
+            RejectReason::NoLeader => Error::NoLeader,
+            RejectReason::NotLeader => Error::NotLeader,
+            RejectReason::LeaderChanged => Error::LeaderChanged,
+            RejectReason::MemberNotFound => Error::MemberNotFound,
+            RejectReason::MemberExists => Error::MemberExists,
+            RejectReason::MemberRemoved(id) => Error::MemberRemoved(id),
+            RejectReason::NotLearner => Error::NotLearner,
+            RejectReason::LearnerNotReady => Error::LearnerNotReady,
+            RejectReason::MembershipBusy => Error::MembershipBusy,
+            RejectReason::LastVoter => Error::NotEnoughStartedMembers,
+            RejectReason::NoSpace => Error::NoSpace,
+            RejectReason::NameTaken => Error::NameTaken,
+            RejectReason::PeerUrlExists => Error::PeerUrlExists,
+            RejectReason::TooManyLearners => Error::TooManyLearners,
         }
     }
 }

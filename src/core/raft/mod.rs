@@ -32,6 +32,7 @@
 //! Time is counted in ticks, and randomness comes from a seeded generator. The commands in the log are opaque bytes.
 
 mod catch_up;
+mod disk_space;
 mod election;
 mod first_election;
 mod leader;
@@ -49,15 +50,14 @@ mod reads;
 mod ready;
 mod relay;
 mod replication;
-mod room;
-mod storage;
+mod rollback;
 mod transfer;
 mod writes;
 
-pub use message::{Envelope, Message, Refusal};
+pub use message::{Envelope, Message, RejectReason};
 pub use node::{Node, PeerStatus, Role, Status};
-pub use options::{Options, Restored};
-pub use progress::Stage;
-pub use ready::{Notice, Persist, ReadReady, Ready, Refused, Ticket};
-pub use relay::{Position, Relay, RelayRequest};
-pub use storage::Memory;
+pub use options::{InitialState, Options};
+pub use progress::ProgressState;
+pub use ready::{Notice, Persist, ReadReady, Ready, Rejection, WriteTicket};
+pub use relay::{RelayMessage, RelayRequest, ReplicationStatus};
+pub use rollback::PeerMemory;

@@ -7,18 +7,18 @@ use solder_base::types::{
     Bytes, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term, limits,
 };
 
+use super::disk_space::DiskFull;
+use super::election::Candidacy;
+use super::first_election::ConnectedVoters;
+use super::leader::Leader;
+use super::log::RaftLog;
+use super::membership::MembershipTracker;
+use super::progress::Progress;
+use super::relay::RelayState;
+use super::rollback::{self, StartupState, StorageState};
+use super::writes::PendingWrites;
 use super::{
-    Envelope, Message, Options, Ready, Refusal, Refused, Restored, Stage, Ticket,
-    election::Candidacy,
-    first_election::Met,
-    leader::Leader,
-    log::Log,
-    membership::Members,
-    progress::Progress,
-    relay::Relaying,
-    room::Full,
-    storage::{self, Found, Storage},
-    writes::Writes,
+    Envelope, InitialState, Message, Options, ProgressState, Ready, RejectReason, Rejection, WriteTicket,
 };
 
 /// No cluster ever reaches this term: at one election per microsecond it takes 146 000 years. Messages with a higher
@@ -34,57 +34,57 @@ pub struct Node {
     pub(super) rng: fastrand::Rng,
     pub(super) hard_state: HardState,
     pub(super) leader: Option<NodeId>,
-    pub(super) state: State,
-    pub(super) log: Log,
-    pub(super) members: Members,
+    pub(super) state: RoleState,
+    pub(super) log: RaftLog,
+    pub(super) members: MembershipTracker,
     /// Ticks since the last message from the leader, or since this node last campaigned. On a leader: ticks since the
     /// last quorum check.
     pub(super) elapsed_ticks: u32,
     /// The election timeout: the node acts when `elapsed_ticks` reaches this.
-    pub(super) patience_ticks: u32,
-    pub(super) met: Met,
+    pub(super) timeout_ticks: u32,
+    pub(super) connected_voters: ConnectedVoters,
     /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard from.
     pub(super) rejected_candidates: u32,
     /// Tells whether the disk still holds everything that this board has promised. See `rollback`.
-    pub(super) storage: Storage,
-    pub(super) found: Found,
+    pub(super) storage_state: StorageState,
+    pub(super) startup: StartupState,
     /// The highest commit index that a leader has reported. A candidate with a shorter log could only be elected if the
     /// storage of other members was rolled back.
-    pub(super) heard_commit: Index,
+    pub(super) leader_commit: Index,
     /// How far an Append has matched the log since this process started, and in which term. See `matched_index`.
     pub(super) matched: (Term, Index),
     /// The last Append that did not match (leader, term, `prev`), and how many times in a row it has arrived.
-    pub(super) asked_in_vain: ((NodeId, Term, Index), u32),
+    pub(super) repeated_probe: ((NodeId, Term, Index), u32),
     /// A transfer is filling the store: see `catch_up`.
     pub(super) catching_up: bool,
     /// Why this board would accept no proposals now, if it led.
-    pub(super) closed: Option<Refusal>,
+    pub(super) reject_reason: Option<RejectReason>,
     /// This board's disk is nearly full: see `disk_space`.
-    pub(super) full: Option<Full>,
+    pub(super) disk_full: Option<DiskFull>,
     /// Two samples of the applied index, taken one election timeout apart, and the ticks since the newer one. The older
     /// sample comes first and is between one and two timeouts old.
-    applied_before: (Index, Index, u32),
-    pub(super) relaying: Relaying,
-    pub(super) writes: Writes,
+    applied_samples: (Index, Index, u32),
+    pub(super) relay_state: RelayState,
+    pub(super) writes: PendingWrites,
     /// The output so far for the next `Ready`.
     pub(super) out: Ready,
 }
 
 #[derive(Debug)]
-pub(super) enum State {
+pub(super) enum RoleState {
     Follower,
     Candidate(Candidacy),
     Leader(Box<Leader>),
 }
 
-impl State {
+impl RoleState {
     /// The replication progress of a peer, if this node is the leader and sends entries to that peer itself.
     pub(super) fn peer(&self, id: NodeId) -> Option<&Progress> {
-        if let State::Leader(leader) = self { leader.peers.get(&id) } else { None }
+        if let RoleState::Leader(leader) = self { leader.peers.get(&id) } else { None }
     }
 
     pub(super) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
-        if let State::Leader(leader) = self { leader.peers.get_mut(&id) } else { None }
+        if let RoleState::Leader(leader) = self { leader.peers.get_mut(&id) } else { None }
     }
 }
 
@@ -121,15 +121,15 @@ pub struct Status {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     pub id: NodeId,
-    pub stage: Stage,
+    pub stage: ProgressState,
     pub matched: Index,
     pub next: Index,
 }
 
 impl Node {
     /// Starts as a follower without a leader. Entries up to `restored.committed` are committed; no others are certain to be.
-    pub fn new(options: Options, restored: Restored, rng: fastrand::Rng) -> Node {
-        let Restored { mut hard_state, applied, membership, entries, committed, catching_up, starts } =
+    pub fn new(options: Options, restored: InitialState, rng: fastrand::Rng) -> Node {
+        let InitialState { mut hard_state, applied, membership, entries, committed, catching_up, starts } =
             restored;
         assert!(
             options.election_ticks > 0 && options.heartbeat_ticks > 0,
@@ -139,41 +139,41 @@ impl Node {
             options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES < limits::APPEND_ENTRIES_MAX as u64,
             "Appends with more entries than are read: {options:?}"
         );
-        let is_blank = membership.is_blank();
-        let members = Members::new(membership, &entries);
-        let log = Log::new(applied, entries);
+        let is_blank = membership.is_unknown();
+        let members = MembershipTracker::new(membership, &entries);
+        let log = RaftLog::new(applied, entries);
         let written = hard_state;
-        let has_others = storage::awaited(members.latest(), options.id).next().is_some();
-        let storage = Storage::at_start(hard_state, &starts, has_others, options.election_ticks);
+        let has_others = rollback::awaited_peers(members.latest(), options.id).next().is_some();
+        let storage_state = StorageState::at_start(hard_state, &starts, has_others, options.election_ticks);
         // A store that was filled by a transfer may have a later term than the log on disk.
         if log.last().term > hard_state.term {
-            hard_state = HardState { term: log.last().term, vote: storage.no_vote() };
+            hard_state = HardState { term: log.last().term, vote: storage_state.initial_vote() };
         }
         let mut node = Node {
             out: Ready::default(),
-            writes: Writes::new(written),
+            writes: PendingWrites::new(written),
             catching_up: catching_up || is_blank,
-            closed: None,
-            full: None,
-            applied_before: Default::default(),
-            relaying: Relaying::default(),
-            patience_ticks: 0,
+            reject_reason: None,
+            disk_full: None,
+            applied_samples: Default::default(),
+            relay_state: RelayState::default(),
+            timeout_ticks: 0,
             elapsed_ticks: 0,
-            met: Some(BTreeSet::new()),
+            connected_voters: Some(BTreeSet::new()),
             rejected_candidates: 0,
-            found: Found {
+            startup: StartupState {
                 start: starts.last(),
                 starts,
                 term: hard_state.term,
                 last: log.last(),
-                ..Found::default()
+                ..StartupState::default()
             },
-            storage,
-            asked_in_vain: Default::default(),
-            heard_commit: Index(0),
+            storage_state,
+            repeated_probe: Default::default(),
+            leader_commit: Index(0),
             matched: Default::default(),
             leader: None,
-            state: State::Follower,
+            state: RoleState::Follower,
             hard_state,
             members,
             log,
@@ -181,7 +181,7 @@ impl Node {
             rng,
         };
         node.commit_to(committed);
-        node.restart_clock();
+        node.reset_election_timer();
         node
     }
 
@@ -189,27 +189,27 @@ impl Node {
     pub fn set_election_ticks(&mut self, ticks: u32) {
         assert!(ticks > 0, "a time-out of no ticks");
         self.options.election_ticks = ticks;
-        self.restart_clock();
+        self.reset_election_timer();
     }
 
     /// Advances the node's clock by one tick.
     pub fn tick(&mut self) {
         self.elapsed_ticks = self.elapsed_ticks.saturating_add(1);
         self.tick_storage();
-        self.tick_room();
+        self.tick_disk_space();
         self.tick_relay();
-        self.tick_tail();
+        self.tick_log_tail();
         match self.state {
-            State::Leader(_) => self.tick_leader(),
-            State::Follower | State::Candidate(_) => self.tick_unled(),
+            RoleState::Leader(_) => self.tick_leader(),
+            RoleState::Follower | RoleState::Candidate(_) => self.tick_election(),
         }
     }
 
     /// Processes a message. A wrong message does no more harm than a faulty member could; invalid ones are ignored.
     pub fn step(&mut self, envelope: Envelope) {
         let Envelope { from, to, term, .. } = envelope;
-        let is_nobody = from == NodeId(0) || from == self.options.id;
-        if to != self.options.id || is_nobody || term > TERM_MAX || !self.is_open_to(&envelope) {
+        let is_bad_sender = from == NodeId(0) || from == self.options.id;
+        if to != self.options.id || is_bad_sender || term > TERM_MAX || !self.admit_message(&envelope) {
             return;
         }
         let message = envelope.message;
@@ -222,10 +222,10 @@ impl Node {
                 if term > self.hard_state.term {
                     self.become_follower(term, None);
                 }
-                if term == self.hard_state.term || holds_in_any_term(&message) {
+                if term == self.hard_state.term || is_term_independent(&message) {
                     self.dispatch(from, term, message);
                 } else {
-                    self.correct(from, &message);
+                    self.reply_to_stale_leader(from, &message);
                 }
             }
         }
@@ -241,12 +241,14 @@ impl Node {
                 self.on_append_rejected(from, prev, hint, catching_up);
             }
             Message::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round),
-            Message::HeartbeatAck { round, has_room } => self.on_heartbeat_ack(from, round, has_room),
-            Message::Propose { id, data } => self.on_request(from, term, id, Request::Command(data)),
-            Message::ChangeMembers { id, change, info } => {
-                self.on_request(from, term, id, Request::Change(change, info))
+            Message::HeartbeatAck { round, has_room: has_space } => {
+                self.on_heartbeat_ack(from, round, has_space)
             }
-            Message::ReadIndex { id } => self.on_request(from, term, id, Request::Read),
+            Message::Propose { id, data } => self.on_forwarded(from, term, id, LeaderRequest::Command(data)),
+            Message::ChangeMembers { id, change, info } => {
+                self.on_forwarded(from, term, id, LeaderRequest::Change(change, info))
+            }
+            Message::ReadIndex { id } => self.on_forwarded(from, term, id, LeaderRequest::Read),
             Message::ReadIndexAt { id, index } => self.on_read_index_at(id, index),
             Message::Refuse { id, reason, is_certain } => self.on_refuse(id, reason, is_certain),
             Message::TimeoutNow => self.on_timeout_now(),
@@ -257,46 +259,46 @@ impl Node {
     /// Responds to a leader of an earlier term, so that it learns the current term. Otherwise a node with a higher term
     /// would be stuck forever, because the others ignore its vote requests while they hear from that leader. etcd's
     /// raft.go does the same when both PreVote and CheckQuorum are on.
-    fn correct(&mut self, from: NodeId, message: &Message) {
+    fn reply_to_stale_leader(&mut self, from: NodeId, message: &Message) {
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
-            self.say_heard(from, 0);
+            self.ack_heartbeat(from, 0);
         }
     }
 
     /// Proposes a command. If it becomes an entry, this node's `Ready::apply` shows it; if it is refused, `Ready::refused` does.
     /// If messages are lost or the leader changes, there may be no answer at all.
     pub fn propose(&mut self, id: ProposalId, data: Bytes) {
-        self.request(self.options.id, id, Request::Command(data));
+        self.submit(self.options.id, id, LeaderRequest::Command(data));
     }
 
     /// Proposes a membership change. The result is reported as for `propose`.
     pub fn change_members(&mut self, id: ProposalId, change: MembershipChange, info: Bytes) {
-        self.request(self.options.id, id, Request::Change(change, info));
+        self.submit(self.options.id, id, LeaderRequest::Change(change, info));
     }
 
     /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or `Ready::refused`; there is none if
     /// messages are lost.
     pub fn read_index(&mut self, id: ProposalId) {
-        self.request(self.options.id, id, Request::Read);
+        self.submit(self.options.id, id, LeaderRequest::Read);
     }
 
     /// Tells whether a proposal would reach a leader, as far as this node knows.
-    pub fn takes_proposals(&self) -> bool {
+    pub fn accepts_proposals(&self) -> bool {
         match &self.state {
-            State::Leader(leader) => leader.transfer.is_none(),
-            State::Follower | State::Candidate(_) => {
-                self.leader.is_some() && !self.catching_up && self.believes_leader()
+            RoleState::Leader(leader) => leader.transfer.is_none(),
+            RoleState::Follower | RoleState::Candidate(_) => {
+                self.leader.is_some() && !self.catching_up && self.is_leader_confirmed()
             }
         }
     }
 
-    fn request(&mut self, own: NodeId, id: ProposalId, request: Request) {
+    fn submit(&mut self, own_id: NodeId, id: ProposalId, request: LeaderRequest) {
         let result = match self.state {
-            State::Leader(_) => self.take_request(own, id, request),
-            State::Follower | State::Candidate(_) => self.hand_on(id, request),
+            RoleState::Leader(_) => self.handle_request(own_id, id, request),
+            RoleState::Follower | RoleState::Candidate(_) => self.forward(id, request),
         };
         if let Err(reason) = result {
-            self.refuse(own, id, reason, true);
+            self.reject_request(own_id, id, reason, true);
         }
     }
 
@@ -306,84 +308,95 @@ impl Node {
     /// Messages may be duplicated, and a command that is proposed twice takes effect twice. So a proposal is accepted
     /// only in the term in which it was sent, and only once. A rejection is certain only in that term, since in another
     /// term an earlier copy may have been accepted. A read may be answered or rejected any number of times.
-    fn on_request(&mut self, from: NodeId, term: Term, id: ProposalId, request: Request) {
-        let is_read = matches!(request, Request::Read);
+    fn on_forwarded(&mut self, from: NodeId, term: Term, id: ProposalId, request: LeaderRequest) {
+        let is_read = matches!(request, LeaderRequest::Read);
         let own_term = self.hard_state.term;
         let result = match &mut self.state {
-            State::Leader(_) if is_read => self.take_request(from, id, request),
-            State::Leader(leader) if term == own_term => {
+            RoleState::Leader(_) if is_read => self.handle_request(from, id, request),
+            RoleState::Leader(leader) if term == own_term => {
                 let members = &self.members;
-                match leader.proposals.note(id, |origin| members.latest().contains(origin)) {
-                    true => self.take_request(from, id, request),
+                match leader.proposals.insert(id, |origin| members.latest().contains(origin)) {
+                    true => self.handle_request(from, id, request),
                     false => return,
                 }
             }
-            _ => return self.refuse(from, id, Refusal::NotLeader, is_read),
+            _ => return self.reject_request(from, id, RejectReason::NotLeader, is_read),
         };
         if let Err(reason) = result {
-            self.refuse(from, id, reason, true);
+            self.reject_request(from, id, reason, true);
         }
     }
 
-    fn take_request(&mut self, from: NodeId, id: ProposalId, request: Request) -> Result<(), Refusal> {
+    fn handle_request(
+        &mut self,
+        from: NodeId,
+        id: ProposalId,
+        request: LeaderRequest,
+    ) -> Result<(), RejectReason> {
         match request {
-            Request::Command(data) => self.append_proposal(Payload::Command { id, data }),
-            Request::Change(change, info) => self.append_change(id, change, info),
-            Request::Read => self.take_read(from, id),
+            LeaderRequest::Command(data) => self.append_proposal(Payload::Command { id, data }),
+            LeaderRequest::Change(change, info) => self.append_change(id, change, info),
+            LeaderRequest::Read => self.queue_read(from, id),
         }
     }
 
     /// Forwards a request to the leader. The outcome is known only when the command is applied or the leader rejects
     /// it. If the leader changes first, the outcome is unknown and there is no response.
-    fn hand_on(&mut self, id: ProposalId, request: Request) -> Result<(), Refusal> {
+    fn forward(&mut self, id: ProposalId, request: LeaderRequest) -> Result<(), RejectReason> {
         // While catching up, this node applies nothing, so it could never see the outcome.
-        let is_of_use = !self.catching_up && self.believes_leader();
-        let leader = self.leader.filter(|_| is_of_use).ok_or(Refusal::NoLeader)?;
+        let can_forward = !self.catching_up && self.is_leader_confirmed();
+        let leader = self.leader.filter(|_| can_forward).ok_or(RejectReason::NoLeader)?;
         let message = match request {
-            Request::Command(data) => Message::Propose { id, data },
-            Request::Change(change, info) => Message::ChangeMembers { id, change, info },
-            Request::Read => Message::ReadIndex { id },
+            LeaderRequest::Command(data) => Message::Propose { id, data },
+            LeaderRequest::Change(change, info) => Message::ChangeMembers { id, change, info },
+            LeaderRequest::Read => Message::ReadIndex { id },
         };
-        self.say(leader, message);
+        self.send(leader, message);
         Ok(())
     }
 
-    pub(super) fn refuse(&mut self, from: NodeId, id: ProposalId, reason: Refusal, is_certain: bool) {
+    pub(super) fn reject_request(
+        &mut self,
+        from: NodeId,
+        id: ProposalId,
+        reason: RejectReason,
+        is_certain: bool,
+    ) {
         if from == self.options.id {
-            self.out.refused.push(Refused { id, error: reason.into(), is_certain });
+            self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
         } else {
-            self.say(from, Message::Refuse { id, reason, is_certain });
+            self.send(from, Message::Refuse { id, reason, is_certain });
         }
     }
 
-    fn on_refuse(&mut self, id: ProposalId, reason: Refusal, is_certain: bool) {
-        if id.origin == self.options.id && !self.takes_answer(id, None) {
-            self.out.refused.push(Refused { id, error: reason.into(), is_certain });
+    fn on_refuse(&mut self, id: ProposalId, reason: RejectReason, is_certain: bool) {
+        if id.origin == self.options.id && !self.on_confirmation(id, None) {
+            self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
         }
     }
 
     /// While `reason` is set, a leader rejects new proposals with it, because its disk or store is full. Entries
     /// already in the log are still replicated. If the condition lasts, the leader transfers leadership (see
     /// `transfer`).
-    pub fn close(&mut self, reason: Option<Refusal>) {
-        self.closed = reason;
+    pub fn set_reject_reason(&mut self, reason: Option<RejectReason>) {
+        self.reject_reason = reason;
     }
 
     /// Reports that all writes up to this ticket are durable.
-    pub fn persisted(&mut self, ticket: Ticket) {
-        let named = self.writes.persisted(ticket);
-        self.log.persisted(ticket, named, self.options.bugs);
+    pub fn persisted(&mut self, ticket: WriteTicket) {
+        let max_index = self.writes.persisted(ticket);
+        self.log.persisted(ticket, max_index, self.options.bugs);
         match self.state {
-            State::Leader(_) => self.advance_commit(),
-            State::Candidate(_) => self.count_votes(),
-            State::Follower => self.recover_if_whole(),
+            RoleState::Leader(_) => self.advance_commit(),
+            RoleState::Candidate(_) => self.count_votes(),
+            RoleState::Follower => self.maybe_finish_recovery(),
         }
         self.trim_log();
     }
 
     /// The highest commit index that a leader has reported. This log may end before it.
-    pub fn heard_commit(&self) -> Index {
-        self.heard_commit.max(self.log.commit())
+    pub fn leader_commit(&self) -> Index {
+        self.leader_commit.max(self.log.commit())
     }
 
     /// Reports that the store has applied all entries up to this index.
@@ -392,10 +405,10 @@ impl Node {
         self.trim_log();
     }
 
-    fn tick_tail(&mut self) {
-        self.applied_before.2 += 1;
-        if self.applied_before.2 >= self.options.election_ticks {
-            self.applied_before = (self.applied_before.1, self.log.applied(), 0);
+    fn tick_log_tail(&mut self) {
+        self.applied_samples.2 += 1;
+        if self.applied_samples.2 >= self.options.election_ticks {
+            self.applied_samples = (self.applied_samples.1, self.log.applied(), 0);
             self.trim_log();
         }
     }
@@ -403,7 +416,7 @@ impl Node {
     pub(super) fn trim_log(&mut self) {
         let Options { tail_bytes_max, lag_bytes_max, election_ticks, .. } = self.options;
         let (pinned, lagging) = match &self.state {
-            State::Leader(leader) => {
+            RoleState::Leader(leader) => {
                 let voters = self.members.latest().voters.iter().filter_map(|id| leader.peers.get(id));
                 // A new leader does not know yet what the voters need.
                 let is_new = leader.age_ticks < election_ticks;
@@ -414,9 +427,9 @@ impl Node {
                 )
             }
             // A voter may become the leader at any moment, and then needs recent entries for a slower voter.
-            State::Follower | State::Candidate(_) => {
+            RoleState::Follower | RoleState::Candidate(_) => {
                 let is_voter = self.members.latest().voters.contains(&self.options.id);
-                (self.oldest_relayed(), is_voter.then_some(self.applied_before.0))
+                (self.oldest_relayed(), is_voter.then_some(self.applied_samples.0))
             }
         };
         self.log.trim(tail_bytes_max, [(pinned, tail_bytes_max), (lagging, lag_bytes_max)]);
@@ -428,45 +441,45 @@ impl Node {
     }
 
     /// The most bytes of entries that are not yet applied and durable, so that a slow store or disk does not fill the memory.
-    pub(super) fn held_bytes_max(&self) -> u64 {
+    pub(super) fn pinned_bytes_max(&self) -> u64 {
         self.options.uncommitted_bytes_max.saturating_add(self.options.apply_bytes_max)
     }
 
-    pub(super) fn say(&mut self, to: NodeId, message: Message) {
+    pub(super) fn send(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, message);
         self.out.send.push(envelope);
     }
 
-    pub(super) fn say_after_persist(&mut self, to: NodeId, message: Message) {
+    pub(super) fn send_after_persist(&mut self, to: NodeId, message: Message) {
         let envelope = self.envelope(to, message);
         self.out.send_after_persist.push(envelope);
     }
 
-    pub(super) fn say_heard(&mut self, to: NodeId, round: u64) {
-        let has_room = self.closed.is_none() && self.full.is_none();
-        self.say(to, Message::HeartbeatAck { round, has_room });
+    pub(super) fn ack_heartbeat(&mut self, to: NodeId, round: u64) {
+        let has_space = self.reject_reason.is_none() && self.disk_full.is_none();
+        self.send(to, Message::HeartbeatAck { round, has_room: has_space });
     }
 
     fn envelope(&self, to: NodeId, message: Message) -> Envelope {
         Envelope { from: self.options.id, to, term: self.hard_state.term, message }
     }
 
-    pub(super) fn restart_clock(&mut self) {
-        let least = self.options.election_ticks;
+    pub(super) fn reset_election_timer(&mut self) {
+        let min_ticks = self.options.election_ticks;
         self.elapsed_ticks = 0;
-        self.patience_ticks = self.rng.u32(least..least.saturating_mul(2));
+        self.timeout_ticks = self.rng.u32(min_ticks..min_ticks.saturating_mul(2));
     }
 }
 
 /// A request to a leader.
-enum Request {
+enum LeaderRequest {
     Command(Bytes),
     Change(MembershipChange, Bytes),
     Read,
 }
 
 /// Returns true for forwarded client requests and their responses. They stay valid in any term.
-pub(super) fn holds_in_any_term(message: &Message) -> bool {
+pub(super) fn is_term_independent(message: &Message) -> bool {
     matches!(
         message,
         Message::Propose { .. }
@@ -489,10 +502,10 @@ impl Node {
 
     pub fn role(&self) -> Role {
         match &self.state {
-            State::Follower => Role::Follower,
-            State::Candidate(candidacy) if candidacy.pre => Role::PreCandidate,
-            State::Candidate(_) => Role::Candidate,
-            State::Leader(_) => Role::Leader,
+            RoleState::Follower => Role::Follower,
+            RoleState::Candidate(candidacy) if candidacy.pre => Role::PreCandidate,
+            RoleState::Candidate(_) => Role::Candidate,
+            RoleState::Leader(_) => Role::Leader,
         }
     }
 
@@ -537,7 +550,7 @@ impl Node {
 
     /// The first entry of the current term, if this node is the leader.
     pub fn term_start(&self) -> Option<EntryId> {
-        let State::Leader(leader) = &self.state else { return None };
+        let RoleState::Leader(leader) = &self.state else { return None };
         Some(EntryId { term: self.hard_state.term, index: leader.term_start })
     }
 
@@ -551,23 +564,23 @@ impl Node {
     }
 
     /// Leader: the peer last reported that its storage was rolled back, so it does not count towards a quorum.
-    pub fn is_known_old(&self, peer: NodeId) -> bool {
-        self.state.peer(peer).is_some_and(|progress| progress.is_old)
+    pub fn is_peer_rolled_back(&self, peer: NodeId) -> bool {
+        self.state.peer(peer).is_some_and(|progress| progress.is_rolled_back)
     }
 
     /// Leader: the peer has responded within two election timeouts, or its relay source has not reported it as silent.
     /// An open connection is not enough, because it can outlive the peer's process.
-    pub fn hears(&self, peer: NodeId) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
+    pub fn is_responsive(&self, peer: NodeId) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return false };
         let silent_ticks = leader.peers.get(&peer).and_then(|progress| progress.silent_ticks);
         silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks.saturating_mul(2))
-            || leader.tree.is_fed(peer)
+            || leader.tree.is_relayed(peer)
     }
 
     pub fn status(&self) -> Status {
         let peers = match &self.state {
-            State::Leader(leader) => leader.peers.iter().map(|(id, peer)| peer.status(*id)).collect(),
-            State::Follower | State::Candidate(_) => Vec::new(),
+            RoleState::Leader(leader) => leader.peers.iter().map(|(id, peer)| peer.status(*id)).collect(),
+            RoleState::Follower | RoleState::Candidate(_) => Vec::new(),
         };
         Status {
             id: self.id(),

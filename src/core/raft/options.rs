@@ -1,6 +1,6 @@
 //! The inputs for creating a node: its configuration, and the state restored from disk.
 
-use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, Starts};
+use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership, NodeId, StartHistory};
 
 /// The configuration of a node. The caller decides the length of a tick.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub struct Options {
 
 /// The state that a board finds on its disk when it starts.
 #[derive(Clone, Debug, Default)]
-pub struct Restored {
+pub struct InitialState {
     pub hard_state: HardState,
     /// The last entry that the store holds durably; `0@0` if it is new. While catching up, it is the entry after which the log
     /// begins, whatever the store holds: votes depend on the log.
@@ -54,5 +54,5 @@ pub struct Restored {
     /// The process ended while catching up.
     pub catching_up: bool,
     /// This board's process starts so far, ending with the current one. Empty to disable rollback detection.
-    pub starts: Starts,
+    pub starts: StartHistory,
 }

@@ -1,6 +1,6 @@
 //! Collects the parts of the next `Ready`, and puts it together.
 
-use super::{Node, Persist, Ready, node::State, progress::Progress};
+use super::{Node, Persist, Ready, node::RoleState, progress::Progress};
 
 impl Ready {
     /// Ignores `persist` and `apply`, which `Node::ready` fills in last.
@@ -17,46 +17,47 @@ impl Ready {
 impl Node {
     /// Tells whether `ready` would return something to do.
     pub fn has_ready(&self) -> bool {
-        let has_to_write = self.has_unwritten() && self.writes.has_room();
-        !self.out.is_empty() || has_to_write || self.can_give() || self.has_to_send()
+        let must_write = self.has_unwritten() && self.writes.has_capacity();
+        !self.out.is_empty() || must_write || self.can_apply() || self.has_messages()
     }
 
     fn has_unwritten(&self) -> bool {
-        let may_wait = self.relaying.defers_writes && self.out.send_after_persist.is_empty();
-        self.hard_state != self.writes.handed_out() || self.log.has_unwritten() && !may_wait
+        let may_wait = self.relay_state.defers_writes && self.out.send_after_persist.is_empty();
+        self.hard_state != self.writes.issued() || self.log.has_unwritten() && !may_wait
     }
 
-    fn can_give(&self) -> bool {
-        !self.catching_up && self.log.can_give(self.options.apply_bytes_max)
+    fn can_apply(&self) -> bool {
+        !self.catching_up && self.log.has_unapplied(self.options.apply_bytes_max)
     }
 
-    fn has_to_send(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return self.has_to_feed() };
+    fn has_messages(&self) -> bool {
+        let RoleState::Leader(leader) = &self.state else { return self.has_relay_work() };
         let wants = |peer: &Progress| {
-            peer.is_too_old(&self.log)
+            peer.needs_catch_up(&self.log)
                 || peer.wants_append(&self.log, self.options.window_bytes)
-                || peer.wants_news(&self.log)
+                || peer.needs_commit_update(&self.log)
         };
-        leader.reads.want_round() || leader.peers.values().any(wants)
+        leader.reads.needs_round() || leader.peers.values().any(wants)
     }
 
     /// Returns all work since the last call. Appends and heartbeat rounds are created here, not when an input arrives,
     /// so that all inputs since the last call share one batch.
     pub fn ready(&mut self) -> Ready {
-        self.start_round_if_wanted();
+        self.maybe_start_round();
         self.replicate();
         self.feed_subscribers();
-        let persist = self.hand_out();
+        let persist = self.next_persist();
         let mut out = std::mem::take(&mut self.out);
         if persist.is_none() {
             out.send.append(&mut out.send_after_persist);
         }
-        let apply = if self.can_give() { self.log.give(self.options.apply_bytes_max) } else { Vec::new() };
+        let apply =
+            if self.can_apply() { self.log.take_unapplied(self.options.apply_bytes_max) } else { Vec::new() };
         Ready { persist, apply, ..out }
     }
 
-    fn hand_out(&mut self) -> Option<Persist> {
-        if !self.writes.has_room() {
+    fn next_persist(&mut self) -> Option<Persist> {
+        if !self.writes.has_capacity() {
             // Drop these messages as if the network had lost them. The other side retries its request. Unwritten
             // entries wait in the log.
             self.out.send_after_persist.clear();
@@ -68,10 +69,10 @@ impl Node {
             return None;
         }
         let ticket = self.writes.next_ticket();
-        let is_changed = self.hard_state != self.writes.handed_out();
+        let is_changed = self.hard_state != self.writes.issued();
         let hard_state = is_changed.then_some(self.hard_state);
-        let (log_start, entries) = self.log.hand_out(ticket);
-        self.writes.hand_out(ticket, self.hard_state, self.log.last().index);
+        let (log_start, entries) = self.log.take_unwritten(ticket);
+        self.writes.issue(ticket, self.hard_state, self.log.last().index);
         Some(Persist { ticket, hard_state, log_start, entries })
     }
 }

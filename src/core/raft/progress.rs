@@ -20,11 +20,11 @@ use std::collections::VecDeque;
 
 use solder_base::types::{EntryId, Index, NodeId};
 
-use super::{Message, Options, PeerStatus, log::Log, queue::pop_front_if};
+use super::{Message, Options, PeerStatus, log::RaftLog, queue::pop_front_if};
 
 /// How a leader sends to a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Stage {
+pub enum ProgressState {
     #[default]
     Probe,
     Replicate,
@@ -33,7 +33,7 @@ pub enum Stage {
 
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    pub(super) stage: Stage,
+    pub(super) stage: ProgressState,
     /// The peer has acknowledged all entries up to here.
     pub(super) matched: Index,
     /// The next entry to send.
@@ -42,43 +42,43 @@ pub(super) struct Progress {
     pub(super) is_active: bool,
     /// Ticks since the peer was heard from. `None`: this leader never heard from it.
     pub(super) silent_ticks: Option<u32>,
-    /// The peer last reported that it would accept proposals. `room_ticks` counts how long that has been true.
-    pub(super) has_room: bool,
-    pub(super) room_ticks: u32,
+    /// The peer last reported that it would accept proposals. `has_space_ticks` counts how long that has been true.
+    pub(super) has_space: bool,
+    pub(super) has_space_ticks: u32,
     /// The latest round of heartbeats that the peer answered.
     pub(super) round: u64,
     /// Set during a catch-up. Entries after this index stay in memory until the peer has acknowledged the index.
     pub(super) pinned: Option<Index>,
     /// For learners: ticks since the last regular heartbeat.
-    pub(super) unasked_ticks: u32,
+    pub(super) heartbeat_elapsed: u32,
     /// Unacknowledged Appends of this stage: the last index of each, and its bytes.
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
     /// Probe: an Append is in flight.
-    is_waiting: bool,
+    probe_in_flight: bool,
     /// Probe: an acknowledgement up to here or further answers the last Append.
     probed: Index,
     /// Send an Append even if there are no new entries or the window is full.
-    is_due: bool,
+    append_due: bool,
     /// The peer acknowledged something since its last answer to a heartbeat.
-    has_moved: bool,
+    has_advanced: bool,
     /// The highest commit index that the peer was sent.
-    told: Index,
+    sent_commit: Index,
     /// The peer's response to the last probe was below what it had acknowledged. That may have been a delayed message.
-    seems_short: bool,
+    suspect_rollback: bool,
     /// The index that the peer had acknowledged before it reconnected. Cleared when it acknowledges that index again.
-    before: Index,
+    matched_before: Index,
     /// The peer's storage was rolled back, so it neither votes nor acknowledges entries (see `rollback`).
-    pub(super) is_old: bool,
-    /// The peer's disk is nearly full. If `is_spared` is also set, the leader sends it no entries (see `disk_space`).
-    pub(super) is_full: bool,
-    pub(super) is_spared: bool,
+    pub(super) is_rolled_back: bool,
+    /// The peer's disk is nearly full. If `is_paused` is also set, the leader sends it no entries (see `disk_space`).
+    pub(super) is_disk_full: bool,
+    pub(super) is_paused: bool,
 }
 
 impl Progress {
     pub(super) fn new(next: Index) -> Progress {
         // A new peer starts as active, so it gets one election timeout to be heard from.
-        Progress { stage: Stage::Probe, next, probed: next, is_active: true, ..Progress::default() }
+        Progress { stage: ProgressState::Probe, next, probed: next, is_active: true, ..Progress::default() }
     }
 
     pub(super) fn status(&self, id: NodeId) -> PeerStatus {
@@ -86,71 +86,71 @@ impl Progress {
     }
 
     /// A message came from the peer.
-    pub(super) fn heard(&mut self) {
+    pub(super) fn mark_active(&mut self) {
         self.is_active = true;
         self.silent_ticks = Some(0);
     }
 
-    fn enter(&mut self, stage: Stage, next: Index) {
+    fn enter(&mut self, stage: ProgressState, next: Index) {
         self.stage = stage;
         self.next = next;
         self.in_flight.clear();
         self.in_flight_bytes = 0;
-        self.is_waiting = false;
+        self.probe_in_flight = false;
         self.probed = next;
-        self.is_due = false;
+        self.append_due = false;
     }
 
     /// Probes the peer after it has connected. It may have restarted on storage that was rolled back.
-    pub(super) fn connected(&mut self, log: &Log) {
-        self.before = self.before.max(self.forget());
-        if self.stage != Stage::CatchUp {
-            self.enter(Stage::Probe, log.last().index.next());
+    pub(super) fn on_connected(&mut self, log: &RaftLog) {
+        self.matched_before = self.matched_before.max(self.reset_matched());
+        if self.stage != ProgressState::CatchUp {
+            self.enter(ProgressState::Probe, log.last().index.next());
         }
     }
 
     /// Returns whether the leader should keep log entries for this peer. That is so if the peer is replicating and has
     /// responded within `ticks`. A peer with a full disk has no space for a copy of the store, so it qualifies for as
     /// long as it can continue from the log, even after a reconnect or a short silence.
-    pub(super) fn needs_log(&self, log: &Log, ticks: u32) -> bool {
-        if self.is_full {
-            return self.stage != Stage::CatchUp && self.next > log.before().index;
+    pub(super) fn needs_log(&self, log: &RaftLog, ticks: u32) -> bool {
+        if self.is_disk_full {
+            return self.stage != ProgressState::CatchUp && self.next > log.before().index;
         }
-        self.stage == Stage::Replicate && self.silent_ticks.is_some_and(|silent| silent < ticks)
+        self.stage == ProgressState::Replicate && self.silent_ticks.is_some_and(|silent| silent < ticks)
     }
 
-    pub(super) fn is_too_old(&self, log: &Log) -> bool {
-        self.stage != Stage::CatchUp && !self.is_spared && self.next <= log.before().index
+    pub(super) fn needs_catch_up(&self, log: &RaftLog) -> bool {
+        self.stage != ProgressState::CatchUp && !self.is_paused && self.next <= log.before().index
     }
 
     pub(super) fn enter_catch_up(&mut self) {
-        self.enter(Stage::CatchUp, self.matched.next());
+        self.enter(ProgressState::CatchUp, self.matched.next());
         self.pinned = None;
     }
 
     /// The transfer has ended. If it succeeded, the peer is now at `pinned`, so probing starts there.
-    pub(super) fn leave_catch_up(&mut self, log: &Log) {
-        if self.stage == Stage::CatchUp {
+    pub(super) fn leave_catch_up(&mut self, log: &RaftLog) {
+        if self.stage == ProgressState::CatchUp {
             let last = log.last().index;
-            self.enter(Stage::Probe, self.pinned.unwrap_or(last).min(last).next());
+            self.enter(ProgressState::Probe, self.pinned.unwrap_or(last).min(last).next());
         }
     }
 
     /// The peer has acknowledged the whole log.
-    pub(super) fn is_up_to_date(&self, log: &Log) -> bool {
-        self.stage == Stage::Replicate && self.matched == log.last().index
+    pub(super) fn is_up_to_date(&self, log: &RaftLog) -> bool {
+        self.stage == ProgressState::Replicate && self.matched == log.last().index
     }
 
-    pub(super) fn wants_append(&self, log: &Log, window_bytes: u64) -> bool {
+    pub(super) fn wants_append(&self, log: &RaftLog, window_bytes: u64) -> bool {
         match self.stage {
-            Stage::CatchUp => false,
+            ProgressState::CatchUp => false,
             // A paused peer only gets empty probes, which tell it which of its entries are committed.
-            _ if self.is_spared => {
-                self.stage == Stage::Probe && !self.is_waiting && self.next > log.before().index
+            _ if self.is_paused => {
+                self.stage == ProgressState::Probe && !self.probe_in_flight && self.next > log.before().index
             }
-            Stage::Probe => !self.is_waiting,
-            Stage::Replicate => {
-                self.is_due || (self.has_window(window_bytes) && self.next <= log.last().index)
+            ProgressState::Probe => !self.probe_in_flight,
+            ProgressState::Replicate => {
+                self.append_due || (self.has_window(window_bytes) && self.next <= log.last().index)
             }
         }
     }
@@ -160,17 +160,17 @@ impl Progress {
     }
 
     /// The next Append, if one may be sent. The entry before `next` must be in memory.
-    pub(super) fn take_append(&mut self, log: &Log, options: &Options) -> Option<Message> {
+    pub(super) fn take_append(&mut self, log: &RaftLog, options: &Options) -> Option<Message> {
         if !self.wants_append(log, options.window_bytes) {
             return None;
         }
         let prev = EntryId { index: self.next.prev(), term: log.term_at(self.next.prev())? };
         let may_send =
-            !self.is_spared && (self.stage == Stage::Probe || self.has_window(options.window_bytes));
+            !self.is_paused && (self.stage == ProgressState::Probe || self.has_window(options.window_bytes));
         let entries = if may_send { log.slice(self.next, options.append_bytes_max) } else { Vec::new() };
         let last = entries.last().map_or(prev.index, |entry| entry.id.index);
-        if self.stage == Stage::Probe {
-            self.is_waiting = true;
+        if self.stage == ProgressState::Probe {
+            self.probe_in_flight = true;
             self.probed = if entries.is_empty() { prev.index } else { self.next };
         } else if last > prev.index {
             let bytes = log.bytes_between(prev.index, last);
@@ -178,47 +178,47 @@ impl Progress {
             self.in_flight_bytes += bytes;
             self.next = last.next();
         }
-        self.is_due = false;
-        self.told = self.told.max(log.commit().min(last));
+        self.append_due = false;
+        self.sent_commit = self.sent_commit.max(log.commit().min(last));
         Some(Message::Append { prev, entries, commit: log.commit() })
     }
 
     /// The commit index that the peer can use without a check, since it has acknowledged the entries.
-    fn commit_to_tell(&self, log: &Log) -> Index {
+    fn safe_commit(&self, log: &RaftLog) -> Index {
         log.commit().min(self.matched)
     }
 
-    pub(super) fn wants_news(&self, log: &Log) -> bool {
-        self.stage == Stage::Replicate && self.told < self.commit_to_tell(log)
+    pub(super) fn needs_commit_update(&self, log: &RaftLog) -> bool {
+        self.stage == ProgressState::Replicate && self.sent_commit < self.safe_commit(log)
     }
 
-    pub(super) fn heartbeat(&mut self, log: &Log, round: u64) -> Message {
-        let commit = self.commit_to_tell(log);
-        self.told = self.told.max(commit);
+    pub(super) fn heartbeat(&mut self, log: &RaftLog, round: u64) -> Message {
+        let commit = self.safe_commit(log);
+        self.sent_commit = self.sent_commit.max(commit);
         Message::Heartbeat { commit, round }
     }
 
     /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had acknowledged before
-    /// (see `falls_short`).
-    pub(super) fn accepted(&mut self, matched: Index) -> Option<Index> {
+    /// (see `confirm_rollback`).
+    pub(super) fn on_accepted(&mut self, matched: Index) -> Option<Index> {
         let mut lost = None;
         if matched < self.matched {
-            if self.stage != Stage::Probe || !self.falls_short() {
+            if self.stage != ProgressState::Probe || !self.confirm_rollback() {
                 return None;
             }
-            lost = Some(self.forget());
+            lost = Some(self.reset_matched());
         }
-        self.seems_short = false;
-        if self.before <= matched {
-            self.before = Index(0);
+        self.suspect_rollback = false;
+        if self.matched_before <= matched {
+            self.matched_before = Index(0);
         }
-        self.has_moved |= matched > self.matched;
+        self.has_advanced |= matched > self.matched;
         self.matched = matched;
         match self.stage {
-            Stage::CatchUp => return lost,
-            Stage::Probe if matched < self.probed => {}
-            Stage::Probe => self.enter(Stage::Replicate, matched.next()),
-            Stage::Replicate => {
+            ProgressState::CatchUp => return lost,
+            ProgressState::Probe if matched < self.probed => {}
+            ProgressState::Probe => self.enter(ProgressState::Replicate, matched.next()),
+            ProgressState::Replicate => {
                 self.next = self.next.max(matched.next());
                 while let Some((_, bytes)) = pop_front_if(&mut self.in_flight, |(last, _)| *last <= matched) {
                     self.in_flight_bytes -= bytes;
@@ -235,42 +235,42 @@ impl Progress {
     ///
     /// The peer's storage may have been rolled back, but a delayed message looks the same. So the leader probes again
     /// after the next heartbeat response, and believes the peer if it repeats the answer.
-    fn falls_short(&mut self) -> bool {
-        let is_certain = self.seems_short;
-        self.seems_short = !is_certain;
+    fn confirm_rollback(&mut self) -> bool {
+        let is_certain = self.suspect_rollback;
+        self.suspect_rollback = !is_certain;
         is_certain
     }
 
     /// Discards the peer's acknowledgements. Returns the old `matched`.
-    fn forget(&mut self) -> Index {
-        self.told = Index(0);
+    fn reset_matched(&mut self) -> Index {
+        self.sent_commit = Index(0);
         std::mem::take(&mut self.matched)
     }
 
     /// Handles the rejection of the Append after `prev`. `hint` is the peer's last entry that might match. If the peer
-    /// has lost entries, returns the index that it had acknowledged before (see `falls_short`).
-    pub(super) fn rejected(&mut self, prev: Index, hint: EntryId, log: &Log) -> Option<Index> {
+    /// has lost entries, returns the index that it had acknowledged before (see `confirm_rollback`).
+    pub(super) fn on_rejected(&mut self, prev: Index, hint: EntryId, log: &RaftLog) -> Option<Index> {
         match self.stage {
-            Stage::CatchUp => {}
+            ProgressState::CatchUp => {}
             // A late answer: the peer has accepted this and more since.
-            Stage::Replicate if prev <= self.matched => {}
+            ProgressState::Replicate if prev <= self.matched => {}
             // An earlier Append was lost.
-            Stage::Replicate => self.enter(Stage::Probe, self.matched.next()),
+            ProgressState::Replicate => self.enter(ProgressState::Probe, self.matched.next()),
             // This does not answer the last probe.
-            Stage::Probe if prev != self.next.prev() => {}
-            Stage::Probe => {
-                let parted = log.last_up_to(hint.index, hint.term).map_or(Index(0), |id| id.index);
-                let next = parted.next().min(prev);
+            ProgressState::Probe if prev != self.next.prev() => {}
+            ProgressState::Probe => {
+                let conflict = log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
+                let next = conflict.next().min(prev);
                 if next > self.matched {
-                    self.enter(Stage::Probe, next);
-                    if next <= self.before {
-                        return Some(std::mem::take(&mut self.before));
+                    self.enter(ProgressState::Probe, next);
+                    if next <= self.matched_before {
+                        return Some(std::mem::take(&mut self.matched_before));
                     }
                 } else if self.matched < self.next.prev() {
-                    self.enter(Stage::Probe, self.matched.next());
-                } else if self.falls_short() {
-                    self.enter(Stage::Probe, next.max(Index(1)));
-                    return Some(self.forget());
+                    self.enter(ProgressState::Probe, self.matched.next());
+                } else if self.confirm_rollback() {
+                    self.enter(ProgressState::Probe, next.max(Index(1)));
+                    return Some(self.reset_matched());
                 }
             }
         }
@@ -279,19 +279,20 @@ impl Progress {
 
     /// Called when the peer rejects an Append because it is catching up. Returns true if the leader did not know that
     /// yet and the rejection is not stale.
-    pub(super) fn is_lost(&self, prev: Index) -> bool {
+    pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
         match self.stage {
-            Stage::CatchUp => false,
-            Stage::Replicate => prev >= self.matched,
-            Stage::Probe => prev == self.next.prev(),
+            ProgressState::CatchUp => false,
+            ProgressState::Replicate => prev >= self.matched,
+            ProgressState::Probe => prev == self.next.prev(),
         }
     }
 
     /// Handles a heartbeat response, which shows that the link works. If Appends are in flight and none was
     /// acknowledged since the previous heartbeat, one may be lost, so the leader sends another to find out.
-    pub(super) fn heartbeat_answered(&mut self) {
-        self.is_waiting = false;
-        self.is_due |= self.stage == Stage::Replicate && !self.has_moved && self.matched < self.next.prev();
-        self.has_moved = false;
+    pub(super) fn on_heartbeat_ack(&mut self) {
+        self.probe_in_flight = false;
+        self.append_due |=
+            self.stage == ProgressState::Replicate && !self.has_advanced && self.matched < self.next.prev();
+        self.has_advanced = false;
     }
 }

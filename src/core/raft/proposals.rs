@@ -12,7 +12,7 @@
 //! Only proposals from current members are accepted. The state of a removed member is dropped to limit memory, so a
 //! late duplicate from it could not be told from a new proposal.
 //!
-//! Proposals that were sent in an earlier term are rejected in `Node::on_request`.
+//! Proposals that were sent in an earlier term are rejected in `Node::on_forwarded`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ use solder_base::types::{NodeId, ProposalId};
 
 /// How many runs of a member are remembered, at 150 bytes each. A late message from a forgotten run would be accepted
 /// as new, but no member restarts eight times while one of its messages is in flight.
-const LIVES_MAX: usize = 8;
+const RUNS_MAX: usize = 8;
 
 /// How many proposals of one run may arrive out of order and still be told apart.
 const WINDOW: u32 = 1024;
@@ -28,49 +28,49 @@ const WORDS: usize = (WINDOW / 64) as usize;
 
 /// The proposals seen in this term. The number of members limits its size.
 #[derive(Debug, Default)]
-pub(super) struct Proposals {
+pub(super) struct SeenProposals {
     /// For each member, its runs in the order in which they were first seen.
-    lives: BTreeMap<NodeId, VecDeque<(u32, Window)>>,
+    runs: BTreeMap<NodeId, VecDeque<(u32, SeenWindow)>>,
 }
 
 /// The newest count, and which of the `WINDOW` counts up to it were seen.
 #[derive(Debug)]
-struct Window {
+struct SeenWindow {
     newest: u32,
     seen: [u64; WORDS],
 }
 
-impl Proposals {
+impl SeenProposals {
     /// Records a proposal. Returns true only if it is certainly new.
-    pub(super) fn note(&mut self, id: ProposalId, is_member: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn insert(&mut self, id: ProposalId, is_member: impl Fn(NodeId) -> bool) -> bool {
         if !is_member(id.origin) {
             return false;
         }
-        let (life, count) = ((id.number >> 32) as u32, id.number as u32);
-        if !self.lives.contains_key(&id.origin) {
-            self.lives.retain(|origin, _| is_member(*origin));
+        let (run, count) = ((id.number >> 32) as u32, id.number as u32);
+        if !self.runs.contains_key(&id.origin) {
+            self.runs.retain(|origin, _| is_member(*origin));
         }
-        let lives = self.lives.entry(id.origin).or_default();
-        if let Some((_, window)) = lives.iter_mut().find(|(known, _)| *known == life) {
-            return window.note(count);
+        let runs = self.runs.entry(id.origin).or_default();
+        if let Some((_, window)) = runs.iter_mut().find(|(known, _)| *known == run) {
+            return window.insert(count);
         }
-        if lives.len() == LIVES_MAX {
-            lives.pop_front();
+        if runs.len() == RUNS_MAX {
+            runs.pop_front();
         }
-        lives.push_back((life, Window::starting_at(count)));
+        runs.push_back((run, SeenWindow::starting_at(count)));
         true
     }
 }
 
-impl Window {
-    fn starting_at(count: u32) -> Window {
-        let mut window = Window { newest: count, seen: [0; WORDS] };
+impl SeenWindow {
+    fn starting_at(count: u32) -> SeenWindow {
+        let mut window = SeenWindow { newest: count, seen: [0; WORDS] };
         window.set(count, true);
         window
     }
 
     /// Returns false if the count was seen, or is too old to be sure.
-    fn note(&mut self, count: u32) -> bool {
+    fn insert(&mut self, count: u32) -> bool {
         if count > self.newest {
             // Counts that enter the window have not been seen.
             let fresh = (count - self.newest).min(WINDOW);
@@ -99,29 +99,29 @@ impl Window {
 mod tests {
     use super::*;
 
-    fn id(life: u32, count: u32) -> ProposalId {
-        ProposalId { origin: NodeId(1), number: u64::from(life) << 32 | u64::from(count) }
+    fn id(run: u32, count: u32) -> ProposalId {
+        ProposalId { origin: NodeId(1), number: u64::from(run) << 32 | u64::from(count) }
     }
 
     #[test]
     fn each_is_new_once() {
-        let mut proposals = Proposals::default();
+        let mut proposals = SeenProposals::default();
         for count in [5, 3, 4, 9, 7, 8 + WINDOW, 10, 9 + WINDOW] {
-            assert!(proposals.note(id(1, count), |_| true), "{count}");
-            assert!(!proposals.note(id(1, count), |_| true), "{count} again");
+            assert!(proposals.insert(id(1, count), |_| true), "{count}");
+            assert!(!proposals.insert(id(1, count), |_| true), "{count} again");
         }
-        assert!(!proposals.note(id(1, 6), |_| true), "never seen, but too old to be sure");
+        assert!(!proposals.insert(id(1, 6), |_| true), "never seen, but too old to be sure");
     }
 
     #[test]
     fn nothing_is_taken_twice_in_any_order() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let (mut proposals, mut taken) = (Proposals::default(), std::collections::BTreeSet::new());
+        let (mut proposals, mut taken) = (SeenProposals::default(), std::collections::BTreeSet::new());
         let mut newest = 5_000_u32;
         for _ in 0..20_000 {
             newest += if rng.u8(..50) == 0 { rng.u32(..3 * WINDOW) } else { rng.u32(..3) };
             let count = newest - rng.u32(..2 * WINDOW);
-            if proposals.note(id(1, count), |_| true) {
+            if proposals.insert(id(1, count), |_| true) {
                 assert!(taken.insert(count), "{count} taken twice");
             }
         }
@@ -130,33 +130,33 @@ mod tests {
 
     #[test]
     fn lives_are_apart_and_the_newest_are_remembered() {
-        let mut proposals = Proposals::default();
+        let mut proposals = SeenProposals::default();
         // A member that starts often is never refused because of that.
-        for life in 0..5_000 {
-            assert!(proposals.note(id(life, 7), |_| true), "{life}");
-            assert!(!proposals.note(id(life, 7), |_| true), "{life} again");
-            let oldest = (life + 1).saturating_sub(LIVES_MAX as u32);
-            assert!(!proposals.note(id(oldest, 7), |_| true), "{oldest} is remembered");
+        for run in 0..5_000 {
+            assert!(proposals.insert(id(run, 7), |_| true), "{run}");
+            assert!(!proposals.insert(id(run, 7), |_| true), "{run} again");
+            let oldest = (run + 1).saturating_sub(RUNS_MAX as u32);
+            assert!(!proposals.insert(id(oldest, 7), |_| true), "{oldest} is remembered");
         }
-        assert_eq!(proposals.lives[&NodeId(1)].len(), LIVES_MAX);
+        assert_eq!(proposals.runs[&NodeId(1)].len(), RUNS_MAX);
     }
 
     #[test]
     fn removed_members_are_forgotten() {
-        let mut proposals = Proposals::default();
+        let mut proposals = SeenProposals::default();
         for origin in 1..=1_000 {
             let id = ProposalId { origin: NodeId(origin), number: 1 << 32 };
-            assert!(proposals.note(id, |id| id.0 + 3 > origin));
+            assert!(proposals.insert(id, |id| id.0 + 3 > origin));
         }
-        assert_eq!(proposals.lives.len(), 3);
+        assert_eq!(proposals.runs.len(), 3);
     }
 
     #[test]
     fn a_late_copy_from_a_removed_member_is_not_new() {
-        let mut proposals = Proposals::default();
-        assert!(proposals.note(id(1, 1), |_| true));
+        let mut proposals = SeenProposals::default();
+        assert!(proposals.insert(id(1, 1), |_| true));
         let of_another = ProposalId { origin: NodeId(2), ..id(1, 1) };
-        assert!(proposals.note(of_another, |member| member == NodeId(2)));
-        assert!(!proposals.note(id(1, 1), |member| member == NodeId(2)));
+        assert!(proposals.insert(of_another, |member| member == NodeId(2)));
+        assert!(!proposals.insert(id(1, 1), |member| member == NodeId(2)));
     }
 }

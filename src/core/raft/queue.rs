@@ -2,6 +2,6 @@
 
 use std::collections::VecDeque;
 
-pub(super) fn pop_front_if<T>(queue: &mut VecDeque<T>, is_wanted: impl FnOnce(&T) -> bool) -> Option<T> {
-    if queue.front().is_some_and(is_wanted) { queue.pop_front() } else { None }
+pub(super) fn pop_front_if<T>(queue: &mut VecDeque<T>, predicate: impl FnOnce(&T) -> bool) -> Option<T> {
+    if queue.front().is_some_and(predicate) { queue.pop_front() } else { None }
 }

@@ -5,15 +5,18 @@ use std::collections::BTreeSet;
 use solder_base::types::NodeId;
 
 /// The greatest value that a majority of `voters` has reached.
-pub(super) fn reached<T: Ord + Copy>(voters: &BTreeSet<NodeId>, value: impl Fn(NodeId) -> T) -> Option<T> {
+pub(super) fn quorum_value<T: Ord + Copy>(
+    voters: &BTreeSet<NodeId>,
+    value: impl Fn(NodeId) -> T,
+) -> Option<T> {
     let mut values: Vec<T> = voters.iter().map(|id| value(*id)).collect();
     values.sort_unstable_by(|a, b| b.cmp(a));
     values.get(voters.len() / 2).copied()
 }
 
-/// Tells whether `has` is true for a majority of these voters.
-pub(super) fn holds(voters: &BTreeSet<NodeId>, has: impl Fn(NodeId) -> bool) -> bool {
-    reached(voters, has) == Some(true)
+/// Tells whether `predicate` is true for a majority of these voters.
+pub(super) fn has_quorum(voters: &BTreeSet<NodeId>, predicate: impl Fn(NodeId) -> bool) -> bool {
+    quorum_value(voters, predicate) == Some(true)
 }
 
 #[cfg(test)]
@@ -32,7 +35,7 @@ mod tests {
         ];
         for (values, expected) in cases {
             let voters = (0..values.len() as u64).map(NodeId).collect();
-            assert_eq!(reached(&voters, |id| values[id.0 as usize]), expected, "{values:?}");
+            assert_eq!(quorum_value(&voters, |id| values[id.0 as usize]), expected, "{values:?}");
         }
     }
 }

@@ -11,18 +11,18 @@ use std::collections::VecDeque;
 
 use solder_base::types::{Bug, Bugs, Index, NodeId, ProposalId};
 
-use super::{Message, Node, ReadReady, Refusal, node::State, queue::pop_front_if, quorum};
+use super::{Message, Node, ReadReady, RejectReason, node::RoleState, queue::pop_front_if, quorum};
 
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct ReadQueue {
     /// Ascending in `round`.
-    waiting: VecDeque<Read>,
+    waiting: VecDeque<PendingRead>,
     /// The last round that was started.
     round: u64,
 }
 
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct PendingRead {
     from: NodeId,
     pub(super) id: ProposalId,
     index: Index,
@@ -30,22 +30,22 @@ pub(super) struct Read {
     round: u64,
 }
 
-impl Reads {
+impl ReadQueue {
     fn push(&mut self, from: NodeId, id: ProposalId, index: Index, bugs: Bugs) {
         let mut round = self.round + 1;
-        if bugs.has(Bug::ReadByEarlierRound) && self.is_under_way() {
+        if bugs.has(Bug::ReadByEarlierRound) && self.is_round_in_flight() {
             round = self.round;
         }
-        self.waiting.push_back(Read { from, id, index, round });
+        self.waiting.push_back(PendingRead { from, id, index, round });
     }
 
-    fn is_under_way(&self) -> bool {
+    fn is_round_in_flight(&self) -> bool {
         self.waiting.front().is_some_and(|read| read.round <= self.round)
     }
 
     /// Returns true if reads are waiting and no round in progress would confirm any of them.
-    pub(super) fn want_round(&self) -> bool {
-        !self.waiting.is_empty() && !self.is_under_way()
+    pub(super) fn needs_round(&self) -> bool {
+        !self.waiting.is_empty() && !self.is_round_in_flight()
     }
 
     pub(super) fn round(&self) -> u64 {
@@ -62,7 +62,7 @@ impl Reads {
     }
 
     /// The next read that may be answered now.
-    fn pop_served(&mut self, confirmed: u64, commit: Index) -> Option<Read> {
+    fn pop_confirmed(&mut self, confirmed: u64, commit: Index) -> Option<PendingRead> {
         pop_front_if(&mut self.waiting, |read| read.round <= confirmed && read.index <= commit)
     }
 
@@ -73,10 +73,10 @@ impl Reads {
 
 impl Node {
     /// Leader: queues a read for `from`.
-    pub(super) fn take_read(&mut self, from: NodeId, id: ProposalId) -> Result<(), Refusal> {
-        let State::Leader(leader) = &mut self.state else { return Err(Refusal::NotLeader) };
+    pub(super) fn queue_read(&mut self, from: NodeId, id: ProposalId) -> Result<(), RejectReason> {
+        let RoleState::Leader(leader) = &mut self.state else { return Err(RejectReason::NotLeader) };
         if leader.reads.len() >= self.options.reads_max {
-            return Err(Refusal::TooManyRequests);
+            return Err(RejectReason::TooManyRequests);
         }
         let bugs = self.options.bugs;
         if bugs.has(Bug::ReadFromPausedLeader) {
@@ -94,14 +94,14 @@ impl Node {
 
     /// Leader: answers the reads that a quorum has confirmed. The leader counts itself in every round.
     pub(super) fn serve_reads(&mut self) {
-        let State::Leader(leader) = &self.state else { return };
-        let own = self.options.id;
+        let RoleState::Leader(leader) = &self.state else { return };
+        let own_id = self.options.id;
         let round_of =
-            |id| if id == own { u64::MAX } else { leader.peers.get(&id).map_or(0, |peer| peer.round) };
-        let confirmed = quorum::reached(&self.members.latest().voters, round_of).unwrap_or(0);
+            |id| if id == own_id { u64::MAX } else { leader.peers.get(&id).map_or(0, |peer| peer.round) };
+        let confirmed = quorum::quorum_value(&self.members.latest().voters, round_of).unwrap_or(0);
         loop {
-            let State::Leader(leader) = &mut self.state else { return };
-            let Some(read) = leader.reads.pop_served(confirmed, self.log.commit()) else { return };
+            let RoleState::Leader(leader) = &mut self.state else { return };
+            let Some(read) = leader.reads.pop_confirmed(confirmed, self.log.commit()) else { return };
             self.answer_read(read.from, read.id, read.index);
         }
     }
@@ -110,17 +110,17 @@ impl Node {
         if from == self.options.id {
             self.out.reads.push(ReadReady { id, index });
         } else {
-            self.say(from, Message::ReadIndexAt { id, index });
+            self.send(from, Message::ReadIndexAt { id, index });
         }
     }
 
     /// The leader has answered a read of this board. Answers to other boards' reads are ignored.
     pub(super) fn on_read_index_at(&mut self, id: ProposalId, index: Index) {
-        if id.origin != self.options.id || self.takes_answer(id, Some(index)) {
+        if id.origin != self.options.id || self.on_confirmation(id, Some(index)) {
             return;
         }
         if self.catching_up {
-            self.refuse(self.options.id, id, Refusal::NoLeader, true);
+            self.reject_request(self.options.id, id, RejectReason::NoLeader, true);
         } else {
             self.out.reads.push(ReadReady { id, index });
         }

@@ -22,7 +22,7 @@ pub struct Ready {
     /// Answer each read once the store has applied its `index`.
     pub reads: Vec<ReadReady>,
     /// Requests that were refused, and reads that will not be answered.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<Rejection>,
     /// Peers that need entries which are no longer in memory. Send them the store. A peer is not listed again before
     /// `Node::catch_up_ended`.
     pub catch_up: Vec<NodeId>,
@@ -36,7 +36,7 @@ pub enum Notice {
     /// This board's storage was rolled back: `by` remembers state that is not on the disk. The log ends at `last`.
     /// If `votes` is set, the board keeps voting, because the only other voter has every committed entry.
     StorageIsOld { by: NodeId, last: EntryId, votes: bool },
-    /// The board has recovered everything it lost. The caller must reset its list of starts (`Starts::begin_anew`).
+    /// The board has recovered everything it lost. The caller must reset its list of starts (`StartHistory::reset`).
     StorageIsWhole { last: EntryId },
     /// Leader: a peer had acknowledged the log up to `acknowledged`, but has less. The entries are sent again.
     PeerIsOld { peer: NodeId, acknowledged: Index },
@@ -50,7 +50,7 @@ pub enum Notice {
 /// A write to the WAL. The fields are written in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
-    pub ticket: Ticket,
+    pub ticket: WriteTicket,
     /// Set if term or vote has changed.
     pub hard_state: Option<HardState>,
     /// Set if the log was dropped: it is now empty and begins after this entry.
@@ -64,7 +64,7 @@ pub struct Persist {
 
 /// The sequence number of a `Persist`. At most about a thousand are pending at a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct WriteTicket(pub u64);
 
 /// A read that is linearizable once `index` is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub struct ReadReady {
 
 /// A request that was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct Rejection {
     pub id: ProposalId,
     pub error: Error,
     /// The request did not and will not take effect. Otherwise its outcome is unknown, and only applying it would show it.

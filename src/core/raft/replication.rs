@@ -13,10 +13,8 @@
 
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 
-use super::{
-    Message, Node, Notice,
-    node::{INDEX_MAX, State},
-};
+use super::node::{INDEX_MAX, RoleState};
+use super::{Message, Node, Notice};
 
 impl Node {
     /// Accepts `from` as the leader of the current term and resets the election timer. Returns false if the term
@@ -24,14 +22,14 @@ impl Node {
     pub(super) fn accept_leader(&mut self, from: NodeId) -> bool {
         self.rejected_candidates = 0;
         match (&self.state, self.leader) {
-            (State::Leader(_), _) => return false,
-            (State::Follower, Some(leader)) if leader != from => return false,
-            (State::Follower, Some(_)) => self.elapsed_ticks = 0,
-            (State::Follower, None) | (State::Candidate(_), _) => {
+            (RoleState::Leader(_), _) => return false,
+            (RoleState::Follower, Some(leader)) if leader != from => return false,
+            (RoleState::Follower, Some(_)) => self.elapsed_ticks = 0,
+            (RoleState::Follower, None) | (RoleState::Candidate(_), _) => {
                 self.become_follower(self.hard_state.term, Some(from));
             }
         }
-        self.pass_on_heartbeat();
+        self.forward_heartbeat();
         true
     }
 
@@ -39,16 +37,16 @@ impl Node {
         if !self.accept_leader(from) || !self.may_follow(from) {
             return;
         }
-        let trusts_leader = self.options.bugs.has(Bug::CommitUnmatched) && self.is_sound();
+        let trusts_leader = self.options.bugs.has(Bug::CommitUnmatched) && self.is_storage_trusted();
         let is_matched = commit <= if trusts_leader { self.log.last().index } else { self.matched_index() };
         if is_matched {
             self.commit_to(commit);
         }
         if round > 0 {
-            self.say_heard(from, round);
-            self.say_if_full(from);
-            self.ask_for_appends(from);
-            if !is_matched && self.is_sound() && !self.catching_up {
+            self.ack_heartbeat(from, round);
+            self.report_if_disk_full(from);
+            self.request_appends(from);
+            if !is_matched && self.is_storage_trusted() && !self.catching_up {
                 self.request_probe(from);
             }
         }
@@ -69,7 +67,7 @@ impl Node {
     /// Records that the log equals the current leader's up to `index`.
     pub(super) fn record_match(&mut self, index: Index) {
         self.matched = self.matched.max((self.hard_state.term, index));
-        self.recover_if_whole();
+        self.maybe_finish_recovery();
     }
 
     /// Makes the leader compare logs. An idle leader sends no Append to a member that it believes is up to date, but
@@ -77,45 +75,46 @@ impl Node {
     fn request_probe(&mut self, leader: NodeId) {
         // `INDEX_MAX` itself would report rolled-back storage, of which there is no proof.
         let (prev, hint) = (INDEX_MAX.prev(), self.log.last());
-        self.say(leader, Message::AppendRejected { prev, hint, catching_up: false });
+        self.send(leader, Message::AppendRejected { prev, hint, catching_up: false });
     }
 
     pub(super) fn on_append(&mut self, from: NodeId, prev: EntryId, entries: Vec<Entry>, commit: Index) {
-        let is_of_leader = is_sound(prev, &entries, self.hard_state.term) && self.accept_leader(from);
-        if !is_of_leader || !self.may_follow(from) {
+        let is_from_leader =
+            is_valid_append(prev, &entries, self.hard_state.term) && self.accept_leader(from);
+        if !is_from_leader || !self.may_follow(from) {
             return;
         }
-        self.fed();
-        self.heard_commit = self.heard_commit.max(commit.min(INDEX_MAX));
+        self.record_append();
+        self.leader_commit = self.leader_commit.max(commit.min(INDEX_MAX));
         if self.catching_up {
-            self.reject(from, prev, true);
+            self.reject_append(from, prev, true);
             return;
         }
-        let (prev, entries) = self.behind_commit(prev, entries);
-        if !is_sound(prev, &entries, self.hard_state.term) {
+        let (prev, entries) = self.skip_committed(prev, entries);
+        if !is_valid_append(prev, &entries, self.hard_state.term) {
             self.out.notices.push(Notice::Contradiction { leader: from, commit: prev });
             return;
         }
-        if !self.log.holds(prev) {
-            let is_in_vain = self.is_asked_in_vain(from, prev.index);
-            self.reject(from, prev, is_in_vain);
+        if !self.log.contains(prev) {
+            let is_stuck = self.count_repeated_probe(from, prev.index);
+            self.reject_append(from, prev, is_stuck);
             return;
         }
         let was_empty = entries.is_empty();
-        let taken = self.take(prev, entries, commit);
-        if taken > prev.index {
-            self.is_fed();
+        let matched = self.append_entries(prev, entries, commit);
+        if matched > prev.index {
+            self.record_append_while_full();
         }
-        self.commit_to(commit.min(taken));
-        self.record_match(taken);
+        self.commit_to(commit.min(matched));
+        self.record_match(matched);
         // If no entry fitted in memory, send no response. The leader retries after the next heartbeat.
-        if was_empty || taken > prev.index {
-            self.accept(from, taken);
+        if was_empty || matched > prev.index {
+            self.ack_append(from, matched);
         }
     }
 
     /// The part of an Append that is not committed here yet.
-    pub(super) fn behind_commit(&self, prev: EntryId, mut entries: Vec<Entry>) -> (EntryId, Vec<Entry>) {
+    pub(super) fn skip_committed(&self, prev: EntryId, mut entries: Vec<Entry>) -> (EntryId, Vec<Entry>) {
         let commit = self.log.commit();
         if prev.index >= commit {
             return (prev, entries);
@@ -128,7 +127,7 @@ impl Node {
 
     /// Appends the entries after `prev`, which must match, until the memory limit is reached. Returns the last index
     /// at which the log now equals the leader's.
-    pub(super) fn take(&mut self, prev: EntryId, entries: Vec<Entry>, commit: Index) -> Index {
+    pub(super) fn append_entries(&mut self, prev: EntryId, entries: Vec<Entry>, commit: Index) -> Index {
         let mut matched = prev.index;
         for entry in entries {
             let id = entry.id;
@@ -140,7 +139,7 @@ impl Node {
                         self.log.truncate_from(id.index);
                         self.members.truncated_from(id.index);
                     }
-                    if !self.takes(&entry, commit) {
+                    if !self.can_append(&entry, commit) {
                         break;
                     }
                     self.members.appended(&entry);
@@ -154,39 +153,39 @@ impl Node {
 
     /// Returns whether the entry fits in memory. Entries that a new leader must replicate before it can commit anything
     /// are always accepted: its first entry, and uncommitted entries of earlier terms.
-    fn takes(&self, entry: &Entry, commit: Index) -> bool {
+    fn can_append(&self, entry: &Entry, commit: Index) -> bool {
         let is_of_earlier_term = entry.id.term < self.hard_state.term && entry.id.index > commit;
-        let held = self.log.held_bytes();
+        let held = self.log.pinned_bytes();
         is_of_earlier_term
             || entry.payload == Payload::Empty
             || held == 0
-            || held.saturating_add(entry.weight_bytes()) <= self.held_bytes_max()
+            || held.saturating_add(entry.weight_bytes()) <= self.pinned_bytes_max()
     }
 
-    fn accept(&mut self, to: NodeId, matched: Index) {
+    fn ack_append(&mut self, to: NodeId, matched: Index) {
         let message = Message::AppendAccepted { matched };
         // If the entries and the term are on disk already, the answer need not wait for later writes.
         let is_durable = matched <= self.log.durable() && self.writes.durable() == self.hard_state;
         if is_durable || self.options.bugs.has(Bug::AckBeforeSync) {
-            self.say(to, message);
+            self.send(to, message);
         } else {
-            self.say_after_persist(to, message);
+            self.send_after_persist(to, message);
         }
     }
 
     /// Rejects an Append. The hint is the last entry that the leader may also have: the last one with an index and a
     /// term not above those of `prev`, but at least the last committed entry.
-    fn reject(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
+    fn reject_append(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
         let commit = self.log.commit();
         let committed = EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };
-        let hint = self.log.last_up_to(prev.index, prev.term).unwrap_or(committed).max(committed);
-        self.say(to, Message::AppendRejected { prev: prev.index, hint, catching_up });
+        let hint = self.log.find_conflict(prev.index, prev.term).unwrap_or(committed).max(committed);
+        self.send(to, Message::AppendRejected { prev: prev.index, hint, catching_up });
     }
 }
 
 /// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that neither decrease nor exceed the
 /// leader's.
-pub(super) fn is_sound(prev: EntryId, entries: &[Entry], term: Term) -> bool {
+pub(super) fn is_valid_append(prev: EntryId, entries: &[Entry], term: Term) -> bool {
     let mut last = prev;
     prev.index <= INDEX_MAX
         && prev.term <= term

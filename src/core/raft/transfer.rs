@@ -3,7 +3,7 @@
 //! one election timeout.
 //!
 //! A leader also transfers leadership automatically, so that one full disk does not stop all writes. It does so when it
-//! has had no space for proposals for an election timeout (`Node::close`), or when its disk is nearly full
+//! has had no space for proposals for an election timeout (`Node::set_reject_reason`), or when its disk is nearly full
 //! (`disk_space`). There are two conditions:
 //! - The target has reported free space for an election timeout. Otherwise two boards that are occasionally short of
 //!   space would pass leadership back and forth.
@@ -11,19 +11,15 @@
 
 use solder_base::types::{Error, Index, NodeId};
 
-use super::{
-    Message, Node,
-    node::State,
-    progress::{Progress, Stage},
-    quorum,
-};
+use super::progress::{Progress, ProgressState};
+use super::{Message, Node, node::RoleState, quorum};
 
 #[derive(Debug)]
-pub(super) struct Transfer {
+pub(super) struct LeaderTransfer {
     pub(super) to: NodeId,
     elapsed_ticks: u32,
     /// The target was told to campaign.
-    is_told: bool,
+    timeout_now_sent: bool,
 }
 
 impl Node {
@@ -31,7 +27,7 @@ impl Node {
     ///
     /// Errors: `NotLeader`; `BadLeaderTransferee` if `to` is not another voter, or is catching up.
     pub fn transfer_leader(&mut self, to: Option<NodeId>) -> Result<(), Error> {
-        if !matches!(self.state, State::Leader(_)) {
+        if !matches!(self.state, RoleState::Leader(_)) {
             return Err(Error::NotLeader);
         }
         if to == Some(self.options.id) {
@@ -39,71 +35,71 @@ impl Node {
         }
         let to = to.or_else(|| self.best_successor()).ok_or(Error::BadLeaderTransferee)?;
         let is_voter = self.members.is_voter(to);
-        let State::Leader(leader) = &mut self.state else { return Err(Error::NotLeader) };
+        let RoleState::Leader(leader) = &mut self.state else { return Err(Error::NotLeader) };
         match leader.peers.get(&to) {
-            Some(peer) if is_voter && peer.stage != Stage::CatchUp => {}
+            Some(peer) if is_voter && peer.stage != ProgressState::CatchUp => {}
             _ => return Err(Error::BadLeaderTransferee),
         }
         if leader.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
-            leader.transfer = Some(Transfer { to, elapsed_ticks: 0, is_told: false });
+            leader.transfer = Some(LeaderTransfer { to, elapsed_ticks: 0, timeout_now_sent: false });
         }
-        self.hand_over_if_ready();
+        self.maybe_send_timeout_now();
         Ok(())
     }
 
     /// The voter that has acknowledged the most entries. Ties go to the smallest ID.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
-        let State::Leader(leader) = &self.state else { return None };
-        let rank = |peer: &Progress| (peer.stage != Stage::CatchUp, peer.matched);
+        let RoleState::Leader(leader) = &self.state else { return None };
+        let rank = |peer: &Progress| (peer.stage != ProgressState::CatchUp, peer.matched);
         let others = leader.peers.iter().filter(|(id, _)| self.members.is_voter(**id));
         others.rev().max_by_key(|(_, peer)| rank(peer)).map(|(id, _)| *id)
     }
 
-    pub(super) fn hand_over_if_ready(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+    pub(super) fn maybe_send_timeout_now(&mut self) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let matched = leader.peers.get(&transfer.to).map_or(Index(0), |peer| peer.matched);
-        if !transfer.is_told && matched == self.log.last().index {
-            transfer.is_told = true;
+        if !transfer.timeout_now_sent && matched == self.log.last().index {
+            transfer.timeout_now_sent = true;
             let to = transfer.to;
-            self.say(to, Message::TimeoutNow);
+            self.send(to, Message::TimeoutNow);
         }
     }
 
-    pub(super) fn tick_relief(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+    pub(super) fn tick_no_space_transfer(&mut self) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
         for peer in leader.peers.values_mut() {
-            peer.room_ticks = if peer.has_room { peer.room_ticks.saturating_add(1) } else { 0 };
+            peer.has_space_ticks = if peer.has_space { peer.has_space_ticks.saturating_add(1) } else { 0 };
         }
-        let is_closed = self.closed.is_some() || self.full.is_some();
-        leader.closed_ticks = if is_closed { leader.closed_ticks.saturating_add(1) } else { 0 };
-        if leader.closed_ticks >= self.options.election_ticks && leader.transfer.is_none() {
-            leader.closed_ticks = 0;
-            if let Some(to) = self.relief() {
+        let is_full = self.reject_reason.is_some() || self.disk_full.is_some();
+        leader.no_space_ticks = if is_full { leader.no_space_ticks.saturating_add(1) } else { 0 };
+        if leader.no_space_ticks >= self.options.election_ticks && leader.transfer.is_none() {
+            leader.no_space_ticks = 0;
+            if let Some(to) = self.successor_with_space() {
                 // The target is a voter and not catching up, so the transfer can begin.
-                let begun = self.transfer_leader(Some(to));
-                assert_eq!(begun, Ok(()), "{to} was chosen to lead");
+                let result = self.transfer_leader(Some(to));
+                assert_eq!(result, Ok(()), "{to} was chosen to lead");
             }
         }
     }
 
     /// The voter that should take over from a leader with a full disk. It is the most up-to-date of the voters that
     /// have had free space for an election timeout. `None` if those voters are not a quorum.
-    pub(super) fn relief(&self) -> Option<NodeId> {
-        let State::Leader(leader) = &self.state else { return None };
-        let has_room = |peer: &Progress| {
-            peer.stage == Stage::Replicate && peer.room_ticks >= self.options.election_ticks
+    pub(super) fn successor_with_space(&self) -> Option<NodeId> {
+        let RoleState::Leader(leader) = &self.state else { return None };
+        let has_space = |peer: &Progress| {
+            peer.stage == ProgressState::Replicate && peer.has_space_ticks >= self.options.election_ticks
         };
         let voters = &self.members.latest().voters;
-        if !quorum::holds(voters, |id| leader.peers.get(&id).is_some_and(has_room)) {
+        if !quorum::has_quorum(voters, |id| leader.peers.get(&id).is_some_and(has_space)) {
             return None;
         }
-        let roomy = leader.peers.iter().filter(|(id, peer)| voters.contains(id) && has_room(peer));
-        roomy.rev().max_by_key(|(_, peer)| peer.matched).map(|(id, _)| *id)
+        let candidates = leader.peers.iter().filter(|(id, peer)| voters.contains(id) && has_space(peer));
+        candidates.rev().max_by_key(|(_, peer)| peer.matched).map(|(id, _)| *id)
     }
 
     pub(super) fn tick_transfer(&mut self) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         if let Some(transfer) = &mut leader.transfer {
             transfer.elapsed_ticks += 1;
             if transfer.elapsed_ticks >= self.options.election_ticks {

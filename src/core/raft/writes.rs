@@ -6,46 +6,52 @@ use std::collections::VecDeque;
 
 use solder_base::types::{HardState, Index, NodeId};
 
-use super::{Ticket, queue::pop_front_if};
+use super::{WriteTicket, queue::pop_front_if};
 
 /// The most pending writes. A full disk may accept nothing for a day, and at ten tickets per second that would be a
 /// million tickets in memory. A working disk needs only a few.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 
 #[derive(Debug)]
-pub(super) struct Writes {
-    under_way: VecDeque<Write>,
-    last: Ticket,
+pub(super) struct PendingWrites {
+    in_flight: VecDeque<PendingWrite>,
+    last: WriteTicket,
     /// The term and vote of the latest write.
-    handed_out: HardState,
+    issued: HardState,
     /// The term and vote that the disk holds.
     durable: HardState,
     /// The greatest index that the reported tickets contained.
-    named: Index,
+    max_index: Index,
 }
 
 #[derive(Debug)]
-struct Write {
-    ticket: Ticket,
+struct PendingWrite {
+    ticket: WriteTicket,
     hard_state: HardState,
     last: Index,
 }
 
-impl Writes {
-    pub(super) fn new(durable: HardState) -> Writes {
-        Writes { under_way: VecDeque::new(), last: Ticket(0), handed_out: durable, durable, named: Index(0) }
+impl PendingWrites {
+    pub(super) fn new(durable: HardState) -> PendingWrites {
+        PendingWrites {
+            in_flight: VecDeque::new(),
+            last: WriteTicket(0),
+            issued: durable,
+            durable,
+            max_index: Index(0),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+        self.in_flight.is_empty()
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.under_way.len() < UNDER_WAY_MAX
+    pub(super) fn has_capacity(&self) -> bool {
+        self.in_flight.len() < IN_FLIGHT_MAX
     }
 
-    pub(super) fn handed_out(&self) -> HardState {
-        self.handed_out
+    pub(super) fn issued(&self) -> HardState {
+        self.issued
     }
 
     pub(super) fn durable(&self) -> HardState {
@@ -54,28 +60,28 @@ impl Writes {
 
     /// The votes that could be on disk after a crash: the durable vote, and those of the pending writes.
     pub(super) fn possible_votes(&self) -> impl Iterator<Item = Option<NodeId>> {
-        self.under_way.iter().map(|write| write.hard_state.vote).chain([self.durable.vote])
+        self.in_flight.iter().map(|write| write.hard_state.vote).chain([self.durable.vote])
     }
 
-    pub(super) fn next_ticket(&self) -> Ticket {
-        Ticket(self.last.0 + 1)
+    pub(super) fn next_ticket(&self) -> WriteTicket {
+        WriteTicket(self.last.0 + 1)
     }
 
     /// `last` is the end of the log on disk after this write.
-    pub(super) fn hand_out(&mut self, ticket: Ticket, hard_state: HardState, last: Index) {
+    pub(super) fn issue(&mut self, ticket: WriteTicket, hard_state: HardState, last: Index) {
         assert!(ticket > self.last, "{ticket:?} handed out after {:?}", self.last);
         self.last = ticket;
-        self.handed_out = hard_state;
-        self.under_way.push_back(Write { ticket, hard_state, last });
+        self.issued = hard_state;
+        self.in_flight.push_back(PendingWrite { ticket, hard_state, last });
     }
 
     /// Marks tickets as durable. Returns the greatest index that the reported tickets contained.
-    pub(super) fn persisted(&mut self, ticket: Ticket) -> Index {
+    pub(super) fn persisted(&mut self, ticket: WriteTicket) -> Index {
         assert!(ticket <= self.last, "{ticket:?} reported, {:?} was the last", self.last);
-        while let Some(write) = pop_front_if(&mut self.under_way, |write| write.ticket <= ticket) {
+        while let Some(write) = pop_front_if(&mut self.in_flight, |write| write.ticket <= ticket) {
             self.durable = write.hard_state;
-            self.named = self.named.max(write.last);
+            self.max_index = self.max_index.max(write.last);
         }
-        self.named
+        self.max_index
     }
 }

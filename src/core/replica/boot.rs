@@ -1,13 +1,13 @@
 //! Reconciles the WAL and the store after a restart.
 
-use solder_base::types::{Entry, EntryId, HardState, Starts};
+use solder_base::types::{Entry, EntryId, HardState, StartHistory};
 
 use super::jobs;
-use crate::{raft::Restored, store::Store};
+use crate::{raft::InitialState, store::Store};
 
 /// The contents of the WAL at startup.
 #[derive(Clone, Debug)]
-pub struct Log {
+pub struct RecoveredLog {
     pub hard_state: HardState,
     /// The entry before the first.
     pub start: EntryId,
@@ -19,8 +19,8 @@ pub struct Log {
 
 /// The state with which a member starts.
 #[derive(Debug)]
-pub struct Boot {
-    pub restored: Restored,
+pub struct BootState {
+    pub restored: InitialState,
     /// Set if the log does not have the store's last entry: write this start and sync it before anything else.
     pub log_start: Option<EntryId>,
     /// The last entry that is known to be committed, by this board or by the members that sent what it holds.
@@ -34,44 +34,44 @@ pub struct Boot {
      Was one of the two directories restored from a copy? Restore both from one snapshot, or rejoin from the \
      cluster's other members"
 )]
-pub struct Gap {
+pub struct LogGap {
     pub applied: EntryId,
     pub log_start: EntryId,
 }
 
 /// Computes the startup state. If the log contains the store's last applied entry, the entries after it are kept.
 /// Otherwise the log predates a catch-up of the store, and is reset to start after that entry.
-pub fn reconcile(store: &Store, log: Log) -> Result<Boot, Gap> {
+pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> {
     let applied = store.applied();
     let catching_up = store.receive_mark().is_some();
     if log.start.index > applied.index {
-        return Err(Gap { applied, log_start: log.start });
+        return Err(LogGap { applied, log_start: log.start });
     }
-    let keep = term_known(&log, applied);
+    let keep = contains_entry(&log, applied);
     let mut entries = if keep { log.entries } else { Vec::new() };
     entries.retain(|entry| entry.index() > applied.index);
     // A store that is catching up applies nothing of its log.
     let committed = log.committed.filter(|_| keep && !catching_up).map_or(applied.index, |id| id.index);
-    let restored = Restored {
+    let restored = InitialState {
         hard_state: log.hard_state,
         applied,
         membership: store.membership().clone(),
         entries,
         committed: committed.max(applied.index),
         catching_up,
-        starts: Starts::default(),
+        starts: StartHistory::default(),
     };
     let committed = jobs::known_committed(store);
-    Ok(Boot { restored, log_start: (!keep).then_some(applied), committed })
+    Ok(BootState { restored, log_start: (!keep).then_some(applied), committed })
 }
 
 /// Tells whether the log holds the entry `id`, or begins right after it.
-fn term_known(log: &Log, id: EntryId) -> bool {
+fn contains_entry(log: &RecoveredLog, id: EntryId) -> bool {
     if log.start == id {
         return true;
     }
-    let place = log.entries.binary_search_by_key(&id.index, Entry::index);
-    place.is_ok_and(|place| log.entries[place].id == id)
+    let position = log.entries.binary_search_by_key(&id.index, Entry::index);
+    position.is_ok_and(|position| log.entries[position].id == id)
 }
 
 #[cfg(test)]
@@ -79,7 +79,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::store::{Options, Twin};
+    use crate::store::{Options, SimBackend};
     use solder_base::types::{Bugs, ClusterId, Index, Membership, NodeId, Payload, Term};
 
     fn entry(term: u64, index: u64) -> Entry {
@@ -89,22 +89,22 @@ mod tests {
     /// A store that has applied 1@1, 2@1 and 3@2.
     fn store() -> Store {
         let options = Options { pending_bytes_max: 1 << 20, flush_pages_max: 64, bugs: Bugs::default() };
-        let mut store = Store::open(Arc::new(Twin::new()), options).unwrap();
-        store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).unwrap();
+        let mut store = Store::open(Arc::new(SimBackend::new()), options).unwrap();
+        store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).unwrap();
         for entry in [entry(1, 1), entry(1, 2), entry(2, 3)] {
-            store.apply_whole(&entry).unwrap();
+            store.apply_fully(&entry).unwrap();
         }
         store
     }
 
-    fn log(start: EntryId, entries: &[Entry]) -> Log {
+    fn log(start: EntryId, entries: &[Entry]) -> RecoveredLog {
         let hard_state = HardState { term: Term(1), vote: None };
-        Log { hard_state, start, entries: entries.to_vec(), committed: None }
+        RecoveredLog { hard_state, start, entries: entries.to_vec(), committed: None }
     }
 
     #[test]
     fn committed_entries_are_known_after_a_restart() {
-        let log = |entries: &[Entry], index| Log {
+        let log = |entries: &[Entry], index| RecoveredLog {
             committed: Some(EntryId::new(2, index)),
             ..log(EntryId::new(1, 1), entries)
         };

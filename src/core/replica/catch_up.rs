@@ -30,14 +30,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{EntryId, KeyRev, NodeId};
 
-use super::{Effect, Options, PeerMessage, Piece, Session, TransferDone, TransferJob, TransferMessage};
+use super::{
+    Effect, Options, PeerMessage, TransferChunk, TransferDone, TransferJob, TransferMessage, TransferSession,
+};
 use crate::{raft::Node, store::TransferBase};
 
 /// The leader's side: the members that it brings up to date.
 #[derive(Debug)]
-pub(super) struct Sender {
+pub(super) struct TransferSender {
     id: NodeId,
-    transfers: BTreeMap<NodeId, Transfer>,
+    transfers: BTreeMap<NodeId, OutgoingTransfer>,
     /// Members that need a transfer but must wait, because `transfers_max` are already running.
     queue: BTreeSet<NodeId>,
     transfers_max: usize,
@@ -47,9 +49,9 @@ pub(super) struct Sender {
 }
 
 #[derive(Debug)]
-struct Transfer {
-    session: Session,
-    stage: Stage,
+struct OutgoingTransfer {
+    session: TransferSession,
+    stage: SendState,
     /// Ticks since the receiver's cursor moved.
     stuck_ticks: u64,
     /// Ticks since anything was sent, or requested from the store.
@@ -57,7 +59,7 @@ struct Transfer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum SendState {
     /// The store was asked for its state.
     Opening,
     /// The offer was sent.
@@ -68,9 +70,9 @@ enum Stage {
     Sent(KeyRev),
 }
 
-impl Sender {
-    pub(super) fn new(id: NodeId, options: &Options, rng: fastrand::Rng) -> Sender {
-        Sender {
+impl TransferSender {
+    pub(super) fn new(id: NodeId, options: &Options, rng: fastrand::Rng) -> TransferSender {
+        TransferSender {
             id,
             transfers: BTreeMap::new(),
             queue: BTreeSet::new(),
@@ -81,7 +83,7 @@ impl Sender {
         }
     }
 
-    pub(super) fn retime(&mut self, options: &Options) {
+    pub(super) fn set_timeouts(&mut self, options: &Options) {
         self.resend_ticks = options.transfer_resend_ticks;
         self.give_up_ticks = options.transfer_give_up_ticks;
     }
@@ -95,8 +97,9 @@ impl Sender {
             self.queue.insert(peer);
             return;
         }
-        let session = Session(self.rng.u64(..));
-        let transfer = Transfer { session, stage: Stage::Opening, stuck_ticks: 0, silent_ticks: 0 };
+        let session = TransferSession(self.rng.u64(..));
+        let transfer =
+            OutgoingTransfer { session, stage: SendState::Opening, stuck_ticks: 0, silent_ticks: 0 };
         self.transfers.insert(peer, transfer);
         effects.push(Effect::Transfer(TransferJob::Open { peer, session }));
     }
@@ -118,33 +121,33 @@ impl Sender {
             if transfer.stuck_ticks >= self.give_up_ticks || !node.membership().contains(peer) {
                 self.close(peer, node, effects);
             } else if transfer.silent_ticks >= self.resend_ticks {
-                self.repeat(peer, effects);
+                self.resend(peer, effects);
             }
         }
     }
 
     /// Repeats the last message when no answer has come. A chunk is read again rather than kept in memory.
-    fn repeat(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
+    fn resend(&mut self, peer: NodeId, effects: &mut Vec<Effect>) {
         let Some(transfer) = self.transfers.get_mut(&peer) else { return };
         let session = transfer.session;
         match transfer.stage {
-            Stage::Opening | Stage::Reading(_) => {}
-            Stage::Offered { base } => {
+            SendState::Opening | SendState::Reading(_) => {}
+            SendState::Offered { base } => {
                 transfer.silent_ticks = 0;
-                effects.push(self.say(peer, session, TransferMessage::Offer { base }));
+                effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
             }
-            Stage::Sent(after) => {
+            SendState::Sent(after) => {
                 transfer.silent_ticks = 0;
-                transfer.stage = Stage::Reading(after);
+                transfer.stage = SendState::Reading(after);
                 effects.push(Effect::Transfer(TransferJob::Read { peer, session, after }));
             }
         }
     }
 
-    pub(super) fn received(
+    pub(super) fn on_message(
         &mut self,
         from: NodeId,
-        session: Session,
+        session: TransferSession,
         message: &TransferMessage,
         node: &mut Node,
         effects: &mut Vec<Effect>,
@@ -155,12 +158,12 @@ impl Sender {
         match *message {
             TransferMessage::Want { after, committed } => {
                 node.learn_committed(committed);
-                let asked_before = match transfer.stage {
-                    Stage::Reading(cursor) | Stage::Sent(cursor) => cursor >= after,
-                    Stage::Opening | Stage::Offered { .. } => false,
+                let is_duplicate = match transfer.stage {
+                    SendState::Reading(cursor) | SendState::Sent(cursor) => cursor >= after,
+                    SendState::Opening | SendState::Offered { .. } => false,
                 };
-                if !asked_before {
-                    transfer.stage = Stage::Reading(after);
+                if !is_duplicate {
+                    transfer.stage = SendState::Reading(after);
                     (transfer.stuck_ticks, transfer.silent_ticks) = (0, 0);
                     effects.push(Effect::Transfer(TransferJob::Read { peer: from, session, after }));
                 }
@@ -175,30 +178,30 @@ impl Sender {
     }
 
     /// The store has finished a job.
-    pub(super) fn done(&mut self, done: &TransferDone, node: &mut Node, effects: &mut Vec<Effect>) {
+    pub(super) fn on_job_done(&mut self, done: &TransferDone, node: &mut Node, effects: &mut Vec<Effect>) {
         match *done {
             TransferDone::Opened { peer, session, base } => {
                 if let Some(transfer) = self.current(peer, session) {
-                    transfer.stage = Stage::Offered { base };
-                    effects.push(self.say(peer, session, TransferMessage::Offer { base }));
+                    transfer.stage = SendState::Offered { base };
+                    effects.push(self.send_effect(peer, session, TransferMessage::Offer { base }));
                 }
             }
-            TransferDone::Read { peer, session, ref piece } => {
+            TransferDone::Read { peer, session, piece: ref chunk } => {
                 let Some(transfer) = self.current(peer, session) else { return };
-                let Stage::Reading(cursor) = transfer.stage else { return };
-                transfer.stage = Stage::Sent(cursor);
+                let SendState::Reading(cursor) = transfer.stage else { return };
+                transfer.stage = SendState::Sent(cursor);
                 transfer.silent_ticks = 0;
-                let Some(piece) = piece else { return };
-                if let Some(tail) = &piece.tail {
-                    node.keep_tail_for(peer, tail.at.index);
+                let Some(chunk) = chunk else { return };
+                if let Some(tail) = &chunk.tail {
+                    node.pin_log_for(peer, tail.at.index);
                 }
-                effects.push(self.say(peer, session, TransferMessage::Slice(piece.clone())));
+                effects.push(self.send_effect(peer, session, TransferMessage::Slice(chunk.clone())));
             }
             _ => {}
         }
     }
 
-    fn current(&mut self, peer: NodeId, session: Session) -> Option<&mut Transfer> {
+    fn current(&mut self, peer: NodeId, session: TransferSession) -> Option<&mut OutgoingTransfer> {
         self.transfers.get_mut(&peer).filter(|transfer| transfer.session == session)
     }
 
@@ -211,146 +214,146 @@ impl Sender {
         }
     }
 
-    fn say(&self, to: NodeId, session: Session, message: TransferMessage) -> Effect {
+    fn send_effect(&self, to: NodeId, session: TransferSession, message: TransferMessage) -> Effect {
         Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
     }
 }
 
 /// The side of the member that catches up.
 #[derive(Debug)]
-pub(super) struct Receiver {
+pub(super) struct TransferReceiver {
     id: NodeId,
-    stage: Receiving,
+    stage: ReceiveState,
     /// The last entry that is known to be committed, by this board or by the members that sent what it holds.
     committed: EntryId,
     /// The last successful transfer, kept to answer a sender that missed the `Done`.
-    finished: Option<Session>,
+    finished: Option<TransferSession>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Receiving {
+enum ReceiveState {
     Idle,
     /// The store is working for this session.
     Working {
-        session: Session,
+        session: TransferSession,
         sender: NodeId,
     },
     /// The sender was told what to send next.
     Waiting {
-        session: Session,
+        session: TransferSession,
         sender: NodeId,
         after: KeyRev,
     },
 }
 
-impl Receiver {
-    pub(super) fn new(id: NodeId, committed: EntryId) -> Receiver {
-        Receiver { id, stage: Receiving::Idle, committed, finished: None }
+impl TransferReceiver {
+    pub(super) fn new(id: NodeId, committed: EntryId) -> TransferReceiver {
+        TransferReceiver { id, stage: ReceiveState::Idle, committed, finished: None }
     }
 
-    pub(super) fn received(
+    pub(super) fn on_message(
         &mut self,
         from: NodeId,
-        session: Session,
+        session: TransferSession,
         message: TransferMessage,
         node: &mut Node,
         effects: &mut Vec<Effect>,
     ) {
         match message {
-            TransferMessage::Offer { base } => self.offered(from, session, base, node, effects),
-            TransferMessage::Slice(piece) => self.sent(from, session, piece, node, effects),
+            TransferMessage::Offer { base } => self.on_offer(from, session, base, node, effects),
+            TransferMessage::Slice(chunk) => self.on_chunk(from, session, chunk, node, effects),
             TransferMessage::Want { .. } | TransferMessage::Done | TransferMessage::Decline { .. } => {}
         }
     }
 
-    fn sent(
+    fn on_chunk(
         &mut self,
         from: NodeId,
-        session: Session,
-        piece: Box<Piece>,
+        session: TransferSession,
+        chunk: Box<TransferChunk>,
         node: &Node,
         effects: &mut Vec<Effect>,
     ) {
         match self.stage {
-            Receiving::Waiting { session: current, sender, after }
-                if (current, sender, after) == (session, from, piece.slice.after)
-                    && piece.tail.as_ref().is_none_or(|tail| node.is_led_further_by(tail.at.index)) =>
+            ReceiveState::Waiting { session: current, sender, after }
+                if (current, sender, after) == (session, from, chunk.slice.after)
+                    && chunk.tail.as_ref().is_none_or(|tail| node.would_advance_to(tail.at.index)) =>
             {
                 // A sender that was ahead of this member never finishes behind it.
-                self.stage = Receiving::Working { session, sender };
-                effects.push(Effect::Transfer(TransferJob::Store { session, piece }));
+                self.stage = ReceiveState::Working { session, sender };
+                effects.push(Effect::Transfer(TransferJob::Store { session, piece: chunk }));
             }
             _ if self.finished == Some(session) => {
-                effects.push(self.say(from, session, TransferMessage::Done));
+                effects.push(self.send_effect(from, session, TransferMessage::Done));
             }
             // This member has restarted. Declining leads to a new offer, which resumes from the cursor if possible.
-            Receiving::Idle if node.leader() == Some(from) => {
+            ReceiveState::Idle if node.leader() == Some(from) => {
                 let committed = self.committed(node);
-                effects.push(self.say(from, session, TransferMessage::Decline { committed }));
+                effects.push(self.send_effect(from, session, TransferMessage::Decline { committed }));
             }
             _ => {}
         }
     }
 
-    fn offered(
+    fn on_offer(
         &mut self,
         from: NodeId,
-        session: Session,
+        session: TransferSession,
         base: TransferBase,
         node: &mut Node,
         effects: &mut Vec<Effect>,
     ) {
-        if !node.believes_leader() {
+        if !node.is_leader_confirmed() {
             // The offer may be an old message; the sender will repeat a valid one.
             return;
         }
         match self.stage {
             // The store does one job at a time; the sender will repeat its offer.
-            Receiving::Working { .. } => return,
-            Receiving::Waiting { session: current, after, .. } if current == session => {
-                return effects.push(self.want(from, session, after));
+            ReceiveState::Working { .. } => return,
+            ReceiveState::Waiting { session: current, after, .. } if current == session => {
+                return effects.push(self.request_next(from, session, after));
             }
-            Receiving::Waiting { .. } | Receiving::Idle => {}
+            ReceiveState::Waiting { .. } | ReceiveState::Idle => {}
         }
         // Only the current leader may start a catch-up, because a deposed leader does not know this member's progress.
         // The offer must be ahead of this member. If the log has the offered entry, Appends can continue from there and
         // no transfer is needed. A longer log with a different entry at that index has diverged from the leader's.
         let at = base.applied;
         let in_log = node.term_at(at.index) == Some(at.term);
-        let of_use = node.is_led_further_by(at.index) && (node.is_catching_up() || !in_log);
-        if node.leader() == Some(from) && of_use {
+        let is_useful = node.would_advance_to(at.index) && (node.is_catching_up() || !in_log);
+        if node.leader() == Some(from) && is_useful {
             node.begin_catch_up();
-            self.stage = Receiving::Working { session, sender: from };
+            self.stage = ReceiveState::Working { session, sender: from };
             effects.push(Effect::Transfer(TransferJob::Begin { session, base }));
         } else if node.leader() == Some(from) {
             let committed = self.committed(node);
-            effects.push(self.say(from, session, TransferMessage::Decline { committed }));
+            effects.push(self.send_effect(from, session, TransferMessage::Decline { committed }));
         }
     }
 
     /// The store has finished a job.
-    pub(super) fn done(&mut self, done: TransferDone, node: &mut Node, effects: &mut Vec<Effect>) {
-        let Receiving::Working { session: current, sender } = self.stage else { return };
+    pub(super) fn on_job_done(&mut self, done: TransferDone, node: &mut Node, effects: &mut Vec<Effect>) {
+        let ReceiveState::Working { session: current, sender } = self.stage else { return };
         match done {
             TransferDone::Begun { session, after, committed }
             | TransferDone::Stored { session, after, committed } => {
                 assert_eq!(session, current, "one job at a time");
                 self.committed = committed;
-                self.stage = Receiving::Waiting { session, sender, after };
-                effects.push(self.want(sender, session, after));
+                self.stage = ReceiveState::Waiting { session, sender, after };
+                effects.push(self.request_next(sender, session, after));
             }
             TransferDone::Finished { session, at, membership } => {
                 assert_eq!(session, current, "one job at a time");
-                self.stage = Receiving::Idle;
+                self.stage = ReceiveState::Idle;
                 self.finished = Some(session);
                 node.finish_catch_up(at, membership);
-                effects.push(self.say(sender, session, TransferMessage::Done));
+                effects.push(self.send_effect(sender, session, TransferMessage::Done));
             }
             TransferDone::Opened { .. } | TransferDone::Read { .. } => {}
         }
     }
 
-    fn say(&self, to: NodeId, session: Session, message: TransferMessage) -> Effect {
+    fn send_effect(&self, to: NodeId, session: TransferSession, message: TransferMessage) -> Effect {
         Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
     }
 
@@ -364,7 +367,7 @@ impl Receiver {
         EntryId { term, index }
     }
 
-    fn want(&self, to: NodeId, session: Session, after: KeyRev) -> Effect {
-        self.say(to, session, TransferMessage::Want { after, committed: self.committed })
+    fn request_next(&self, to: NodeId, session: TransferSession, after: KeyRev) -> Effect {
+        self.send_effect(to, session, TransferMessage::Want { after, committed: self.committed })
     }
 }

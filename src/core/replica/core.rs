@@ -8,22 +8,20 @@ use std::collections::VecDeque;
 
 use solder_base::types::{Bytes, EntryId, Error, Index, NodeId, Outcome, ProposalId, Term};
 
-use super::{
-    Answer, Append, Effect, Event, PeerMessage, RequestId, TransferDone,
-    boot::Boot,
-    catch_up::{Receiver, Sender},
-    marks::Marks,
-    pending_proposals::{PendingProposals, Proposal},
-    reads::Reads,
-    waiting::{Kind, Waiting},
-};
-use crate::raft::{Envelope, Node, Persist, Ready, Refusal, Role, Ticket};
+use super::boot::BootState;
+use super::catch_up::{TransferReceiver, TransferSender};
+use super::commit_marks::CommitMarks;
+use super::pending_proposals::{PendingProposals, Proposal};
+use super::reads::ReadBatcher;
+use super::requests::{PendingRequests, RequestKind};
+use super::{Append, Effect, Event, PeerMessage, RequestId, RequestResult, TransferDone};
+use crate::raft::{Envelope, Node, Persist, Ready, RejectReason, Role, WriteTicket};
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub raft: crate::raft::Options,
     /// After this long without a write, the commit index is written to the WAL in a batch of its own.
-    pub mark_alone_ticks: u64,
+    pub mark_idle_ticks: u64,
     /// How long a client waits for an answer.
     pub request_timeout_ticks: u64,
     /// The most requests from this board's clients at a time, about 150 bytes each. Further ones are answered "too many
@@ -32,7 +30,7 @@ pub struct Options {
     /// The most members that are brought up to date at a time: each has a chunk of the store in memory.
     pub transfers_max: usize,
     /// The size of one chunk of a transfer. Both sides hold one in memory.
-    pub transfer_piece_bytes: u64,
+    pub transfer_chunk_bytes: u64,
     /// A sender repeats its last message after this time without an answer.
     pub transfer_resend_ticks: u64,
     /// A sender gives up after this time without progress, so that compaction can continue.
@@ -47,96 +45,96 @@ const PENDING_PROPOSALS_BYTES_MAX: u64 = 10 << 20;
 #[derive(Debug)]
 pub struct Replica {
     node: Node,
-    waiting: Waiting,
+    requests: PendingRequests,
     pending_proposals: PendingProposals,
     /// The leader after the previous event, to detect a leader change.
-    led_by: Option<NodeId>,
-    reads: Reads,
+    last_leader: Option<NodeId>,
+    reads: ReadBatcher,
     /// An unanswered read is sent to the leader again after this time.
-    reads_again_ticks: u64,
-    sender: Sender,
-    receiver: Receiver,
+    read_retry_ticks: u64,
+    sender: TransferSender,
+    receiver: TransferReceiver,
     /// Messages that may be sent only once the log has synced their ticket, in the order of the tickets.
-    held: VecDeque<(Ticket, Vec<Envelope>)>,
+    unsynced_messages: VecDeque<(WriteTicket, Vec<Envelope>)>,
     /// The ticket of the last write that was handed out.
-    last_ticket: Ticket,
-    marks: Marks,
-    mark_alone_ticks: u64,
+    last_ticket: WriteTicket,
+    marks: CommitMarks,
+    mark_idle_ticks: u64,
     requests_max: usize,
     now_tick: u64,
     /// The term of the last entry that was applied since the start.
     term_applied: Term,
-    log_room: bool,
-    store_room: bool,
+    wal_has_space: bool,
+    store_has_space: bool,
 }
 
 impl Replica {
     /// `boot.log_start`, if set, must be durable by now.
-    pub fn new(options: Options, boot: Boot, mut rng: fastrand::Rng) -> Replica {
+    pub fn new(options: Options, boot: BootState, mut rng: fastrand::Rng) -> Replica {
         let id = options.raft.id;
-        let waiting = Waiting::new(id, rng.u32(..), options.request_timeout_ticks);
-        let reads_again_ticks = options.raft.election_ticks.into();
-        let mark_alone_ticks = options.mark_alone_ticks;
-        let marks = Marks::new(boot.restored.committed);
-        let sender = Sender::new(id, &options, rng.fork());
-        let receiver = Receiver::new(id, boot.committed);
+        let requests = PendingRequests::new(id, rng.u32(..), options.request_timeout_ticks);
+        let read_retry_ticks = options.raft.election_ticks.into();
+        let mark_idle_ticks = options.mark_idle_ticks;
+        let marks = CommitMarks::new(boot.restored.committed);
+        let sender = TransferSender::new(id, &options, rng.fork());
+        let receiver = TransferReceiver::new(id, boot.committed);
         let node = Node::new(options.raft, boot.restored, rng);
         Replica {
-            waiting,
+            requests,
             pending_proposals: PendingProposals::new(PENDING_PROPOSALS_BYTES_MAX),
-            led_by: None,
-            reads: Reads::default(),
-            reads_again_ticks,
+            last_leader: None,
+            reads: ReadBatcher::default(),
+            read_retry_ticks,
             sender,
             receiver,
-            held: VecDeque::new(),
-            last_ticket: Ticket(0),
+            unsynced_messages: VecDeque::new(),
+            last_ticket: WriteTicket(0),
             marks,
-            mark_alone_ticks,
+            mark_idle_ticks,
             requests_max: options.requests_max,
             now_tick: 0,
             term_applied: Term(0),
-            log_room: true,
-            store_room: true,
+            wal_has_space: true,
+            store_has_space: true,
             node,
         }
     }
 
     /// Applies new timeouts. The length of a tick may have changed too.
-    pub fn retime(&mut self, options: &Options) {
+    pub fn set_timeouts(&mut self, options: &Options) {
         self.node.set_election_ticks(options.raft.election_ticks);
         self.node.set_relay_check_ticks(options.raft.relay_check_ticks);
-        self.waiting.set_timeout(options.request_timeout_ticks, self.now_tick);
-        self.sender.retime(options);
-        self.reads_again_ticks = options.raft.election_ticks.into();
-        self.mark_alone_ticks = options.mark_alone_ticks;
+        self.requests.set_timeout(options.request_timeout_ticks, self.now_tick);
+        self.sender.set_timeouts(options);
+        self.read_retry_ticks = options.raft.election_ticks.into();
+        self.mark_idle_ticks = options.mark_idle_ticks;
     }
 
     /// Must be called before any event: returns the entries to apply that were committed before the start.
-    pub fn begin(&mut self) -> Vec<Effect> {
+    pub fn start(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.carry_out_all(&mut effects);
+        self.drain_ready(&mut effects);
         effects
     }
 
     /// Must be called at shutdown. Returns a write of the commit index, unless the WAL already has it.
-    pub fn end(&mut self) -> Option<Effect> {
-        self.marks.alone(&self.node).map(|committed| self.append_mark(committed))
+    pub fn shutdown(&mut self) -> Option<Effect> {
+        self.marks.standalone(&self.node).map(|committed| self.append_mark(committed))
     }
 
     /// Processes an event. Returns everything that must be done now.
     pub fn handle(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.dispatch(event, &mut effects);
-        if self.node.leader() != self.led_by {
-            self.led_by = self.node.leader();
-            self.place(&mut effects);
-            self.ask_again();
+        if self.node.leader() != self.last_leader {
+            self.last_leader = self.node.leader();
+            self.submit_queued(&mut effects);
+            self.retry_reads();
         }
-        self.carry_out_all(&mut effects);
+        self.drain_ready(&mut effects);
         // While a store catches up, it may lack what it had applied before. So reads wait until it has finished.
         if !self.node.is_catching_up() {
-            self.waiting.release_reads(self.node.applied_index(), &mut effects);
+            self.requests.release_reads(self.node.applied_index(), &mut effects);
         }
         if self.node.role() != Role::Leader {
             self.sender.stop(&mut effects);
@@ -144,82 +142,82 @@ impl Replica {
         effects
     }
 
-    fn carry_out_all(&mut self, effects: &mut Vec<Effect>) {
+    fn drain_ready(&mut self, effects: &mut Vec<Effect>) {
         loop {
-            if let Some(id) = self.reads.ask(self.node.leader()) {
+            if let Some(id) = self.reads.start_request(self.node.leader()) {
                 self.node.read_index(id);
             }
             if !self.node.has_ready() {
                 break;
             }
             let ready = self.node.ready();
-            self.carry_out(ready, effects);
+            self.handle_ready(ready, effects);
         }
     }
 
     fn dispatch(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             Event::Tick => self.tick(effects),
-            Event::Received(message) => self.received(message, effects),
-            Event::Greeted { by, memory } => self.node.greeted(by, memory),
-            Event::PeerMet(id) => self.node.peer_met(id),
+            Event::Received(message) => self.on_message(message, effects),
+            Event::Handshake { by, memory } => self.node.on_handshake(by, memory),
+            Event::PeerConnected(id) => self.node.peer_connected(id),
             Event::PeerLost(id) => self.node.peer_lost(id),
             Event::Propose { request, data } => self.propose(request, data, effects),
             Event::ChangeMembers { request, change, info } => {
-                self.take(request, Proposal::Change(change, info), effects);
+                self.submit_or_queue(request, Proposal::Change(change, info), effects);
             }
             Event::Read { request } => self.read(request, effects),
             Event::TransferLeader { request, to } => self.transfer_leader(request, to, effects),
-            Event::Persisted(ticket) => self.persisted(ticket, effects),
-            Event::LogRoom(room) => self.set_room(room, self.store_room),
-            Event::StoreRoom(room) => self.set_room(self.log_room, room),
-            Event::DatabaseRoom(room) => self.node.set_room(room),
+            Event::Persisted(ticket) => self.on_persisted(ticket, effects),
+            Event::WalSpace(has_space) => self.set_has_space(has_space, self.store_has_space),
+            Event::StoreSpace(has_space) => self.set_has_space(self.wal_has_space, has_space),
+            Event::DiskSpace(has_space) => self.node.set_has_space(has_space),
             Event::Corrupt(is_corrupt) => self.node.set_corrupt(is_corrupt),
-            Event::Applied { index, outcomes } => self.applied(index, outcomes, effects),
-            Event::Transfer(done) => self.transferred(done, effects),
+            Event::Applied { index, outcomes } => self.on_applied(index, outcomes, effects),
+            Event::Transfer(done) => self.on_transfer_done(done, effects),
         }
     }
 
-    fn applied(&mut self, index: Index, outcomes: Vec<(ProposalId, Outcome)>, effects: &mut Vec<Effect>) {
+    fn on_applied(&mut self, index: Index, outcomes: Vec<(ProposalId, Outcome)>, effects: &mut Vec<Effect>) {
         // This must come before Raft drops the entry.
         let term = self.node.term_at(index);
         self.node.applied(index);
-        outcomes.iter().for_each(|(id, _)| self.pending_proposals.forget(*id));
-        self.waiting.applied(outcomes, effects);
+        outcomes.iter().for_each(|(id, _)| self.pending_proposals.remove(*id));
+        self.requests.on_applied(outcomes, effects);
         if let Some(term) = term.filter(|term| *term > self.term_applied) {
             self.term_applied = term;
-            self.waiting.term_applied(term, effects);
+            self.requests.on_term_applied(term, effects);
         }
     }
 
-    fn transferred(&mut self, done: TransferDone, effects: &mut Vec<Effect>) {
+    fn on_transfer_done(&mut self, done: TransferDone, effects: &mut Vec<Effect>) {
         let was_catching_up = self.node.is_catching_up();
-        self.sender.done(&done, &mut self.node, effects);
-        self.receiver.done(done, &mut self.node, effects);
+        self.sender.on_job_done(&done, &mut self.node, effects);
+        self.receiver.on_job_done(done, &mut self.node, effects);
         if was_catching_up && !self.node.is_catching_up() {
-            self.waiting.caught_up(effects);
+            self.requests.on_caught_up(effects);
         }
     }
 
     fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.now_tick += 1;
         self.node.tick();
-        self.waiting.expire(self.now_tick, effects);
-        self.place(effects);
-        self.reads.retain(|id| self.waiting.has(id));
+        self.requests.expire(self.now_tick, effects);
+        self.submit_queued(effects);
+        self.reads.retain(|id| self.requests.contains(id));
         self.reads.tick();
-        self.ask_again();
+        self.retry_reads();
         self.sender.tick(&mut self.node, effects);
-        let mark = self.marks.due(&self.node, self.now_tick, self.mark_alone_ticks);
+        let mark = self.marks.due(&self.node, self.now_tick, self.mark_idle_ticks);
         effects.extend(mark.map(|committed| self.append_mark(committed)));
     }
 
-    fn received(&mut self, message: PeerMessage, effects: &mut Vec<Effect>) {
+    fn on_message(&mut self, message: PeerMessage, effects: &mut Vec<Effect>) {
         match message {
             PeerMessage::Raft(envelope) => self.node.step(envelope),
             PeerMessage::Transfer { from, to, session, message } if to == self.node.id() && from != to => {
-                self.sender.received(from, session, &message, &mut self.node, effects);
-                self.receiver.received(from, session, message, &mut self.node, effects);
+                self.sender.on_message(from, session, &message, &mut self.node, effects);
+                self.receiver.on_message(from, session, message, &mut self.node, effects);
             }
             _ => {}
         }
@@ -227,24 +225,24 @@ impl Replica {
 
     fn propose(&mut self, request: RequestId, data: Bytes, effects: &mut Vec<Effect>) {
         if data.len() > solder_base::types::limits::COMMAND_BYTES_MAX {
-            let answer = Answer::Refused(Error::RequestTooLarge);
-            return effects.push(Effect::Answer { request, answer });
+            let answer = RequestResult::Refused(Error::RequestTooLarge);
+            return effects.push(Effect::Respond { request, answer });
         }
-        self.take(request, Proposal::Command(data), effects);
+        self.submit_or_queue(request, Proposal::Command(data), effects);
     }
 
-    fn take(&mut self, request: RequestId, proposal: Proposal, effects: &mut Vec<Effect>) {
-        let Some(id) = self.admit(request, Kind::Proposal, effects) else { return };
-        if self.node.takes_proposals() {
-            self.put_forward(id, proposal);
-        } else if !self.pending_proposals.hold(id, proposal) {
-            self.waiting.answer(id, Answer::Refused(Error::TooManyRequests), effects);
+    fn submit_or_queue(&mut self, request: RequestId, proposal: Proposal, effects: &mut Vec<Effect>) {
+        let Some(id) = self.admit(request, RequestKind::Proposal, effects) else { return };
+        if self.node.accepts_proposals() {
+            self.submit(id, proposal);
+        } else if !self.pending_proposals.enqueue(id, proposal) {
+            self.requests.respond(id, RequestResult::Refused(Error::TooManyRequests), effects);
         }
     }
 
-    fn put_forward(&mut self, id: ProposalId, proposal: Proposal) {
+    fn submit(&mut self, id: ProposalId, proposal: Proposal) {
         if self.node.role() != Role::Leader {
-            self.pending_proposals.handed_on(id, &proposal);
+            self.pending_proposals.forwarded(id, &proposal);
         }
         match proposal {
             Proposal::Command(data) => self.node.propose(id, data),
@@ -253,26 +251,26 @@ impl Replica {
     }
 
     /// Submits the queued proposals. Called at each tick and when the leader changes.
-    fn place(&mut self, effects: &mut Vec<Effect>) {
-        self.pending_proposals.retain(|id| self.waiting.has(id));
-        if self.node.takes_proposals() {
+    fn submit_queued(&mut self, effects: &mut Vec<Effect>) {
+        self.pending_proposals.retain(|id| self.requests.contains(id));
+        if self.node.accepts_proposals() {
             let term = self.node.term();
-            for (id, proposal) in self.pending_proposals.release() {
+            for (id, proposal) in self.pending_proposals.take_queued() {
                 // On a leader, the caller must validate a request to add a member again, so make it retry.
-                if self.node.role() == Role::Leader && proposal.adds() {
-                    self.waiting.answer(id, Answer::Refused(Error::MembershipBusy), effects);
+                if self.node.role() == Role::Leader && proposal.adds_member() {
+                    self.requests.respond(id, RequestResult::Refused(Error::MembershipBusy), effects);
                     continue;
                 }
                 // The proposal gets a new id, since a leader accepts each id only once.
-                if let Some(id) = self.waiting.rename(id, term) {
-                    self.put_forward(id, proposal);
+                if let Some(id) = self.requests.reassign_id(id, term) {
+                    self.submit(id, proposal);
                 }
             }
         }
     }
 
     fn read(&mut self, request: RequestId, effects: &mut Vec<Effect>) {
-        let Some(id) = self.admit(request, Kind::Read, effects) else { return };
+        let Some(id) = self.admit(request, RequestKind::Read, effects) else { return };
         // On a leader, Raft itself batches reads by heartbeat round.
         match self.node.role() {
             Role::Leader => self.node.read_index(id),
@@ -280,8 +278,8 @@ impl Replica {
         }
     }
 
-    fn ask_again(&mut self) {
-        if let Some(id) = self.reads.again(self.node.leader(), self.reads_again_ticks) {
+    fn retry_reads(&mut self) {
+        if let Some(id) = self.reads.retry_due(self.node.leader(), self.read_retry_ticks) {
             self.node.read_index(id);
         }
     }
@@ -289,65 +287,70 @@ impl Replica {
     /// Handles a certain rejection. If there is no leader, the request is retried until it times out. So is a proposal
     /// that an overloaded leader rejected. The leader's own clients wait in the same cases. A proposal can be retried
     /// only if a copy was kept.
-    fn refused(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
+    fn on_rejected(&mut self, id: ProposalId, error: Error, effects: &mut Vec<Effect>) {
         let is_leaderless = matches!(error, Error::NoLeader | Error::NotLeader | Error::LeaderChanged);
-        if is_leaderless && (self.reads.is_out(id) || self.waiting.is_read(id)) {
-            self.reads.refused(id);
+        if is_leaderless && (self.reads.is_in_flight(id) || self.requests.is_read(id)) {
+            self.reads.on_rejected(id);
             return;
         }
-        if (is_leaderless || error == Error::TooManyRequests) && self.pending_proposals.hold_again(id) {
+        if (is_leaderless || error == Error::TooManyRequests) && self.pending_proposals.requeue(id) {
             return;
         }
-        self.pending_proposals.forget(id);
-        let answer = Answer::Refused(error);
-        for read in self.reads.answered(id) {
-            self.waiting.answer(read, answer.clone(), effects);
+        self.pending_proposals.remove(id);
+        let answer = RequestResult::Refused(error);
+        for read in self.reads.complete(id) {
+            self.requests.respond(read, answer.clone(), effects);
         }
-        self.waiting.answer(id, answer, effects);
+        self.requests.respond(id, answer, effects);
     }
 
     fn transfer_leader(&mut self, request: RequestId, to: Option<NodeId>, effects: &mut Vec<Effect>) {
         let answer = match self.node.transfer_leader(to) {
-            Ok(()) => Answer::Accepted,
-            Err(error) => Answer::Refused(error),
+            Ok(()) => RequestResult::Accepted,
+            Err(error) => RequestResult::Refused(error),
         };
-        effects.push(Effect::Answer { request, answer });
+        effects.push(Effect::Respond { request, answer });
     }
 
     /// Registers a request and returns its ID, or rejects the request if too many are pending.
-    fn admit(&mut self, request: RequestId, kind: Kind, effects: &mut Vec<Effect>) -> Option<ProposalId> {
-        if self.waiting.len() >= self.requests_max {
-            effects.push(Effect::Answer { request, answer: Answer::Refused(Error::TooManyRequests) });
+    fn admit(
+        &mut self,
+        request: RequestId,
+        kind: RequestKind,
+        effects: &mut Vec<Effect>,
+    ) -> Option<ProposalId> {
+        if self.requests.len() >= self.requests_max {
+            effects.push(Effect::Respond { request, answer: RequestResult::Refused(Error::TooManyRequests) });
             return None;
         }
-        Some(self.waiting.add(request, kind, self.node.term(), self.now_tick))
+        Some(self.requests.add(request, kind, self.node.term(), self.now_tick))
     }
 
-    fn persisted(&mut self, ticket: Ticket, effects: &mut Vec<Effect>) {
+    fn on_persisted(&mut self, ticket: WriteTicket, effects: &mut Vec<Effect>) {
         self.node.persisted(ticket);
-        while let Some((first, _)) = self.held.front()
+        while let Some((first, _)) = self.unsynced_messages.front()
             && *first <= ticket
         {
-            let (_, envelopes) = self.held.pop_front().expect("there is a front");
+            let (_, envelopes) = self.unsynced_messages.pop_front().expect("there is a front");
             effects.extend(envelopes.into_iter().map(send));
         }
     }
 
-    fn set_room(&mut self, log: bool, store: bool) {
-        (self.log_room, self.store_room) = (log, store);
+    fn set_has_space(&mut self, log: bool, store: bool) {
+        (self.wal_has_space, self.store_has_space) = (log, store);
         let reason = match (log, store) {
             (true, true) => None,
-            (false, _) => Some(Refusal::NoSpace),
-            (true, false) => Some(Refusal::TooManyRequests),
+            (false, _) => Some(RejectReason::NoSpace),
+            (true, false) => Some(RejectReason::TooManyRequests),
         };
-        self.node.close(reason);
+        self.node.set_reject_reason(reason);
     }
 
-    fn carry_out(&mut self, ready: Ready, effects: &mut Vec<Effect>) {
+    fn handle_ready(&mut self, ready: Ready, effects: &mut Vec<Effect>) {
         effects.extend(ready.send.into_iter().map(send));
         match ready.persist {
             Some(persist) => {
-                self.held.push_back((persist.ticket, ready.send_after_persist));
+                self.unsynced_messages.push_back((persist.ticket, ready.send_after_persist));
                 effects.push(Effect::Append(self.append(persist)));
             }
             None => assert!(ready.send_after_persist.is_empty(), "nothing to wait for"),
@@ -356,16 +359,16 @@ impl Replica {
             effects.push(Effect::Apply(ready.apply));
         }
         for read in ready.reads {
-            self.waiting.confirmed(read.id, read.index);
-            for id in self.reads.answered(read.id) {
-                self.waiting.confirmed(id, read.index);
+            self.requests.confirmed(read.id, read.index);
+            for id in self.reads.complete(read.id) {
+                self.requests.confirmed(id, read.index);
             }
         }
         // Ignore uncertain rejections. The next leader's first entry will soon settle the outcome.
         for refused in ready.refused.into_iter().filter(|refused| refused.is_certain) {
-            self.refused(refused.id, refused.error, effects);
+            self.on_rejected(refused.id, refused.error, effects);
         }
-        effects.extend(ready.notices.into_iter().map(Effect::Tell));
+        effects.extend(ready.notices.into_iter().map(Effect::Notify));
         for peer in ready.catch_up {
             self.sender.start(peer, effects);
         }
@@ -375,7 +378,7 @@ impl Replica {
     fn append(&mut self, persist: Persist) -> Append {
         let Persist { ticket, hard_state, log_start, entries } = persist;
         let is_barrier = hard_state.is_none() && log_start.is_none() && entries.is_empty();
-        let committed = if is_barrier { None } else { self.marks.beside(&self.node, self.now_tick) };
+        let committed = if is_barrier { None } else { self.marks.for_batch(&self.node, self.now_tick) };
         self.last_ticket = ticket;
         Append { ticket, hard_state, log_start, entries, committed }
     }

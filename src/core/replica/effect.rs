@@ -2,11 +2,9 @@
 
 use solder_base::types::{Entry, EntryId, Error, HardState, Index, KeyRev, NodeId, Outcome};
 
-use super::{PeerMessage, Piece, RequestId, Session};
-use crate::{
-    raft::{Notice, Ticket},
-    store::TransferBase,
-};
+use super::{PeerMessage, RequestId, TransferChunk, TransferSession};
+use crate::raft::{Notice, WriteTicket};
+use crate::store::TransferBase;
 
 #[derive(Clone, Debug)]
 pub enum Effect {
@@ -19,15 +17,15 @@ pub enum Effect {
     /// Run a job on the store, in order with the entries, then send `Event::Transfer`.
     Transfer(TransferJob),
     /// Answer a client, once for each request.
-    Answer { request: RequestId, answer: Answer },
+    Respond { request: RequestId, answer: RequestResult },
     /// A notice for users.
-    Tell(Notice),
+    Notify(Notice),
 }
 
 /// A write that must become durable together with all earlier ones.
 #[derive(Clone, Debug)]
 pub struct Append {
-    pub ticket: Ticket,
+    pub ticket: WriteTicket,
     pub hard_state: Option<HardState>,
     pub log_start: Option<EntryId>,
     pub entries: Vec<Entry>,
@@ -37,7 +35,7 @@ pub struct Append {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum RequestResult {
     /// The command is committed and applied, with this outcome.
     Applied(Outcome),
     /// The store may be read now: it holds at least what was committed when the read arrived.
@@ -54,13 +52,13 @@ pub enum Answer {
 #[derive(Clone, Debug)]
 pub enum TransferJob {
     /// Sender: stop removing compacted records, for this peer, and report the store's state.
-    Open { peer: NodeId, session: Session },
+    Open { peer: NodeId, session: TransferSession },
     /// Sender: read what comes after the cursor, and from now on keep only that.
-    Read { peer: NodeId, session: Session, after: KeyRev },
+    Read { peer: NodeId, session: TransferSession, after: KeyRev },
     /// Sender: the transfer is over, so keep nothing for it any more.
     Close { peer: NodeId },
     /// Receiver: mark the store as catching up, durably. Wipe it if `base` makes its content useless.
-    Begin { session: Session, base: TransferBase },
+    Begin { session: TransferSession, base: TransferBase },
     /// Receiver: store a chunk, durably. A chunk with a tail completes the transfer.
-    Store { session: Session, piece: Box<Piece> },
+    Store { session: TransferSession, piece: Box<TransferChunk> },
 }

@@ -5,19 +5,17 @@ use solder_base::types::{
     Bytes, EntryId, Index, KeyRev, Membership, MembershipChange, NodeId, Outcome, ProposalId, Revision,
 };
 
-use super::{Question, Reply};
-use crate::{
-    raft::{self, Memory, Ticket},
-    store::{TransferBase, TransferSlice, TransferTail},
-};
+use super::{PeerRequest, PeerResponse};
+use crate::raft::{self, PeerMemory, WriteTicket};
+use crate::store::{TransferBase, TransferSlice, TransferTail};
 
-/// Identifies a client's request until `Effect::Answer`. The caller chooses it.
+/// Identifies a client's request until `Effect::Respond`. The caller chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
 /// Identifies one transfer to one member. Random, so that no two are confused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Session(pub u64);
+pub struct TransferSession(pub u64);
 
 #[derive(Clone, Debug)]
 pub enum Event {
@@ -26,12 +24,12 @@ pub enum Event {
     /// A peer's message has arrived. Its frame was checked.
     Received(PeerMessage),
     /// A peer's handshake, with what the peer remembers about this member. It precedes the peer's messages.
-    Greeted {
+    Handshake {
         by: NodeId,
-        memory: Memory,
+        memory: PeerMemory,
     },
     /// There is a new connection with this peer.
-    PeerMet(NodeId),
+    PeerConnected(NodeId),
     /// A peer's process has ended. (A silent peer causes no event: Raft detects that itself.)
     PeerLost(NodeId),
     /// A client proposes an encoded command.
@@ -54,14 +52,14 @@ pub enum Event {
         to: Option<NodeId>,
     },
     /// The log has synced everything up to this ticket.
-    Persisted(Ticket),
+    Persisted(WriteTicket),
     /// Whether the WAL has free space. If not, a leader accepts no proposals.
-    LogRoom(bool),
+    WalSpace(bool),
     /// Whether the store's pending layer has free space. If not, a leader accepts no proposals.
-    StoreRoom(bool),
+    StoreSpace(bool),
     /// Whether free disk space exceeds the reserve for deletes and compactions. If not, the cluster continues without
     /// this member.
-    DatabaseRoom(bool),
+    DiskSpace(bool),
     /// Whether this member's data differs from the majority's. If so, it does not relay entries to learners.
     Corrupt(bool),
     /// The store has applied everything up to `index`. `outcomes` are those of commands that were proposed here.
@@ -80,27 +78,27 @@ pub enum PeerMessage {
     Transfer {
         from: NodeId,
         to: NodeId,
-        session: Session,
+        session: TransferSession,
         message: TransferMessage,
     },
     /// The replica's caller handles `Question`, `Reply` and `Digest`. The requester chooses `number`.
-    Question {
+    Request {
         from: NodeId,
         to: NodeId,
         number: u64,
-        question: Question,
+        request: PeerRequest,
     },
-    Reply {
+    Response {
         from: NodeId,
         to: NodeId,
         number: u64,
-        reply: Reply,
+        response: PeerResponse,
     },
     /// A checksum of a member's state, for comparison.
     Digest {
         from: NodeId,
         to: NodeId,
-        of: DigestOf,
+        of: DigestScope,
         hash: u32,
     },
 }
@@ -109,7 +107,7 @@ pub enum PeerMessage {
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, derive_more::Display,
 )]
-pub enum DigestOf {
+pub enum DigestScope {
     /// Everything that was ever applied, up to this entry.
     #[display("what was applied up to entry {_0}")]
     Applied(EntryId),
@@ -120,12 +118,12 @@ pub enum DigestOf {
 
 impl PeerMessage {
     /// Sender and receiver.
-    pub fn ends(&self) -> (NodeId, NodeId) {
+    pub fn endpoints(&self) -> (NodeId, NodeId) {
         match self {
             PeerMessage::Raft(envelope) => (envelope.from, envelope.to),
             PeerMessage::Transfer { from, to, .. }
-            | PeerMessage::Question { from, to, .. }
-            | PeerMessage::Reply { from, to, .. }
+            | PeerMessage::Request { from, to, .. }
+            | PeerMessage::Response { from, to, .. }
             | PeerMessage::Digest { from, to, .. } => (*from, *to),
         }
     }
@@ -140,7 +138,7 @@ pub enum TransferMessage {
     /// Receiver: everything up to `after` is durable, so send the next chunk. `committed` is known to be committed.
     Want { after: KeyRev, committed: EntryId },
     /// Sender: the records after the slice's cursor. The last chunk has the tail.
-    Slice(Box<Piece>),
+    Slice(Box<TransferChunk>),
     /// Receiver: the transfer is complete.
     Done,
     /// Receiver: declines the offer, because it is ahead of it. `committed` is known to be committed.
@@ -149,7 +147,7 @@ pub enum TransferMessage {
 
 /// One chunk of a transfer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Piece {
+pub struct TransferChunk {
     pub slice: TransferSlice,
     /// Present in the last chunk: the small tables, read in the same instant as the slice.
     pub tail: Option<TransferTail>,
@@ -160,27 +158,27 @@ pub struct Piece {
 pub enum TransferDone {
     Opened {
         peer: NodeId,
-        session: Session,
+        session: TransferSession,
         base: TransferBase,
     },
     /// `chunk` is `None` if this store is still behind the receiver's cursor. The sender retries later.
     Read {
         peer: NodeId,
-        session: Session,
-        piece: Option<Box<Piece>>,
+        session: TransferSession,
+        piece: Option<Box<TransferChunk>>,
     },
     Begun {
-        session: Session,
+        session: TransferSession,
         after: KeyRev,
         committed: EntryId,
     },
     Stored {
-        session: Session,
+        session: TransferSession,
         after: KeyRev,
         committed: EntryId,
     },
     Finished {
-        session: Session,
+        session: TransferSession,
         at: EntryId,
         membership: Membership,
     },

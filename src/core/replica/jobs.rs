@@ -4,15 +4,15 @@
 
 use solder_base::types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId};
 
-use super::{Event, Piece, Session, TransferDone, TransferJob};
-use crate::store::{Applying, ReceiveEnd, Store, StoreError, TransferId};
+use super::{Event, TransferChunk, TransferDone, TransferJob, TransferSession};
+use crate::store::{ApplyStatus, ReceiveResult, Store, StoreError, TransferId};
 
 /// Applies the next entry. The returned event includes the outcome if `origin` proposed the entry. Returns `None` if
 /// only part of the entry was applied. Call again with the same entry once the store has space.
 ///
 /// Errors are fatal: a command that this version does not know, or an unreadable store.
 pub fn apply(store: &mut Store, entry: &Entry, origin: NodeId) -> Result<Option<Event>, StoreError> {
-    let Applying::Done(outcome) = store.apply(entry)? else { return Ok(None) };
+    let ApplyStatus::Done(outcome) = store.apply(entry)? else { return Ok(None) };
     let own = proposal_of(entry).filter(|id| id.origin == origin);
     let outcomes = own.map(|id| (id, outcome)).into_iter().collect();
     Ok(Some(Event::Applied { index: store.applied().index, outcomes }))
@@ -26,7 +26,7 @@ fn proposal_of(entry: &Entry) -> Option<ProposalId> {
 }
 
 /// Tells whether this job changes data that a flush is working on.
-pub fn needs_quiet(job: &TransferJob) -> bool {
+pub fn conflicts_with_flush(job: &TransferJob) -> bool {
     match job {
         TransferJob::Open { .. } | TransferJob::Begin { .. } | TransferJob::Store { .. } => true,
         TransferJob::Read { .. } | TransferJob::Close { .. } => false,
@@ -38,7 +38,7 @@ pub fn needs_quiet(job: &TransferJob) -> bool {
 pub fn transfer(
     store: &mut Store,
     job: TransferJob,
-    piece_bytes: u64,
+    chunk_bytes: u64,
 ) -> Result<Option<TransferDone>, StoreError> {
     Ok(match job {
         TransferJob::Open { peer, session } => {
@@ -47,8 +47,8 @@ pub fn transfer(
             Some(TransferDone::Opened { peer, session, base })
         }
         TransferJob::Read { peer, session, after } => {
-            let piece = read(store, peer, after, piece_bytes)?.map(Box::new);
-            Some(TransferDone::Read { peer, session, piece })
+            let chunk = read_chunk(store, peer, after, chunk_bytes)?.map(Box::new);
+            Some(TransferDone::Read { peer, session, piece: chunk })
         }
         TransferJob::Close { peer } => {
             store.unpin_transfer(TransferId(peer.0));
@@ -58,30 +58,34 @@ pub fn transfer(
             let after = store.receive_begin(base)?;
             Some(TransferDone::Begun { session, after, committed: known_committed(store) })
         }
-        TransferJob::Store { session, piece } => Some(keep(store, session, &piece)?),
+        TransferJob::Store { session, piece: chunk } => Some(store_chunk(store, session, &chunk)?),
     })
 }
 
-fn read(
+fn read_chunk(
     store: &mut Store,
     peer: NodeId,
     after: KeyRev,
-    piece_bytes: u64,
-) -> Result<Option<Piece>, StoreError> {
+    chunk_bytes: u64,
+) -> Result<Option<TransferChunk>, StoreError> {
     // A cursor beyond this store, valid or not, must not move anything.
     if after.main > store.revision() {
         return Ok(None);
     }
     store.move_transfer(TransferId(peer.0), after);
-    let slice = store.transfer_slice(after, piece_bytes)?;
+    let slice = store.transfer_slice(after, chunk_bytes)?;
     let tail = if slice.done { Some(store.transfer_tail()?) } else { None };
-    Ok(Some(Piece { slice, tail }))
+    Ok(Some(TransferChunk { slice, tail }))
 }
 
-fn keep(store: &mut Store, session: Session, piece: &Piece) -> Result<TransferDone, StoreError> {
-    let after = store.receive_slice(&piece.slice)?;
-    if let Some(tail) = &piece.tail
-        && store.receive_finish(tail)? == ReceiveEnd::Done
+fn store_chunk(
+    store: &mut Store,
+    session: TransferSession,
+    chunk: &TransferChunk,
+) -> Result<TransferDone, StoreError> {
+    let after = store.receive_slice(&chunk.slice)?;
+    if let Some(tail) = &chunk.tail
+        && store.receive_finish(tail)? == ReceiveResult::Done
     {
         let membership = store.membership().clone();
         return Ok(TransferDone::Finished { session, at: tail.at, membership });

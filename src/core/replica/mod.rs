@@ -23,19 +23,19 @@
 
 pub mod boot;
 mod catch_up;
+mod commit_marks;
 mod core;
 mod effect;
 mod event;
 pub mod jobs;
-mod marks;
+mod peer_request;
 mod pending_proposals;
-mod question;
 mod reads;
-mod waiting;
+mod requests;
 
-pub use self::{
-    core::{Options, Replica},
-    effect::{Answer, Append, Effect, TransferJob},
-    event::{DigestOf, Event, PeerMessage, Piece, RequestId, Session, TransferDone, TransferMessage},
-    question::{Question, Reply, UNASKED},
+pub use self::core::{Options, Replica};
+pub use self::effect::{Append, Effect, RequestResult, TransferJob};
+pub use self::event::{
+    DigestScope, Event, PeerMessage, RequestId, TransferChunk, TransferDone, TransferMessage, TransferSession,
 };
+pub use self::peer_request::{PeerRequest, PeerResponse, UNSOLICITED};

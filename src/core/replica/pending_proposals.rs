@@ -16,7 +16,7 @@ pub(super) enum Proposal {
 
 impl Proposal {
     /// Tells whether this change adds a member.
-    pub(super) fn adds(&self) -> bool {
+    pub(super) fn adds_member(&self) -> bool {
         use MembershipChange::{AddLearner, AddVoter};
         matches!(self, Proposal::Change(AddVoter(_) | AddLearner(_), _))
     }
@@ -30,34 +30,34 @@ impl Proposal {
 /// Waiting and forwarded proposals. They share one limit in bytes, and `Options::requests_max` limits their number.
 #[derive(Debug)]
 pub(super) struct PendingProposals {
-    waiting: VecDeque<(ProposalId, Proposal)>,
-    handed_on: BTreeMap<ProposalId, Proposal>,
+    queued: VecDeque<(ProposalId, Proposal)>,
+    forwarded: BTreeMap<ProposalId, Proposal>,
     bytes: u64,
     bytes_max: u64,
 }
 
 impl PendingProposals {
     pub(super) fn new(bytes_max: u64) -> PendingProposals {
-        PendingProposals { waiting: VecDeque::new(), handed_on: BTreeMap::new(), bytes: 0, bytes_max }
+        PendingProposals { queued: VecDeque::new(), forwarded: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
     /// Queues a proposal until there is a leader. Returns false if that would exceed the byte limit.
-    pub(super) fn hold(&mut self, id: ProposalId, proposal: Proposal) -> bool {
-        let fits = self.take_room(&proposal);
+    pub(super) fn enqueue(&mut self, id: ProposalId, proposal: Proposal) -> bool {
+        let fits = self.reserve(&proposal);
         if fits {
-            self.waiting.push_back((id, proposal));
+            self.queued.push_back((id, proposal));
         }
         fits
     }
 
     /// Keeps a copy of a forwarded proposal, if it fits, in case the leader rejects it.
-    pub(super) fn handed_on(&mut self, id: ProposalId, proposal: &Proposal) {
-        if self.take_room(proposal) {
-            self.handed_on.insert(id, proposal.clone());
+    pub(super) fn forwarded(&mut self, id: ProposalId, proposal: &Proposal) {
+        if self.reserve(proposal) {
+            self.forwarded.insert(id, proposal.clone());
         }
     }
 
-    fn take_room(&mut self, proposal: &Proposal) -> bool {
+    fn reserve(&mut self, proposal: &Proposal) -> bool {
         let bytes = proposal.bytes();
         let fits = self.bytes == 0 || self.bytes + bytes <= self.bytes_max;
         self.bytes += if fits { bytes } else { 0 };
@@ -65,29 +65,29 @@ impl PendingProposals {
     }
 
     /// Requeues a forwarded proposal that the leader rejected. Returns false if no copy was kept.
-    pub(super) fn hold_again(&mut self, id: ProposalId) -> bool {
-        let Some(proposal) = self.handed_on.remove(&id) else { return false };
-        self.waiting.push_back((id, proposal));
+    pub(super) fn requeue(&mut self, id: ProposalId) -> bool {
+        let Some(proposal) = self.forwarded.remove(&id) else { return false };
+        self.queued.push_back((id, proposal));
         true
     }
 
     /// Drops the copy of a proposal that has been answered.
-    pub(super) fn forget(&mut self, id: ProposalId) {
-        if let Some(proposal) = self.handed_on.remove(&id) {
+    pub(super) fn remove(&mut self, id: ProposalId) {
+        if let Some(proposal) = self.forwarded.remove(&id) {
             self.bytes -= proposal.bytes();
         }
     }
 
     /// Drops proposals that no client waits for any more, because their time ran out.
-    pub(super) fn retain(&mut self, is_awaited: impl Fn(ProposalId) -> bool) {
-        self.handed_on.retain(|id, _| is_awaited(*id));
-        self.waiting.retain(|(id, _)| is_awaited(*id));
-        let waiting = self.waiting.iter().map(|(_, proposal)| proposal);
-        self.bytes = waiting.chain(self.handed_on.values()).map(Proposal::bytes).sum();
+    pub(super) fn retain(&mut self, is_pending: impl Fn(ProposalId) -> bool) {
+        self.forwarded.retain(|id, _| is_pending(*id));
+        self.queued.retain(|(id, _)| is_pending(*id));
+        let waiting = self.queued.iter().map(|(_, proposal)| proposal);
+        self.bytes = waiting.chain(self.forwarded.values()).map(Proposal::bytes).sum();
     }
 
-    pub(super) fn release(&mut self) -> Vec<(ProposalId, Proposal)> {
-        let released: Vec<_> = self.waiting.drain(..).collect();
+    pub(super) fn take_queued(&mut self) -> Vec<(ProposalId, Proposal)> {
+        let released: Vec<_> = self.queued.drain(..).collect();
         self.bytes -= released.iter().map(|(_, proposal)| proposal.bytes()).sum::<u64>();
         released
     }
@@ -109,25 +109,25 @@ mod tests {
     #[test]
     fn waiting_proposals_are_limited() {
         let mut pending = PendingProposals::new(10);
-        assert!(pending.hold(id(1), command(20)), "one alone, however large");
-        assert!(!pending.hold(id(2), command(1)));
-        assert_eq!(pending.release().len(), 1);
-        assert!(pending.hold(id(3), command(6)));
-        pending.handed_on(id(4), &command(4));
-        pending.handed_on(id(5), &command(1));
-        assert!(pending.hold_again(id(4)) && !pending.hold_again(id(5)), "there was no room for the last");
+        assert!(pending.enqueue(id(1), command(20)), "one alone, however large");
+        assert!(!pending.enqueue(id(2), command(1)));
+        assert_eq!(pending.take_queued().len(), 1);
+        assert!(pending.enqueue(id(3), command(6)));
+        pending.forwarded(id(4), &command(4));
+        pending.forwarded(id(5), &command(1));
+        assert!(pending.requeue(id(4)) && !pending.requeue(id(5)), "there was no room for the last");
         pending.retain(|awaited| awaited == id(4));
-        assert_eq!(pending.release().iter().map(|(id, _)| *id).collect::<Vec<_>>(), [id(4)]);
+        assert_eq!(pending.take_queued().iter().map(|(id, _)| *id).collect::<Vec<_>>(), [id(4)]);
         assert_eq!(pending.bytes, 0);
     }
 
     #[test]
     fn answered_proposals_take_no_room() {
         let mut pending = PendingProposals::new(10);
-        pending.handed_on(id(1), &command(10));
-        pending.forget(id(1));
-        pending.forget(id(1));
+        pending.forwarded(id(1), &command(10));
+        pending.remove(id(1));
+        pending.remove(id(1));
         assert_eq!(pending.bytes, 0);
-        assert!(!pending.hold_again(id(1)));
+        assert!(!pending.requeue(id(1)));
     }
 }

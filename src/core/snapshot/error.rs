@@ -5,17 +5,15 @@ use std::{io, path::PathBuf};
 use solder_base::types::ClusterId;
 
 use super::format::VERSION;
-use crate::{
-    store::{ReadError, StoreError},
-    wal::WalError,
-};
+use crate::store::{ReadError, StoreError};
+use crate::wal::WalError;
 
 /// Each error says where it happened and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The file is damaged or incomplete.
     #[error("{path} is no whole snapshot: at offset {offset}: {what}: save it again")]
-    Broken { path: PathBuf, offset: u64, what: String },
+    Corrupt { path: PathBuf, offset: u64, what: String },
     /// The file is a snapshot or database of etcd itself.
     #[error(
         "{path} is a snapshot of etcd, which Solder does not read: make a data directory of it with `etcdutl snapshot restore`, start \

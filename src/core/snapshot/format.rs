@@ -5,10 +5,8 @@ use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, LeaseId, Membership, NodeId, Revision, limits,
 };
 
-use crate::{
-    store::{Lease, TransferTail},
-    wal::crc,
-};
+use crate::store::{Lease, TransferTail};
+use crate::wal::crc;
 
 pub(super) const MAGIC: &[u8; 8] = b"SolderSn";
 
@@ -36,7 +34,7 @@ pub(super) fn padding_bytes(bytes: u64) -> usize {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum BlockKind {
     Head = 1,
     Members = 2,
     Leases = 3,
@@ -44,9 +42,9 @@ pub(super) enum Kind {
     End = 5,
 }
 
-impl Kind {
-    fn of(byte: u8) -> Option<Kind> {
-        [Kind::Head, Kind::Members, Kind::Leases, Kind::Records, Kind::End]
+impl BlockKind {
+    fn from_byte(byte: u8) -> Option<BlockKind> {
+        [BlockKind::Head, BlockKind::Members, BlockKind::Leases, BlockKind::Records, BlockKind::End]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }
@@ -67,8 +65,8 @@ pub struct Head {
     pub alarms: Vec<(NodeId, AlarmKind)>,
 }
 
-pub(super) type Member = (NodeId, Bytes);
-pub(super) type LeaseRow = (LeaseId, Lease);
+pub(super) type MemberItem = (NodeId, Bytes);
+pub(super) type LeaseItem = (LeaseId, Lease);
 
 /// The number of items of each kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +97,7 @@ pub(super) struct Encoder {
     pub(super) out: Vec<u8>,
     /// The current block. Its header is still blank.
     block: Vec<u8>,
-    kind: Kind,
+    kind: BlockKind,
     crc: u32,
     /// The size of everything that is finished, sent or not.
     bytes: u64,
@@ -110,18 +108,18 @@ impl Encoder {
         let out = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
         let crc = crc(0, &[&out]);
         let bytes = out.len() as u64;
-        Encoder { out, block: Vec::new(), kind: Kind::Head, crc, bytes }
+        Encoder { out, block: Vec::new(), kind: BlockKind::Head, crc, bytes }
     }
 
     /// Ends the last block, and the stream.
     pub(super) fn finish(&mut self) {
-        self.close();
+        self.close_block();
         self.out.resize(self.out.len() + padding_bytes(self.bytes), 0);
     }
 
-    pub(super) fn push<T: Serialize>(&mut self, kind: Kind, item: &T) {
+    pub(super) fn push<T: Serialize>(&mut self, kind: BlockKind, item: &T) {
         if kind != self.kind {
-            self.close();
+            self.close_block();
         }
         if self.block.is_empty() {
             self.kind = kind;
@@ -130,12 +128,12 @@ impl Encoder {
         let block = std::mem::take(&mut self.block);
         self.block = postcard::to_extend(item, block).expect("a vector takes what memory takes");
         if self.block.len() >= BLOCK_HEADER_BYTES + BLOCK_BYTES {
-            self.close();
+            self.close_block();
         }
     }
 
     /// Ends the current block.
-    fn close(&mut self) {
+    fn close_block(&mut self) {
         let items = self.block.len().saturating_sub(BLOCK_HEADER_BYTES);
         if items == 0 {
             return;
@@ -154,7 +152,7 @@ impl Encoder {
 /// The header of a block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockHeader {
-    pub(super) kind: Kind,
+    pub(super) kind: BlockKind,
     pub(super) len: u32,
     crc: u32,
 }
@@ -163,13 +161,13 @@ impl BlockHeader {
     /// `None`: these bytes do not begin a block.
     pub(super) fn decode(bytes: &[u8; BLOCK_HEADER_BYTES]) -> Option<BlockHeader> {
         let number = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-        let header = BlockHeader { kind: Kind::of(bytes[0])?, len: number(1), crc: number(5) };
+        let header = BlockHeader { kind: BlockKind::from_byte(bytes[0])?, len: number(1), crc: number(5) };
         (1..=BLOCK_BYTES_MAX).contains(&header.len).then_some(header)
     }
 
-    /// Verifies this block's CRC, continuing from the previous block's CRC `before`. Returns the CRC if it matches.
-    pub(super) fn check(&self, before: u32, items: &[u8]) -> Option<u32> {
-        let crc = crc(before, &[&[self.kind as u8], &self.len.to_le_bytes(), items]);
+    /// Verifies this block's CRC, continuing from the previous block's CRC `previous`. Returns the CRC if it matches.
+    pub(super) fn check(&self, previous: u32, items: &[u8]) -> Option<u32> {
+        let crc = crc(previous, &[&[self.kind as u8], &self.len.to_le_bytes(), items]);
         (crc == self.crc).then_some(crc)
     }
 }

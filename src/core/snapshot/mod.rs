@@ -34,7 +34,7 @@
 //! - Writers and readers hold at most one block in memory, and the leases.
 //! - Compacted records are left out, even if they are still in the database.
 //! - The cluster's internal keys, such as invitations, are useless without the CA. They are included only if the CA is
-//!   saved as well (see `Content`).
+//!   saved as well (see `SnapshotScope`).
 //! - A snapshot contains no secret keys, except those that clients put in the store. On request, the cluster's CA is
 //!   saved to a separate file next to it (`peer::AuthorityCopy`). Older versions ignore that file.
 //!
@@ -42,16 +42,16 @@
 
 mod error;
 mod format;
+mod internal_keys;
 mod offline;
-mod own_keys;
 mod read;
 mod restore;
 mod write;
 
 pub use error::SnapshotError;
 pub use format::{Head, VERSION};
-pub use offline::{NewFile, replay, save_offline, stored};
-pub use own_keys::{Looked, OwnKey, OwnKeys, count_keys, look, read_prefix};
-pub use read::{Block, Reader, Summary, members, verify};
-pub use restore::{RestoreOptions, Restored, forget_unfinished, make_log, restore};
-pub use write::{Content, SnapshotCursor, estimate_bytes, next_piece};
+pub use internal_keys::{InternalKey, InternalKeys, SnapshotExtract, count_keys, extract, read_prefix};
+pub use offline::{SnapshotFile, open_read_only, replay, save_offline};
+pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
+pub use restore::{RestoreOptions, RestoreReport, clean_up_unfinished, create_wal, restore};
+pub use write::{SnapshotCursor, SnapshotScope, estimate_bytes, next_chunk};

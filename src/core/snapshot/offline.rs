@@ -4,33 +4,25 @@
 //! memory, up to the limit for pending changes. A command that changes more than that was applied in parts, which are
 //! in the database. If such a command did not finish, its client never got a response, and it is left out.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::fs::{self, File, OpenOptions};
+use std::path::{Path, PathBuf};
+use std::{io::Write as _, os::unix::fs::OpenOptionsExt as _, sync::Arc};
 
 use ring::digest::{Context, SHA256};
-use solder_base::{
-    system::rename,
-    types::{Entry, Index, Membership, NodeId, Payload},
-};
+use solder_base::system::rename_durably;
+use solder_base::types::{Entry, Index, Membership, NodeId, Payload};
 
-use super::{Content, SnapshotCursor, SnapshotError, Summary, next_piece, verify};
-use crate::{
-    store::{Applying, Lmdb, Options, Store, StoreError},
-    wal::{self, Directory, Known},
-};
+use super::{SnapshotCursor, SnapshotError, SnapshotScope, SnapshotSummary, next_chunk, verify};
+use crate::store::{ApplyStatus, Lmdb, Options, Store, StoreError};
+use crate::wal::{self, StoreCheckpoint, WalDirectory};
 
 /// The memory limit for replayed changes. It exceeds the limit of any running board.
 const PENDING_BYTES_MAX: u64 = 64 << 20;
 
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A snapshot file that is being written. It gets its name only once it is complete and on the disk.
-pub struct NewFile {
+pub struct SnapshotFile {
     path: PathBuf,
     partial: PathBuf,
     file: File,
@@ -38,9 +30,9 @@ pub struct NewFile {
     done: bool,
 }
 
-impl NewFile {
+impl SnapshotFile {
     /// Errors: the file exists already, or cannot be written.
-    pub fn create(path: &Path) -> Result<NewFile, SnapshotError> {
+    pub fn create(path: &Path) -> Result<SnapshotFile, SnapshotError> {
         if path.exists() {
             return Err(SnapshotError::Exists { path: path.to_path_buf() });
         }
@@ -50,7 +42,7 @@ impl NewFile {
         // Values may be secrets.
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial);
         let file = file.map_err(|error| SnapshotError::io(&partial, "cannot be written", error))?;
-        Ok(NewFile { path: path.to_path_buf(), partial, file, sha: Context::new(&SHA256), done: false })
+        Ok(SnapshotFile { path: path.to_path_buf(), partial, file, sha: Context::new(&SHA256), done: false })
     }
 
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
@@ -66,17 +58,17 @@ impl NewFile {
     }
 
     /// Syncs the file, verifies it by reading it back, and renames it to its final name.
-    pub fn finish(mut self) -> Result<Summary, SnapshotError> {
+    pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotError> {
         self.file.sync_all().map_err(|error| SnapshotError::io(&self.partial, "cannot be synced", error))?;
         let summary = verify(&self.partial, false)?;
-        rename(&self.partial, &self.path)
+        rename_durably(&self.partial, &self.path)
             .map_err(|error| SnapshotError::io(&self.path, "cannot be written", error))?;
         self.done = true;
         Ok(summary)
     }
 }
 
-impl Drop for NewFile {
+impl Drop for SnapshotFile {
     fn drop(&mut self) {
         if !self.done {
             // A partial snapshot is useless. If removing it fails, too, its name shows that it is incomplete.
@@ -88,12 +80,16 @@ impl Drop for NewFile {
 /// Saves the store of the data directory `dir` to a new file.
 ///
 /// Errors: a server is using the directory; it has no store, a store that is catching up, or a damaged one.
-pub fn save_offline(dir: &Path, out: &Path, content: Content) -> Result<Summary, SnapshotError> {
+pub fn save_offline(
+    dir: &Path,
+    out: &Path,
+    content: SnapshotScope,
+) -> Result<SnapshotSummary, SnapshotError> {
     let store = open(dir)?;
     let mut cursor = SnapshotCursor::begin_with(&store, content)?;
-    let mut file = NewFile::create(out)?;
-    while let Some(piece) = next_piece(&store, &mut cursor, PIECE_BYTES)? {
-        file.append(&piece)?;
+    let mut file = SnapshotFile::create(out)?;
+    while let Some(chunk) = next_chunk(&store, &mut cursor, CHUNK_BYTES)? {
+        file.append(&chunk)?;
     }
     let sha = file.sha256();
     file.append(&sha)?;
@@ -105,7 +101,7 @@ fn open(dir: &Path) -> Result<Store, SnapshotError> {
     if !data_path(dir).exists() {
         return Err(none("there is no store here: is it a data directory?"));
     }
-    let Some(mut store) = stored(dir)? else {
+    let Some(mut store) = open_read_only(dir)? else {
         return Err(none("the store has never been one of a cluster: there is nothing to be saved"));
     };
     if store.receive_mark().is_some() {
@@ -120,7 +116,7 @@ fn data_path(dir: &Path) -> PathBuf {
 }
 
 /// Opens the database of a data directory for reading only. `None`: it never belonged to a cluster.
-pub fn stored(dir: &Path) -> Result<Option<Store>, SnapshotError> {
+pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
     if !data_path(dir).exists() {
         return Ok(None);
     }
@@ -131,12 +127,12 @@ pub fn stored(dir: &Path) -> Result<Option<Store>, SnapshotError> {
 
 /// Applies the entries that only the log has, as far as they are known to be committed. Returns false if some were left out.
 pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
-    let disk = Directory::open_read_only(dir);
+    let disk = WalDirectory::open_read_only(dir);
     let mut disk = disk.map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
     let applied = store.applied();
     let membership = store.membership().clone();
-    let known = Known { applied: applied.index, catching_up: false, members: &membership };
-    let Some((header, recovered)) = wal::peek(&mut disk, known)? else { return Ok(true) };
+    let checkpoint = StoreCheckpoint { applied: applied.index, catching_up: false, members: &membership };
+    let Some((header, recovered)) = wal::peek(&mut disk, checkpoint)? else { return Ok(true) };
     if header.cluster != store.cluster() {
         return Err(SnapshotError::NoStore {
             path: dir.to_path_buf(),
@@ -161,9 +157,9 @@ pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
 fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
     loop {
         match store.apply(entry)? {
-            Applying::Done(_) => return Ok(true),
-            Applying::Paused if store.pending_full() => return Ok(false),
-            Applying::Paused => {}
+            ApplyStatus::Done(_) => return Ok(true),
+            ApplyStatus::Paused if store.pending_full() => return Ok(false),
+            ApplyStatus::Paused => {}
         }
     }
 }
@@ -173,9 +169,9 @@ fn apply(store: &mut Store, entry: &Entry) -> Result<bool, StoreError> {
 /// acknowledgement (Raft thesis 4.1).
 fn is_committed(entry: &Entry, members: &Membership, voter: NodeId) -> bool {
     let after = match &entry.payload {
-        Payload::Membership { change, .. } => members.with(*change),
+        Payload::Membership { change, .. } => members.with_change(*change),
         Payload::Empty | Payload::Command { .. } => Some(members.clone()),
     };
-    let alone = |members: &Membership| members.voters.iter().eq([&voter]);
-    alone(members) && after.is_some_and(|after| alone(&after))
+    let is_sole_voter = |members: &Membership| members.voters.iter().eq([&voter]);
+    is_sole_voter(members) && after.is_some_and(|after| is_sole_voter(&after))
 }

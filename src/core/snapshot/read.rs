@@ -1,21 +1,17 @@
 //! Reads and verifies a snapshot file, one block at a time.
 
-use std::{
-    fs::File,
-    io::{BufReader, ErrorKind, Read},
-    path::{Path, PathBuf},
-};
+use std::fs::File;
+use std::io::{BufReader, ErrorKind, Read};
+use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
 use serde::de::DeserializeOwned;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, Revision};
 
-use super::{
-    SnapshotError,
-    format::{
-        BLOCK_HEADER_BYTES, BlockHeader, Counts, Head, Kind, LeaseRow, MAGIC, Member, SHA_BYTES, VERSION,
-        decode_items, padding_bytes,
-    },
+use super::SnapshotError;
+use super::format::{
+    BLOCK_HEADER_BYTES, BlockHeader, BlockKind, Counts, Head, LeaseItem, MAGIC, MemberItem, SHA_BYTES,
+    VERSION, decode_items, padding_bytes,
 };
 use crate::{store::RevRecord, wal::crc};
 
@@ -23,14 +19,14 @@ use crate::{store::RevRecord, wal::crc};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Block {
     Head(Box<Head>),
-    Members(Vec<Member>),
-    Leases(Vec<LeaseRow>),
+    Members(Vec<MemberItem>),
+    Leases(Vec<LeaseItem>),
     Records(Vec<RevRecord>),
 }
 
 /// A summary of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Summary {
+pub struct SnapshotSummary {
     /// Equal for equal states.
     pub hash: u32,
     pub cluster: ClusterId,
@@ -46,7 +42,7 @@ pub struct Summary {
 }
 
 /// A snapshot file that is being read.
-pub struct Reader {
+pub struct BlockReader {
     path: PathBuf,
     file: BufReader<File>,
     skip_hash_check: bool,
@@ -55,15 +51,15 @@ pub struct Reader {
     offset: u64,
     crc: u32,
     /// The kind of the last block.
-    last: Option<Kind>,
+    last: Option<BlockKind>,
     counts: Counts,
 }
 
-impl Reader {
+impl BlockReader {
     /// With `skip_hash_check`, the sha256 at the end may be wrong or missing. All other checks are made.
-    pub fn open(path: &Path, skip_hash_check: bool) -> Result<Reader, SnapshotError> {
+    pub fn open(path: &Path, skip_hash_check: bool) -> Result<BlockReader, SnapshotError> {
         let file = File::open(path).map_err(|error| SnapshotError::io(path, "cannot be opened", error))?;
-        let mut reader = Reader {
+        let mut reader = BlockReader {
             path: path.to_path_buf(),
             file: BufReader::with_capacity(64 << 10, file),
             skip_hash_check,
@@ -73,21 +69,21 @@ impl Reader {
             last: None,
             counts: Counts::default(),
         };
-        reader.begin()?;
+        reader.read_preamble()?;
         Ok(reader)
     }
 
-    fn begin(&mut self) -> Result<(), SnapshotError> {
+    fn read_preamble(&mut self) -> Result<(), SnapshotError> {
         let (mut magic, mut version) = ([0; MAGIC.len()], [0; 4]);
-        self.fill(&mut magic)?;
+        self.read_exact(&mut magic)?;
         if magic != *MAGIC {
-            return Err(if self.is_of_etcd(&magic) {
+            return Err(if self.is_etcd_snapshot(&magic) {
                 SnapshotError::Etcd { path: self.path.clone() }
             } else {
-                self.broken_at(0, "it does not begin as one")
+                self.corrupt_at(0, "it does not begin as one")
             });
         }
-        self.fill(&mut version)?;
+        self.read_exact(&mut version)?;
         self.crc = crc(0, &[&magic, &version]);
         match u32::from_le_bytes(version) {
             VERSION => Ok(()),
@@ -96,42 +92,48 @@ impl Reader {
     }
 
     /// A bbolt database begins with the header of page 0, which has 16 bytes, and its magic number.
-    fn is_of_etcd(&mut self, begin: &[u8]) -> bool {
+    fn is_etcd_snapshot(&mut self, begin: &[u8]) -> bool {
         const BBOLT: [u8; 4] = 0xed0c_daed_u32.to_le_bytes();
         let mut rest = [0; 20 - MAGIC.len()];
-        self.fill(&mut rest).is_ok() && [begin, &rest].concat().ends_with(&BBOLT)
+        self.read_exact(&mut rest).is_ok() && [begin, &rest].concat().ends_with(&BBOLT)
     }
 
     /// Returns the next block, or `None` once the whole file has been read and verified.
     pub fn next_block(&mut self) -> Result<Option<Block>, SnapshotError> {
         let at = self.offset;
         let mut header = [0; BLOCK_HEADER_BYTES];
-        self.fill(&mut header)?;
+        self.read_exact(&mut header)?;
         let Some(header) = BlockHeader::decode(&header) else {
-            return Err(self.broken_at(at, "no block begins so"));
+            return Err(self.corrupt_at(at, "no block begins so"));
         };
         let mut items = vec![0; header.len as usize];
-        self.fill(&mut items)?;
+        self.read_exact(&mut items)?;
         self.crc =
-            header.check(self.crc, &items).ok_or_else(|| self.broken_at(at, "the checksum is wrong"))?;
+            header.check(self.crc, &items).ok_or_else(|| self.corrupt_at(at, "the checksum is wrong"))?;
         self.check_order(at, header.kind)?;
         match header.kind {
-            Kind::Head => Ok(Some(Block::Head(Box::new(self.only(at, &items)?)))),
-            Kind::Members => Ok(Some(Block::Members(self.items(at, &items, |counts| &mut counts.members)?))),
-            Kind::Leases => Ok(Some(Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?))),
-            Kind::Records => Ok(Some(Block::Records(self.items(at, &items, |counts| &mut counts.records)?))),
-            Kind::End => self.end(at, &items).map(|()| None),
+            BlockKind::Head => Ok(Some(Block::Head(Box::new(self.single_item(at, &items)?)))),
+            BlockKind::Members => {
+                Ok(Some(Block::Members(self.items(at, &items, |counts| &mut counts.members)?)))
+            }
+            BlockKind::Leases => {
+                Ok(Some(Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?)))
+            }
+            BlockKind::Records => {
+                Ok(Some(Block::Records(self.items(at, &items, |counts| &mut counts.records)?)))
+            }
+            BlockKind::End => self.read_trailer(at, &items).map(|()| None),
         }
     }
 
     /// Checks the order: the head comes first, and only once.
-    fn check_order(&mut self, at: u64, kind: Kind) -> Result<(), SnapshotError> {
+    fn check_order(&mut self, at: u64, kind: BlockKind) -> Result<(), SnapshotError> {
         let follows = match self.last {
-            None => kind == Kind::Head,
-            Some(last) => kind != Kind::Head && kind >= last,
+            None => kind == BlockKind::Head,
+            Some(last) => kind != BlockKind::Head && kind >= last,
         };
         self.last = Some(kind);
-        if follows { Ok(()) } else { Err(self.broken_at(at, "a block is in the wrong place")) }
+        if follows { Ok(()) } else { Err(self.corrupt_at(at, "a block is in the wrong place")) }
     }
 
     fn items<T: DeserializeOwned>(
@@ -140,21 +142,21 @@ impl Reader {
         bytes: &[u8],
         count: impl Fn(&mut Counts) -> &mut u64,
     ) -> Result<Vec<T>, SnapshotError> {
-        let items = decode_items(bytes).ok_or_else(|| self.broken_at(at, "a block holds something else"))?;
+        let items = decode_items(bytes).ok_or_else(|| self.corrupt_at(at, "a block holds something else"))?;
         *count(&mut self.counts) += items.len() as u64;
         Ok(items)
     }
 
-    fn only<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<T, SnapshotError> {
+    fn single_item<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<T, SnapshotError> {
         let items: Option<[T; 1]> = decode_items(bytes).and_then(|items: Vec<T>| items.try_into().ok());
-        items.map(|[item]| item).ok_or_else(|| self.broken_at(at, "a block holds something else"))
+        items.map(|[item]| item).ok_or_else(|| self.corrupt_at(at, "a block holds something else"))
     }
 
-    fn end(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
-        let counts: Counts = self.only(at, items)?;
+    fn read_trailer(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
+        let counts: Counts = self.single_item(at, items)?;
         if counts != self.counts {
             let what = format!("it had {counts:?}, there are {:?}", self.counts);
-            return Err(self.broken_at(at, &what));
+            return Err(self.corrupt_at(at, &what));
         }
         let padding = padding_bytes(self.offset);
         let mut rest = Vec::new();
@@ -171,36 +173,36 @@ impl Reader {
         match rest.len() {
             SHA_BYTES if self.skip_hash_check || rest == sha.as_ref() => Ok(()),
             0 if self.skip_hash_check => Ok(()),
-            SHA_BYTES => Err(self.broken_at(at, "the sha256 is wrong")),
-            0..SHA_BYTES => Err(self.broken_at(at, "the sha256 is missing, or not all of it is there")),
-            _ => Err(self.broken_at(at, "something follows its end")),
+            SHA_BYTES => Err(self.corrupt_at(at, "the sha256 is wrong")),
+            0..SHA_BYTES => Err(self.corrupt_at(at, "the sha256 is missing, or not all of it is there")),
+            _ => Err(self.corrupt_at(at, "something follows its end")),
         }
     }
 
-    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
+    fn read_exact(&mut self, buffer: &mut [u8]) -> Result<(), SnapshotError> {
         match self.file.read_exact(buffer) {
             Ok(()) => {
                 self.sha.update(&*buffer);
                 self.offset += buffer.len() as u64;
                 Ok(())
             }
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(self.broken("it ends too early")),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(self.corrupt("it ends too early")),
             Err(error) => Err(SnapshotError::io(&self.path, "cannot be read", error)),
         }
     }
 
     /// An error about the bytes that were read last.
-    pub(super) fn broken(&self, what: &str) -> SnapshotError {
-        self.broken_at(self.offset, what)
+    pub(super) fn corrupt(&self, what: &str) -> SnapshotError {
+        self.corrupt_at(self.offset, what)
     }
 
-    fn broken_at(&self, offset: u64, what: &str) -> SnapshotError {
-        SnapshotError::Broken { path: self.path.clone(), offset, what: what.to_string() }
+    fn corrupt_at(&self, offset: u64, what: &str) -> SnapshotError {
+        SnapshotError::Corrupt { path: self.path.clone(), offset, what: what.to_string() }
     }
 
     /// A summary of everything that was read so far. `head` is the first block.
-    fn summary(&self, head: &Head) -> Summary {
-        Summary {
+    fn summary(&self, head: &Head) -> SnapshotSummary {
+        SnapshotSummary {
             hash: self.crc,
             cluster: head.cluster,
             applied: head.applied,
@@ -224,7 +226,7 @@ impl Reader {
 
 /// The rows of the snapshot's members; row 0 is the cluster's. Reads no further.
 pub fn members(path: &Path) -> Result<Vec<(NodeId, Bytes)>, SnapshotError> {
-    let mut reader = Reader::open(path, false)?;
+    let mut reader = BlockReader::open(path, false)?;
     reader.head()?;
     let mut all = Vec::new();
     while let Some(Block::Members(members)) = reader.next_block()? {
@@ -234,8 +236,8 @@ pub fn members(path: &Path) -> Result<Vec<(NodeId, Bytes)>, SnapshotError> {
 }
 
 /// Reads the whole snapshot. Needs the memory of one block.
-pub fn verify(path: &Path, skip_hash_check: bool) -> Result<Summary, SnapshotError> {
-    let mut reader = Reader::open(path, skip_hash_check)?;
+pub fn verify(path: &Path, skip_hash_check: bool) -> Result<SnapshotSummary, SnapshotError> {
+    let mut reader = BlockReader::open(path, skip_hash_check)?;
     let head = reader.head()?;
     while reader.next_block()?.is_some() {}
     Ok(reader.summary(&head))

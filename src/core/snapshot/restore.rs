@@ -18,37 +18,29 @@
 //! A restore creates a new cluster, which members of the old cluster must not mistake for theirs. It continues the
 //! snapshot's history and has the same users and roles. Alarms are dropped, since they concerned the old boards.
 
-use std::{
-    collections::BTreeSet,
-    fs::{self, DirBuilder, File},
-    io::{self, ErrorKind, Write as _},
-    os::unix::fs::DirBuilderExt as _,
-    path::{Path, PathBuf},
-    sync::Arc,
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::{collections::BTreeSet, os::unix::fs::DirBuilderExt as _, sync::Arc};
+
+use solder_base::system::{rename_durably, sync_directory};
+use solder_base::types::{
+    Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
+    USERS_ROW, is_private,
 };
 
-use solder_base::{
-    system::{rename, sync_directory},
-    types::{
-        Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
-        USERS, is_private,
-    },
+use super::{Block, BlockReader, Head, InternalKey, InternalKeys, SnapshotError};
+use crate::store::{
+    self, Lease, Lmdb, LmdbOptions, ReceiveResult, RevRecord, Store, TransferBase, TransferSlice,
+    TransferTail,
 };
-
-use super::{Block, Head, OwnKey, OwnKeys, Reader, SnapshotError};
-use crate::{
-    store::{
-        self, Lease, Lmdb, LmdbOptions, ReceiveEnd, RevRecord, Store, TransferBase, TransferSlice,
-        TransferTail,
-    },
-    wal::{self, Directory, Known, Record, Wal, WalError},
-};
+use crate::wal::{self, Record, StoreCheckpoint, Wal, WalDirectory, WalError};
 
 /// The size of one transaction of records: a compromise between LMDB's memory and the number of syncs.
 const SLICE_BYTES: u64 = 256 << 10;
 
 /// The name of the marker file of an unfinished restore.
-const MARK: &str = "RESTORING";
+const MARKER_FILE: &str = "RESTORING";
 
 /// Settings of a restore.
 #[derive(Clone, Debug)]
@@ -67,10 +59,10 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// If set, the snapshot must belong to this cluster, and its present and former members are marked as removed in
     /// the new one. Otherwise the new cluster would accept their certificates, which come from the same CA.
-    pub only_of: Option<ClusterId>,
+    pub source_cluster: Option<ClusterId>,
     /// The cluster's internal keys, to replace those in the snapshot. `None` keeps the snapshot's keys.
-    pub own_keys: Option<OwnKeys>,
-    /// The `USERS` row, to replace the one in the snapshot. An empty row means no users. `None` keeps the snapshot's
+    pub internal_keys: Option<InternalKeys>,
+    /// The `USERS_ROW` row, to replace the one in the snapshot. An empty row means no users. `None` keeps the snapshot's
     /// row.
     pub users: Option<Bytes>,
     pub lmdb: LmdbOptions,
@@ -79,13 +71,13 @@ pub struct RestoreOptions {
 
 /// The result of a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreReport {
     pub applied: EntryId,
     pub revision: Revision,
     pub records: u64,
 }
 
-/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`). `begin` is called with the
+/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`). `add_files` is called with the
 /// new, empty directory to add the caller's files. It must sync those files, but need not sync the directory.
 ///
 /// Fails if the snapshot is damaged or the disk is full. No data directory is created in that case.
@@ -94,44 +86,45 @@ pub fn restore(
     dir: &Path,
     options: &RestoreOptions,
     rng: fastrand::Rng,
-    begin: impl FnOnce(&Path) -> io::Result<()>,
-) -> Result<Restored, SnapshotError> {
-    let mut reader = Reader::open(snapshot, options.skip_hash_check)?;
+    add_files: impl FnOnce(&Path) -> io::Result<()>,
+) -> Result<RestoreReport, SnapshotError> {
+    let mut reader = BlockReader::open(snapshot, options.skip_hash_check)?;
     let head = reader.head()?;
-    let options = &options.without_those_of(&head, snapshot)?;
-    let partial = Partial::begin(dir, check_free(dir)?)?;
-    let made = partial.made();
-    begin(&made).map_err(|error| SnapshotError::io(&made, "cannot be begun", error))?;
-    let restored = fill_store(&mut reader, &head, &made.join("db"), options)?;
+    let options = &options.with_old_members_removed(&head, snapshot)?;
+    let staging = StagingDir::create(dir, check_empty(dir)?)?;
+    let staged = staging.data_dir();
+    add_files(&staged).map_err(|error| SnapshotError::io(&staged, "cannot be begun", error))?;
+    let restored = fill_store(&mut reader, &head, &staged.join("db"), options)?;
     let wal = wal::Options {
         segment_bytes: options.wal_segment_bytes,
         cluster: options.cluster,
         member: options.member,
         bugs: Bugs::default(),
     };
-    let path = made.join("wal");
-    let disk = Directory::open(&path).map_err(|error| SnapshotError::io(&path, "cannot be made", error))?;
-    make_log(disk, wal, &options.membership, restored.applied, rng)?;
-    partial.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;
+    let path = staged.join("wal");
+    let disk =
+        WalDirectory::open(&path).map_err(|error| SnapshotError::io(&path, "cannot be made", error))?;
+    create_wal(disk, wal, &options.membership, restored.applied, rng)?;
+    staging.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;
     Ok(restored)
 }
 
 impl RestoreOptions {
-    fn without_those_of(&self, head: &Head, path: &Path) -> Result<RestoreOptions, SnapshotError> {
+    fn with_old_members_removed(&self, head: &Head, path: &Path) -> Result<RestoreOptions, SnapshotError> {
         let mut options = self.clone();
-        let Some(cluster) = self.only_of else { return Ok(options) };
+        let Some(cluster) = self.source_cluster else { return Ok(options) };
         if head.cluster != cluster {
             return Err(SnapshotError::OtherCluster { path: path.to_path_buf(), of: head.cluster, cluster });
         }
         let old = head.membership.members().chain(head.membership.removed.iter().copied());
-        let strangers: Vec<NodeId> = old.filter(|id| !self.membership.contains(*id)).collect();
-        options.membership.removed.extend(strangers);
+        let former: Vec<NodeId> = old.filter(|id| !self.membership.contains(*id)).collect();
+        options.membership.removed.extend(former);
         Ok(options)
     }
 }
 
 /// Returns whether the directory already exists. Fails if it is not empty.
-fn check_free(dir: &Path) -> Result<bool, SnapshotError> {
+fn check_empty(dir: &Path) -> Result<bool, SnapshotError> {
     let failed = |error| SnapshotError::io(dir, "cannot be read", error);
     let taken = || Err(SnapshotError::Exists { path: dir.to_path_buf() });
     let files = match fs::read_dir(dir) {
@@ -140,10 +133,10 @@ fn check_free(dir: &Path) -> Result<bool, SnapshotError> {
         Err(error) if error.kind() == ErrorKind::NotADirectory => return taken(),
         Err(error) => return Err(failed(error)),
     };
-    let begun = moved(&dir.join(INSIDE));
+    let begun = moved_files(&dir.join(STAGING_DIR));
     for file in files {
         let name = file.map_err(failed)?.file_name();
-        let is_free = name == LOST_AND_FOUND || name == INSIDE || name == LOCK;
+        let is_free = name == LOST_AND_FOUND || name == STAGING_DIR || name == LOCK;
         if !is_free && !begun.iter().any(|begun| **begun == *name) {
             return taken();
         }
@@ -158,41 +151,42 @@ const LOST_AND_FOUND: &str = "lost+found";
 const LOCK: &str = "LOCK";
 
 /// The name of the staging directory inside DIR, if DIR already exists.
-const INSIDE: &str = "restore.partial";
+const STAGING_DIR: &str = "restore.partial";
 
 /// The files that an interrupted attempt has moved to their final place, or was about to.
-fn moved(partial: &Path) -> Vec<String> {
-    let names = fs::read_to_string(partial.join(MARK)).unwrap_or_default();
+fn moved_files(staging: &Path) -> Vec<String> {
+    let names = fs::read_to_string(staging.join(MARKER_FILE)).unwrap_or_default();
     names.lines().map(str::to_owned).collect()
 }
 
-/// Looks for an unfinished restore in a data directory. If the directory is complete (`is_whole`), only the cleanup was missing,
+/// Looks for an unfinished restore in a data directory. If the directory is complete (`is_complete`), only the cleanup was missing,
 /// and is done now. Returns false if the restore has to be run again.
-pub fn forget_unfinished(dir: &Path, is_whole: bool) -> bool {
-    let partial = dir.join(INSIDE);
-    if !partial.join(MARK).exists() {
+pub fn clean_up_unfinished(dir: &Path, is_complete: bool) -> bool {
+    let staging = dir.join(STAGING_DIR);
+    if !staging.join(MARKER_FILE).exists() {
         return true;
     }
-    if is_whole {
+    if is_complete {
         // If it cannot be removed, it does no harm.
-        let _ = fs::remove_dir_all(&partial);
+        let _ = fs::remove_dir_all(&staging);
     }
-    is_whole
+    is_complete
 }
 
 /// The staging directory of a restore. It is removed on drop, unless the next attempt needs its marker file.
-struct Partial {
+struct StagingDir {
     path: PathBuf,
     is_inside: bool,
 }
 
-impl Partial {
-    fn begin(dir: &Path, is_inside: bool) -> Result<Partial, SnapshotError> {
+impl StagingDir {
+    fn create(dir: &Path, is_inside: bool) -> Result<StagingDir, SnapshotError> {
         let mut name = dir.file_name().unwrap_or_default().to_os_string();
         name.push(".partial");
-        let path = if is_inside { dir.join(INSIDE) } else { dir.with_file_name(name) };
-        if path.join(MARK).exists() {
-            let moved = moved(&path).into_iter().map(|name| dir.join(name)).filter(|moved| moved.exists());
+        let path = if is_inside { dir.join(STAGING_DIR) } else { dir.with_file_name(name) };
+        if path.join(MARKER_FILE).exists() {
+            let moved =
+                moved_files(&path).into_iter().map(|name| dir.join(name)).filter(|moved| moved.exists());
             for old in moved.chain([path.clone()]) {
                 let removed = if old.is_dir() { fs::remove_dir_all(&old) } else { fs::remove_file(&old) };
                 removed.map_err(|error| SnapshotError::io(&old, "cannot be removed", error))?;
@@ -202,55 +196,55 @@ impl Partial {
             ErrorKind::AlreadyExists => SnapshotError::Exists { path: path.clone() },
             _ => SnapshotError::io(&path, "cannot be made", error),
         })?;
-        let partial = Partial { path, is_inside };
-        File::create_new(partial.path.join(MARK))
-            .and_then(|_| make_directory(&partial.made()))
-            .map_err(|error| SnapshotError::io(&partial.path, "cannot be written to", error))?;
-        Ok(partial)
+        let staging = StagingDir { path, is_inside };
+        File::create_new(staging.path.join(MARKER_FILE))
+            .and_then(|_| make_directory(&staging.data_dir()))
+            .map_err(|error| SnapshotError::io(&staging.path, "cannot be written to", error))?;
+        Ok(staging)
     }
 
-    fn made(&self) -> PathBuf {
+    fn data_dir(&self) -> PathBuf {
         self.path.join("made")
     }
 
     /// Gives the directory its final name. Its content is durable before that, and the name is durable when this returns.
     fn finish(self, dir: &Path) -> io::Result<()> {
-        let made = self.made();
-        sync_directory(&made.join("db"))?;
-        sync_directory(&made.join("wal"))?;
-        sync_directory(&made)?;
+        let staged = self.data_dir();
+        sync_directory(&staged.join("db"))?;
+        sync_directory(&staged.join("wal"))?;
+        sync_directory(&staged)?;
         if self.is_inside {
             return self.move_out(dir);
         }
-        fs::rename(&made, dir)?;
+        fs::rename(&staged, dir)?;
         sync_directory(dir.parent().unwrap_or(dir))
     }
 
     fn move_out(&self, dir: &Path) -> io::Result<()> {
-        let mut made = Vec::new();
-        for file in fs::read_dir(self.made())? {
+        let mut staged = Vec::new();
+        for file in fs::read_dir(self.data_dir())? {
             let file = file?;
-            made.push((!file.file_type()?.is_dir(), file.file_name().to_string_lossy().into_owned()));
+            staged.push((!file.file_type()?.is_dir(), file.file_name().to_string_lossy().into_owned()));
         }
-        made.sort();
-        let names: String = made.iter().map(|(_, name)| format!("{name}\n")).collect();
-        let mut mark = File::create(self.path.join(MARK))?;
+        staged.sort();
+        let names: String = staged.iter().map(|(_, name)| format!("{name}\n")).collect();
+        let mut mark = File::create(self.path.join(MARKER_FILE))?;
         mark.write_all(names.as_bytes())?;
         mark.sync_all()?;
         sync_directory(&self.path)?;
         // The sort has put the folders first.
-        for (_, name) in made {
-            rename(&self.made().join(&name), &dir.join(&name))?;
+        for (_, name) in staged {
+            rename_durably(&self.data_dir().join(&name), &dir.join(&name))?;
         }
         Ok(())
     }
 }
 
-impl Drop for Partial {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         // If only some files have been moved, the next attempt needs the mark to remove them.
-        let is_left = fs::read_dir(self.made()).is_ok_and(|mut files| files.next().is_some());
-        if !is_left || moved(&self.path).is_empty() {
+        let is_left = fs::read_dir(self.data_dir()).is_ok_and(|mut files| files.next().is_some());
+        if !is_left || moved_files(&self.path).is_empty() {
             // If this fails, too, the remains are marked, and the next attempt removes them.
             let _ = fs::remove_dir_all(&self.path);
         }
@@ -263,98 +257,100 @@ fn make_directory(path: &Path) -> io::Result<()> {
 }
 
 fn fill_store(
-    reader: &mut Reader,
+    reader: &mut BlockReader,
     head: &Head,
     db: &Path,
     options: &RestoreOptions,
-) -> Result<Restored, SnapshotError> {
-    let mut filling = Filling::begin(head, db, options)?;
+) -> Result<RestoreReport, SnapshotError> {
+    let mut builder = StoreBuilder::new(head, db, options)?;
     let given = options.users.iter().filter(|row| !row.is_empty());
-    filling.users.extend(given.map(|row| (USERS, row.clone())));
-    let replaces_own = options.own_keys.is_some();
+    builder.users.extend(given.map(|row| (USERS_ROW, row.clone())));
+    let replaces_internal = options.internal_keys.is_some();
     while let Some(block) = reader.next_block()? {
-        let kept = match block {
+        let is_valid = match block {
             Block::Head(_) => unreachable!("there is one, and it was first"),
             // These are the old cluster's rows, except for the users.
             Block::Members(rows) => {
-                let of_snapshot = rows.into_iter().filter(|(id, _)| *id == USERS && options.users.is_none());
-                filling.users.extend(of_snapshot);
+                let of_snapshot =
+                    rows.into_iter().filter(|(id, _)| *id == USERS_ROW && options.users.is_none());
+                builder.users.extend(of_snapshot);
                 true
             }
             Block::Leases(leases) => {
-                filling.leases.extend(leases);
+                builder.leases.extend(leases);
                 true
             }
-            Block::Records(records) if replaces_own => filling.records_of_clients(records)?,
-            Block::Records(records) => filling.add_records(records)?,
+            Block::Records(records) if replaces_internal => builder.add_client_records(records)?,
+            Block::Records(records) => builder.add_records(records)?,
         };
-        if !kept {
-            return Err(reader.broken("no store has such records"));
+        if !is_valid {
+            return Err(reader.corrupt("no store has such records"));
         }
     }
-    filling.end(head, options)?.ok_or_else(|| reader.broken("no store is like this"))
+    builder.finish(head, options)?.ok_or_else(|| reader.corrupt("no store is like this"))
 }
 
 /// A store that is being restored. It uses the catch-up mechanism, with the snapshot file as the sender.
-struct Filling {
+struct StoreBuilder {
     store: Store,
     cursor: KeyRev,
     applied: EntryId,
     /// Records that are not written yet.
-    waiting: Vec<RevRecord>,
-    waiting_bytes: u64,
+    buffer: Vec<RevRecord>,
+    buffer_bytes: u64,
     leases: Vec<(LeaseId, Lease)>,
     /// The leases of the snapshot's internal keys, which are dropped along with those keys.
-    left_out: BTreeSet<LeaseId>,
+    dropped_leases: BTreeSet<LeaseId>,
     /// The row of users and roles, if there is one.
     users: Vec<(NodeId, Bytes)>,
     records: u64,
 }
 
-impl Filling {
-    fn begin(head: &Head, db: &Path, options: &RestoreOptions) -> Result<Filling, SnapshotError> {
+impl StoreBuilder {
+    fn new(head: &Head, db: &Path, options: &RestoreOptions) -> Result<StoreBuilder, SnapshotError> {
         let lmdb = Arc::new(Lmdb::open(db, &options.lmdb)?);
         let mut store = Store::open(lmdb, store::Options::default())?;
         store.init(options.cluster, Membership::default())?;
         // A snapshot has no compacted records, so compaction is complete up to this position and has not gone beyond
         // it.
-        let place = KeyRev { main: head.compacted.max(Revision(0)), sub: 0 };
+        let position = KeyRev { main: head.compacted.max(Revision(0)), sub: 0 };
         let cursor =
-            store.receive_begin(TransferBase { done: place, reach: place, applied: head.applied })?;
-        Ok(Filling {
+            store.receive_begin(TransferBase { done: position, reach: position, applied: head.applied })?;
+        Ok(StoreBuilder {
             store,
             cursor,
             applied: head.applied,
-            waiting: Vec::new(),
-            waiting_bytes: 0,
+            buffer: Vec::new(),
+            buffer_bytes: 0,
             leases: Vec::new(),
-            left_out: BTreeSet::new(),
+            dropped_leases: BTreeSet::new(),
             users: Vec::new(),
             records: 0,
         })
     }
 
-    fn records_of_clients(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
-        let (own, others): (Vec<_>, Vec<_>) = records.into_iter().partition(|record| is_private(&record.key));
-        self.left_out.extend(own.iter().map(|record| record.lease));
+    fn add_client_records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
+        let (internal, others): (Vec<_>, Vec<_>) =
+            records.into_iter().partition(|record| is_private(&record.key));
+        self.dropped_leases.extend(internal.iter().map(|record| record.lease));
         self.add_records(others)
     }
 
     /// Adds records to the store. Returns false if they are invalid.
     fn add_records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
         for record in records {
-            self.waiting_bytes += record.weight_bytes();
-            self.waiting.push(record);
-            if self.waiting_bytes >= SLICE_BYTES && !self.keep()? {
+            self.buffer_bytes += record.weight_bytes();
+            self.buffer.push(record);
+            if self.buffer_bytes >= SLICE_BYTES && !self.flush()? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn keep(&mut self) -> Result<bool, SnapshotError> {
-        let records = std::mem::take(&mut self.waiting);
-        self.waiting_bytes = 0;
+    fn flush(&mut self) -> Result<bool, SnapshotError> {
+        let records = std::mem::take(&mut self.buffer);
+        self.buffer_bytes = 0;
         let Some(last) = records.last() else { return Ok(true) };
         self.records += records.len() as u64;
         let (after, next) = (self.cursor, last.rev);
@@ -364,35 +360,39 @@ impl Filling {
     }
 
     /// Finishes the store. Returns `None` if the content is invalid.
-    fn end(mut self, head: &Head, options: &RestoreOptions) -> Result<Option<Restored>, SnapshotError> {
-        let Some(revision) = self.add_own_keys(head, options)? else { return Ok(None) };
-        if !self.keep()? {
+    fn finish(
+        mut self,
+        head: &Head,
+        options: &RestoreOptions,
+    ) -> Result<Option<RestoreReport>, SnapshotError> {
+        let Some(revision) = self.add_internal_keys(head, options)? else { return Ok(None) };
+        if !self.flush()? {
             return Ok(None);
         }
         let tail = self.tail(head, options, revision);
         let ended = self.store.receive_finish(&tail)?;
         let (applied, revision) = (self.store.applied(), self.store.revision());
-        let restored = Restored { applied, revision, records: self.records };
-        Ok((ended == ReceiveEnd::Done).then_some(restored))
+        let restored = RestoreReport { applied, revision, records: self.records };
+        Ok((ended == ReceiveResult::Done).then_some(restored))
     }
 
     /// Adds the cluster's internal keys in a new, last revision. Returns the newest revision, or `None` if it overflows
     /// or the records are invalid.
-    fn add_own_keys(
+    fn add_internal_keys(
         &mut self,
         head: &Head,
         options: &RestoreOptions,
     ) -> Result<Option<Revision>, SnapshotError> {
         let bumped =
             i64::try_from(options.bump_revision).ok().and_then(|bump| head.revision.0.checked_add(bump));
-        let Some(own) = &options.own_keys else { return Ok(bumped.map(Revision)) };
-        self.leases.retain(|(id, _)| !self.left_out.contains(id));
-        self.leases.extend(own.leases.iter().copied());
+        let Some(internal) = &options.internal_keys else { return Ok(bumped.map(Revision)) };
+        self.leases.retain(|(id, _)| !self.dropped_leases.contains(id));
+        self.leases.extend(internal.leases.iter().copied());
         self.leases.sort_by_key(|(id, _)| *id);
         self.leases.dedup_by_key(|(id, _)| *id);
-        let newest = bumped.and_then(|bumped| bumped.checked_add(i64::from(!own.rows.is_empty())));
+        let newest = bumped.and_then(|bumped| bumped.checked_add(i64::from(!internal.rows.is_empty())));
         let Some(revision) = newest.map(Revision) else { return Ok(None) };
-        let record = |(sub, row): (u32, &OwnKey)| RevRecord {
+        let record = |(sub, row): (u32, &InternalKey)| RevRecord {
             rev: KeyRev { main: revision, sub },
             key: row.key.clone(),
             value: row.value.clone(),
@@ -401,7 +401,7 @@ impl Filling {
             lease: row.lease,
             tombstone: false,
         };
-        let records = (0..).zip(&own.rows).map(record).collect();
+        let records = (0..).zip(&internal.rows).map(record).collect();
         Ok(self.add_records(records)?.then_some(revision))
     }
 
@@ -422,15 +422,15 @@ impl Filling {
 }
 
 /// Creates a WAL in an empty directory. It starts after `applied`, the store's last entry.
-pub fn make_log(
-    disk: Directory,
+pub fn create_wal(
+    disk: WalDirectory,
     options: wal::Options,
     members: &Membership,
     applied: EntryId,
     rng: fastrand::Rng,
 ) -> Result<(), WalError> {
-    let known = Known { applied: Index(0), catching_up: false, members };
-    let (mut wal, _) = Wal::open(disk, options, known, rng)?;
+    let checkpoint = StoreCheckpoint { applied: Index(0), catching_up: false, members };
+    let (mut wal, _) = Wal::open(disk, options, checkpoint, rng)?;
     let state = HardState { term: applied.term, vote: None };
     wal.write(&[Record::HardState(state), Record::LogStart(applied)], members)?;
     wal.sync()

@@ -2,11 +2,11 @@
 
 use solder_base::types::{Revision, is_private};
 
-use super::format::{Counts, Encoder, Head, Kind};
+use super::format::{BlockKind, Counts, Encoder, Head};
 use crate::store::{ExportCursor, ReadError, SliceLimits, Store, TransferTail};
 
 /// The most rows that one chunk looks at: a few milliseconds, because puts wait meanwhile.
-const ROWS_PER_PIECE: u32 = 512;
+const ROWS_PER_CHUNK: u32 = 512;
 
 /// The position in a stream.
 #[derive(Debug)]
@@ -17,15 +17,15 @@ pub struct SnapshotCursor {
     remaining_bytes: u64,
     /// Everything is encoded.
     done: bool,
-    content: Content,
+    scope: SnapshotScope,
 }
 
 /// The part of the store that a snapshot holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Content {
-    Whole,
+pub enum SnapshotScope {
+    Full,
     /// Only what clients can see: no private keys, and none of their leases.
-    Seen,
+    ClientVisible,
 }
 
 impl SnapshotCursor {
@@ -33,13 +33,13 @@ impl SnapshotCursor {
     ///
     /// Errors: `NotReady` while catching up.
     pub fn begin(store: &Store) -> Result<SnapshotCursor, ReadError> {
-        SnapshotCursor::begin_with(store, Content::Whole)
+        SnapshotCursor::begin_with(store, SnapshotScope::Full)
     }
 
     /// Like `begin`, for the given content.
-    pub fn begin_with(store: &Store, content: Content) -> Result<SnapshotCursor, ReadError> {
+    pub fn begin_with(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
         let (mut tail, export) = store.export()?;
-        if content == Content::Seen {
+        if scope == SnapshotScope::ClientVisible {
             let mut leases = Vec::with_capacity(tail.leases.len());
             for (id, lease) in tail.leases {
                 if !store.is_private_lease(id)? {
@@ -51,7 +51,7 @@ impl SnapshotCursor {
         let (mut encoder, mut counts) = (Encoder::new(), Counts::default());
         push_tail(&mut encoder, &mut counts, &tail);
         let remaining_bytes = estimate_bytes(store);
-        Ok(SnapshotCursor { export, encoder, counts, remaining_bytes, done: false, content })
+        Ok(SnapshotCursor { export, encoder, counts, remaining_bytes, done: false, scope })
     }
 
     /// The revision that must be pinned while the stream lasts.
@@ -66,13 +66,13 @@ impl SnapshotCursor {
 }
 
 fn push_tail(encoder: &mut Encoder, counts: &mut Counts, tail: &TransferTail) {
-    encoder.push(Kind::Head, &Head::from(tail));
+    encoder.push(BlockKind::Head, &Head::from(tail));
     for member in &tail.members {
-        encoder.push(Kind::Members, member);
+        encoder.push(BlockKind::Members, member);
         counts.members += 1;
     }
     for lease in &tail.leases {
-        encoder.push(Kind::Leases, lease);
+        encoder.push(BlockKind::Leases, lease);
         counts.leases += 1;
     }
 }
@@ -87,7 +87,7 @@ pub fn estimate_bytes(store: &Store) -> u64 {
 ///
 /// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error the cursor cannot be used any
 /// more.
-pub fn next_piece(
+pub fn next_chunk(
     store: &Store,
     cursor: &mut SnapshotCursor,
     bytes_max: usize,
@@ -101,21 +101,21 @@ pub fn next_piece(
         return Ok(None);
     }
     let rest = out.split_off(out.len().min(bytes_max));
-    let piece = std::mem::replace(out, rest);
-    cursor.remaining_bytes = cursor.remaining_bytes.saturating_sub(piece.len() as u64);
-    Ok(Some(piece))
+    let chunk = std::mem::replace(out, rest);
+    cursor.remaining_bytes = cursor.remaining_bytes.saturating_sub(chunk.len() as u64);
+    Ok(Some(chunk))
 }
 
 fn fill(store: &Store, cursor: &mut SnapshotCursor, bytes: usize) -> Result<(), ReadError> {
-    let limits = SliceLimits { rows: ROWS_PER_PIECE, bytes: bytes as u64 };
+    let limits = SliceLimits { rows: ROWS_PER_CHUNK, bytes: bytes as u64 };
     let slice = store.export_slice(&mut cursor.export, limits)?;
-    let is_whole = cursor.content == Content::Whole;
-    for record in slice.records.iter().filter(|record| is_whole || !is_private(&record.key)) {
-        cursor.encoder.push(Kind::Records, record);
+    let is_full = cursor.scope == SnapshotScope::Full;
+    for record in slice.records.iter().filter(|record| is_full || !is_private(&record.key)) {
+        cursor.encoder.push(BlockKind::Records, record);
         cursor.counts.records += 1;
     }
     if slice.done {
-        cursor.encoder.push(Kind::End, &cursor.counts);
+        cursor.encoder.push(BlockKind::End, &cursor.counts);
         cursor.encoder.finish();
         cursor.done = true;
     }

@@ -5,9 +5,9 @@
 //! ```
 //!
 //! - A command can only be rejected before its first change.
-//! - Every row change goes through `Apply::set_near`, which adds it to the state hash.
+//! - Every row change goes through `Applier::set_with_gap`, which adds it to the state hash.
 //! - A command may pause between two changes (see `partial_apply`). When it resumes, it skips the changes already made.
-//! - Later operations of a command see its earlier changes, because they read at `here()`.
+//! - Later operations of a command see its earlier changes, because they read at `position()`.
 
 use crc32fast::Hasher;
 use solder_base::types::{
@@ -15,24 +15,21 @@ use solder_base::types::{
     Outcome, PutOutcome, PutRequest, Revision, Term, limits,
 };
 
-use super::{
-    Lease, Snapshot, StoreError, Table, check,
-    format::{self, Version},
-    layer::{FAR_APART, Pending},
-    learned::Learned,
-    state::{AsOf, State},
-    unfinished::{Course, Pace, UnderWay, Unfinished},
-    view::{Found, View},
-};
+use super::format::{self, Version};
+use super::layer::{PAGE_GAP_BYTES, PendingLayers};
+use super::partial_apply::{ApplyLimits, DeleteProgress, Execution, PartialApply};
+use super::state::{AppliedState, StoreState};
+use super::view::{KeyVersion, View};
+use super::{Lease, Snapshot, StoreError, Table, caches::Caches, validate};
 
 /// The context for applying one entry, or one part of a large entry.
-pub(super) struct Apply<'a> {
+pub(super) struct Applier<'a> {
     pub(super) base: &'a dyn Snapshot,
-    pub(super) pending: &'a mut Pending,
-    pub(super) state: &'a mut State,
-    pub(super) learned: &'a mut Learned,
-    pub(super) course: Course,
-    pub(super) pace: Pace,
+    pub(super) pending: &'a mut PendingLayers,
+    pub(super) state: &'a mut StoreState,
+    pub(super) caches: &'a mut Caches,
+    pub(super) execution: Execution,
+    pub(super) limits: ApplyLimits,
     pub(super) hasher: Hasher,
     /// The number of keys changed so far, which is also the sub-revision of the next change.
     pub(super) changes: u32,
@@ -40,42 +37,42 @@ pub(super) struct Apply<'a> {
 
 /// Why a command stopped early: it was rejected, this board's storage failed, or it paused.
 #[derive(derive_more::From)]
-pub(super) enum Stop {
+pub(super) enum ApplyError {
     #[from]
     Refused(Error),
     #[from]
-    Broken(StoreError),
-    Paused(Box<Unfinished>),
+    Storage(StoreError),
+    Paused(Box<PartialApply>),
 }
 
 /// The result of one execution of a command.
 pub(super) enum Executed {
     Done(Outcome),
-    Paused(Box<Unfinished>),
+    Paused(Box<PartialApply>),
 }
 
-impl<'a> Apply<'a> {
-    /// Executes a command. For a client's write, `allowed_at` is the auth revision at which it was authorized.
+impl<'a> Applier<'a> {
+    /// Executes a command. For a client's write, `auth_revision` is the auth revision at which it was authorized.
     pub(super) fn command(
         &mut self,
         command: &Command,
-        allowed_at: Option<u64>,
+        auth_revision: Option<u64>,
         term: Term,
     ) -> Result<Executed, StoreError> {
-        let done = check::check(command)
+        let done = validate::check(command)
             .and_then(|()| self.check_alarms(command))
-            .map_err(Stop::Refused)
-            .and_then(|()| allowed_at.map_or(Ok(()), |at| self.check_allowed(at)))
+            .map_err(ApplyError::Refused)
+            .and_then(|()| auth_revision.map_or(Ok(()), |at| self.check_auth_revision(at)))
             .and_then(|()| self.dispatch(command, term));
         match done {
             Ok(outcome) => Ok(Executed::Done(outcome)),
-            Err(Stop::Refused(error)) => {
-                let changes = self.changes.max(self.course.done());
+            Err(ApplyError::Refused(error)) => {
+                let changes = self.changes.max(self.execution.prior_changes());
                 assert_eq!(changes, 0, "refused ({error}) after changes: {command:?}");
-                Ok(Executed::Done(Outcome::Refused(error)))
+                Ok(Executed::Done(Outcome::Rejected(error)))
             }
-            Err(Stop::Paused(unfinished)) => Ok(Executed::Paused(unfinished)),
-            Err(Stop::Broken(error)) => Err(error),
+            Err(ApplyError::Paused(unfinished)) => Ok(Executed::Paused(unfinished)),
+            Err(ApplyError::Storage(error)) => Err(error),
         }
     }
 
@@ -94,7 +91,7 @@ impl<'a> Apply<'a> {
     }
 
     /// The position in history that includes the command's changes so far.
-    pub(super) fn here(&self) -> KeyRev {
+    pub(super) fn position(&self) -> KeyRev {
         match self.changes.checked_sub(1) {
             None => KeyRev::end_of(self.state.revision),
             Some(sub) => KeyRev { main: self.state.revision.next(), sub },
@@ -109,7 +106,7 @@ impl<'a> Apply<'a> {
         let (puts, writes) = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => (true, true),
             Command::DeleteRange(_) | Command::LeaseRevoke { .. } | Command::Compact { .. } => (false, true),
-            Command::Txn(txn) => (txn.puts_at_top(), txn.writes()),
+            Command::Txn(txn) => (txn.has_top_level_put(), txn.has_write()),
             _ => (false, false),
         };
         if writes && self.state.has_alarm(AlarmKind::Corrupt) {
@@ -121,9 +118,9 @@ impl<'a> Apply<'a> {
         Ok(())
     }
 
-    fn dispatch(&mut self, command: &Command, term: Term) -> Result<Outcome, Stop> {
+    fn dispatch(&mut self, command: &Command, term: Term) -> Result<Outcome, ApplyError> {
         match command {
-            Command::Put(put) => self.put_alone(put).map(Outcome::Put),
+            Command::Put(put) => self.single_put(put).map(Outcome::Put),
             Command::DeleteRange(delete) => Ok(Outcome::Delete(self.delete_range(delete)?)),
             Command::Txn(txn) => self.txn(txn).map(Outcome::Txn),
             Command::Compact { revision } => self.compact(*revision),
@@ -158,16 +155,16 @@ impl<'a> Apply<'a> {
         }
     }
 
-    fn put_alone(&mut self, put: &PutRequest) -> Result<PutOutcome, Stop> {
-        self.need_lease(put.lease)?;
-        let before = self.view().live_at(&put.key, self.here())?;
-        if before.is_none() && (put.ignore_value || put.ignore_lease) {
+    fn single_put(&mut self, put: &PutRequest) -> Result<PutOutcome, ApplyError> {
+        self.require_lease(put.lease)?;
+        let prev = self.view().live_at(&put.key, self.position())?;
+        if prev.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(Error::KeyNotFound.into());
         }
-        Ok(self.put_over(put, before)?)
+        Ok(self.put_with_prev(put, prev)?)
     }
 
-    pub(super) fn need_lease(&self, id: LeaseId) -> Result<(), Stop> {
+    pub(super) fn require_lease(&self, id: LeaseId) -> Result<(), ApplyError> {
         if !id.is_none() && self.view().lease(id)?.is_none() {
             return Err(Error::LeaseNotFound.into());
         }
@@ -177,30 +174,34 @@ impl<'a> Apply<'a> {
     /// Puts a key. The caller has already checked the put's preconditions.
     pub(super) fn put(&mut self, put: &PutRequest) -> Result<PutOutcome, StoreError> {
         // A put that was applied before a pause is skipped, so the old version is only needed for `prev_kv`.
-        let is_done = self.changes < self.course.done();
-        let before =
-            if is_done && !put.prev_kv { None } else { self.view().live_at(&put.key, self.here())? };
-        self.put_over(put, before)
+        let is_done = self.changes < self.execution.prior_changes();
+        let prev =
+            if is_done && !put.prev_kv { None } else { self.view().live_at(&put.key, self.position())? };
+        self.put_with_prev(put, prev)
     }
 
-    fn put_over(&mut self, put: &PutRequest, before: Option<Found>) -> Result<PutOutcome, StoreError> {
-        let main = self.state.revision.next();
-        if self.changes < self.course.done() {
-            self.changes += 1;
-        } else {
-            self.make_put(put, before, main)?;
-        }
-        Ok(PutOutcome { revision: main, prev: before.filter(|_| put.prev_kv).map(|found| found.rev) })
-    }
-
-    fn make_put(
+    fn put_with_prev(
         &mut self,
         put: &PutRequest,
-        before: Option<Found>,
+        prev: Option<KeyVersion>,
+    ) -> Result<PutOutcome, StoreError> {
+        let main = self.state.revision.next();
+        if self.changes < self.execution.prior_changes() {
+            self.changes += 1;
+        } else {
+            self.write_put(put, prev, main)?;
+        }
+        Ok(PutOutcome { revision: main, prev: prev.filter(|_| put.prev_kv).map(|found| found.rev) })
+    }
+
+    fn write_put(
+        &mut self,
+        put: &PutRequest,
+        prev: Option<KeyVersion>,
         main: Revision,
     ) -> Result<(), StoreError> {
-        let old = before.map(|found| found.version);
-        let value = match &before {
+        let old = prev.map(|found| found.version);
+        let value = match &prev {
             Some(found) if put.ignore_value => self.view().record_of(found)?.value.into(),
             _ => put.value.clone(),
         };
@@ -210,76 +211,77 @@ impl<'a> Apply<'a> {
             version: old.map_or(1, |old| old.version.saturating_add(1)),
             lease: old.filter(|_| put.ignore_lease).map_or(put.lease, |old| old.lease),
         };
-        let held_before = old.map_or(LeaseId::NONE, |old| old.lease);
-        self.hold(&put.key, held_before, version.lease, FAR_APART);
-        self.change(&put.key, &version, &value, FAR_APART);
+        let old_lease = old.map_or(LeaseId::NONE, |old| old.lease);
+        self.move_to_lease(&put.key, old_lease, version.lease, PAGE_GAP_BYTES);
+        self.write_version(&put.key, &version, &value, PAGE_GAP_BYTES);
         Ok(())
     }
 
-    /// Moves a key from one lease to another (`NONE` means no lease). For `apart_bytes`, see `Layer::set`.
-    pub(super) fn hold(&mut self, key: &[u8], before: LeaseId, after: LeaseId, apart_bytes: u64) {
-        if before == after {
+    /// Moves a key from one lease to another (`NONE` means no lease). For `gap_bytes`, see `Layer::set`.
+    pub(super) fn move_to_lease(&mut self, key: &[u8], prev: LeaseId, after: LeaseId, gap_bytes: u64) {
+        if prev == after {
             return;
         }
-        if !before.is_none() {
-            self.set_near(Table::LeaseKeys, format::held_key(before, key), None, apart_bytes);
+        if !prev.is_none() {
+            self.set_with_gap(Table::LeaseKeys, format::lease_keys_row(prev, key), None, gap_bytes);
         }
         if !after.is_none() {
-            self.set(Table::LeaseKeys, format::held_key(after, key), Some(Vec::new()));
+            self.set(Table::LeaseKeys, format::lease_keys_row(after, key), Some(Vec::new()));
         }
     }
 
     /// Makes the next change in this command's revision.
-    pub(super) fn change(&mut self, key: &[u8], version: &Version, value: &[u8], apart_bytes: u64) {
+    pub(super) fn write_version(&mut self, key: &[u8], version: &Version, value: &[u8], gap_bytes: u64) {
         let rev = KeyRev { main: self.state.revision.next(), sub: self.changes };
         let prefix = format::key_prefix(key);
-        self.learned.changed(&prefix, version);
+        self.caches.on_change(&prefix, version);
         let row = format::with_rev(prefix, rev);
-        self.set_near(Table::Keys, row, Some(format::encode_version(version)), apart_bytes);
+        self.set_with_gap(Table::Keys, row, Some(format::encode_version(version)), gap_bytes);
         let record = format::encode_record(rev, version, key, value);
         self.set(Table::Revs, format::rev_key(rev).to_vec(), Some(record));
         self.changes += 1;
     }
 
-    /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if `Pace` says
+    /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if `ApplyLimits` says
     /// so. To guarantee progress, it never pauses before the command has made at least one new change.
     ///
-    /// During a delete, `under_way` holds the last deleted key and the number of keys deleted so far.
-    pub(super) fn breathe(&mut self, under_way: Option<(&[u8], u32)>) -> Result<(), Stop> {
-        let changes = self.changes.saturating_sub(self.course.done());
+    /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted so far.
+    pub(super) fn maybe_pause(&mut self, current_delete: Option<(&[u8], u32)>) -> Result<(), ApplyError> {
+        let changes = self.changes.saturating_sub(self.execution.prior_changes());
         if changes == 0 {
             return Ok(());
         }
-        let under_way = || under_way.map(|(key, deleted)| UnderWay { after: key.into(), deleted });
-        if self.pace.closes_layer(self.pending) {
-            let unfinished = Some(self.mark(under_way()));
-            self.pending.seal(AsOf { state: self.state.clone(), unfinished });
+        let current_delete =
+            || current_delete.map(|(key, deleted)| DeleteProgress { after: key.into(), deleted });
+        if self.limits.should_seal(self.pending) {
+            let partial_apply = Some(self.save_progress(current_delete()));
+            self.pending.seal(AppliedState { state: self.state.clone(), partial_apply });
         }
-        if self.pace.pauses(self.pending, changes) {
-            return Err(Stop::Paused(Box::new(self.mark(under_way()))));
+        if self.limits.should_pause(self.pending, changes) {
+            return Err(ApplyError::Paused(Box::new(self.save_progress(current_delete()))));
         }
         Ok(())
     }
 
-    fn mark(&self, under_way: Option<UnderWay>) -> Unfinished {
-        self.course.mark(self.changes, self.hasher.clone().finalize(), under_way)
+    fn save_progress(&self, current_delete: Option<DeleteProgress>) -> PartialApply {
+        self.execution.snapshot(self.changes, self.hasher.clone().finalize(), current_delete)
     }
 
     pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>) {
-        self.set_near(table, key, value, FAR_APART);
+        self.set_with_gap(table, key, value, PAGE_GAP_BYTES);
     }
 
-    fn set_near(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, apart_bytes: u64) {
+    fn set_with_gap(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
         let value_len = value.as_ref().map_or(u32::MAX, |value| value.len() as u32);
         self.hasher.update(&[table as u8]);
         self.hasher.update(&(key.len() as u32).to_le_bytes());
         self.hasher.update(&key);
         self.hasher.update(&value_len.to_le_bytes());
         self.hasher.update(value.as_deref().unwrap_or_default());
-        self.pending.active.set(table, key, value, apart_bytes);
+        self.pending.active.set(table, key, value, gap_bytes);
     }
 
-    fn compact(&mut self, revision: Revision) -> Result<Outcome, Stop> {
+    fn compact(&mut self, revision: Revision) -> Result<Outcome, ApplyError> {
         if revision <= self.state.compacted {
             return Err(Error::Compacted(self.state.compacted).into());
         }
@@ -290,7 +292,7 @@ impl<'a> Apply<'a> {
         Ok(Outcome::Compacted { revision: self.state.revision })
     }
 
-    fn grant(&mut self, id: LeaseId, ttl_s: i64) -> Result<Outcome, Stop> {
+    fn grant(&mut self, id: LeaseId, ttl_s: i64) -> Result<Outcome, ApplyError> {
         if self.view().lease(id)?.is_some() {
             return Err(Error::LeaseExists.into());
         }
@@ -312,8 +314,8 @@ impl<'a> Apply<'a> {
         leases: &[LeaseRemaining],
         only_in: Option<Term>,
         term: Term,
-    ) -> Result<Outcome, Stop> {
-        need_term(only_in, term)?;
+    ) -> Result<Outcome, ApplyError> {
+        require_term(only_in, term)?;
         for &LeaseRemaining { id, remaining_s } in leases {
             if let Some(lease) = self.view().lease(id)? {
                 self.set_lease(id, &Lease { remaining_s: Some(remaining_s), ..lease });
@@ -322,29 +324,29 @@ impl<'a> Apply<'a> {
         Ok(Outcome::LeasesCheckpointed { revision: self.state.revision })
     }
 
-    fn alarm(&mut self, alarm: &AlarmRequest) -> Result<Outcome, Stop> {
-        let named = (alarm.member, alarm.kind);
+    fn alarm(&mut self, alarm: &AlarmRequest) -> Result<Outcome, ApplyError> {
+        let key = (alarm.member, alarm.kind);
         let touched = match alarm.action {
             AlarmAction::Activate => {
-                self.need_room_for(named)?;
-                self.state.alarms.insert(named);
+                self.check_alarm_limit(key)?;
+                self.state.alarms.insert(key);
                 true
             }
-            AlarmAction::Deactivate => self.state.alarms.remove(&named),
+            AlarmAction::Deactivate => self.state.alarms.remove(&key),
         };
         self.hasher.update(&format::encode_plain(alarm));
         Ok(Outcome::Alarm { revision: self.state.revision, touched: touched.then_some(*alarm) })
     }
 
-    fn need_room_for(&self, alarm: (NodeId, AlarmKind)) -> Result<(), Error> {
-        let State { alarms, membership, .. } = &*self.state;
-        let room =
+    fn check_alarm_limit(&self, alarm: (NodeId, AlarmKind)) -> Result<(), Error> {
+        let StoreState { alarms, membership, .. } = &*self.state;
+        let fits =
             alarms.len() < limits::ALARMS_MAX || alarms.contains(&alarm) || membership.contains(alarm.0);
-        if room { Ok(()) } else { Err(Error::TooManyAlarms) }
+        if fits { Ok(()) } else { Err(Error::TooManyAlarms) }
     }
 }
 
 /// Rejects a command whose entry is not from term `only_in`. A leader's own proposals only take effect in its term.
-pub(super) fn need_term(only_in: Option<Term>, term: Term) -> Result<(), Error> {
+pub(super) fn require_term(only_in: Option<Term>, term: Term) -> Result<(), Error> {
     if only_in.is_some_and(|only| only != term) { Err(Error::LeaderChanged) } else { Ok(()) }
 }

@@ -83,10 +83,10 @@ pub trait Transaction: Snapshot {
 
 /// The body of a write transaction. It is run again from the start if the database had to grow, so it must not carry
 /// state over from an earlier run.
-pub type Work<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError> + 'a;
+pub type TxnBody<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError> + 'a;
 
 /// Validates a defragmented copy before it replaces the database. An error describes what is wrong with the copy.
-pub type Inspect<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
+pub type CopyCheck<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
 
 pub trait Backend: Send + Sync {
     /// Opens a snapshot of the committed data. A thread must not hold two snapshots at once.
@@ -98,11 +98,11 @@ pub trait Backend: Send + Sync {
     }
 
     /// Runs `work` in one transaction. `Ok`: everything is on stable storage. `Err`: nothing was changed.
-    fn write(&self, work: &mut Work<'_>) -> Result<(), StoreError>;
+    fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError>;
 
     /// Tries to reserve disk space for the next transactions. Returns `Full` if it cannot, although the transactions
     /// may still find enough space.
-    fn secure(&self) -> Result<(), StoreError>;
+    fn reserve_space(&self) -> Result<(), StoreError>;
 
     /// The size of the database. Costs about as much as one read.
     fn usage(&self) -> Result<Usage, StoreError>;
@@ -113,7 +113,7 @@ pub trait Backend: Send + Sync {
 
     /// Waits until no snapshot is open, then replaces the database with the copy if the copy passes `check`. Errors are
     /// fatal. The next start finds either the old database or the copy.
-    fn adopt_copy(&self, check: &mut Inspect<'_>) -> Result<(), StoreError>;
+    fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError>;
 }
 
 /// The size of a database.

@@ -69,7 +69,7 @@ impl Store {
             if applied == Some(flushed) { Ok(()) } else { Err(wrong_copy(applied, flushed)) }
         })?;
         self.usage = self.backend.usage()?;
-        match self.backend.secure() {
+        match self.backend.reserve_space() {
             // If the disk is full, the next call that needs space reports it.
             Ok(()) | Err(StoreError::Full { .. }) => Ok(Defragmented { before, after: self.usage }),
             Err(error) => Err(error),

@@ -11,7 +11,7 @@
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format, hash::readable};
+use super::{ReadError, RevRecord, SliceLimits, Store, Table, TransferTail, format, hash::is_readable};
 
 /// The position of an export.
 #[derive(Debug)]
@@ -54,7 +54,7 @@ impl Store {
         limits: SliceLimits,
     ) -> Result<ExportSlice, ReadError> {
         self.check_removed(cursor.compacted)?;
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;
         let mut slice = ExportSlice { records: Vec::new(), done: false };
@@ -66,7 +66,7 @@ impl Store {
                 break;
             };
             cursor.next = rev.next();
-            if readable(&view, cursor.compacted, rev, record)? {
+            if is_readable(&view, cursor.compacted, rev, record)? {
                 let record = format::decode_record(rev, record)?;
                 bytes += record.weight_bytes();
                 slice.records.push(record.into());

@@ -18,26 +18,24 @@ use std::{iter::Peekable, sync::Arc};
 
 use solder_base::types::{Bug, Index, Revision};
 
-use super::{
-    Backend, Job, Store, StoreError, Table, Transaction, Usage,
-    ahead::Ahead,
-    layer::{Change, Layer},
-    removal::{Plan, Progress},
-    state::{self, AsOf},
-    versions::Adding,
-};
+use super::gc::{GcPlan, GcProgress};
+use super::layer::{Layer, LayerRow};
+use super::orphans::OrphanRows;
+use super::state::{self, AppliedState};
+use super::versions::VersionWriter;
+use super::{Backend, Job, Store, StoreError, Table, Transaction, Usage};
 
 /// GC may use `1 / REMOVAL_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
-const REMOVAL_SHARE: u32 = 8;
+const GC_SHARE: u32 = 8;
 
 /// One flush. It can be sent to the flush thread.
 pub struct FlushJob {
     /// Rows left by a flush that was interrupted before the last restart. They are deleted first.
-    ahead: Option<Ahead>,
+    orphans: Option<OrphanRows>,
     layer: Option<Arc<Layer>>,
     /// The state of the database after this flush.
-    as_of: Box<AsOf>,
-    plan: Option<Plan>,
+    as_of: Box<AppliedState>,
+    gc: Option<GcPlan>,
     /// The approximate limit on the pages that one transaction modifies.
     pages_max: u32,
 }
@@ -46,35 +44,35 @@ pub struct FlushJob {
 #[derive(Debug)]
 pub struct FlushReport {
     layer_written: bool,
-    progress: Option<Progress>,
+    progress: Option<GcProgress>,
     usage: Usage,
 }
 
 impl FlushJob {
     /// Returns whether the last command will be only partly in the database after this flush.
     pub fn ends_within_command(&self) -> bool {
-        self.layer.is_some() && self.as_of.unfinished.is_some()
+        self.layer.is_some() && self.as_of.partial_apply.is_some()
     }
 
-    /// Like `run_in_pieces`, but does not pause between transactions.
+    /// Like `run_with_pauses`, but does not pause between transactions.
     pub fn run(&self, backend: &dyn Backend) -> Result<FlushReport, StoreError> {
-        self.run_in_pieces(backend, &mut || {})
+        self.run_with_pauses(backend, &mut || {})
     }
 
     /// Runs the flush as a series of synced transactions, calling `between` between them. After `Full` the job may be
     /// retried. Any other error is fatal.
-    pub fn run_in_pieces(
+    pub fn run_with_pauses(
         &self,
         backend: &dyn Backend,
         between: &mut dyn FnMut(),
     ) -> Result<FlushReport, StoreError> {
-        self.ahead.map_or(Ok(()), |ahead| ahead.remove(backend, between))?;
+        self.orphans.map_or(Ok(()), |orphans| orphans.remove(backend, between))?;
         if let Some(layer) = &self.layer {
             return self.write_layer(layer, backend, between);
         }
         let mut progress = None;
         backend.write(&mut |txn| {
-            progress = self.remove(txn)?;
+            progress = self.run_gc(txn)?;
             Ok(())
         })?;
         Ok(FlushReport { layer_written: false, progress, usage: backend.usage()? })
@@ -86,19 +84,19 @@ impl FlushJob {
         backend: &dyn Backend,
         between: &mut dyn FnMut(),
     ) -> Result<FlushReport, StoreError> {
-        let pieces = Pieces::new(layer, backend, self.pages_max)?;
-        let mut rows = pieces.rows();
+        let writer = LayerWriter::new(layer, backend, self.pages_max)?;
+        let mut rows = writer.rows();
         loop {
             // The closure may run more than once, so each run starts from a clone of the iterator.
             let (mut rest, mut progress) = (rows.clone(), None);
             backend.write(&mut |txn| {
                 rest = rows.clone();
                 state::raise_format(txn)?;
-                pieces.write_next(txn, &mut rest)?;
+                writer.write_next(txn, &mut rest)?;
                 if rest.peek().is_none() {
-                    write_others(txn, layer)?;
+                    write_small_tables(txn, layer)?;
                     state::put_as_of(txn, &self.as_of)?;
-                    progress = self.remove(txn)?;
+                    progress = self.run_gc(txn)?;
                 }
                 Ok(())
             })?;
@@ -110,35 +108,35 @@ impl FlushJob {
         }
     }
 
-    fn remove(&self, txn: &mut dyn Transaction) -> Result<Option<Progress>, StoreError> {
-        let progress = self.plan.map(|plan| plan.run(txn)).transpose()?;
+    fn run_gc(&self, txn: &mut dyn Transaction) -> Result<Option<GcProgress>, StoreError> {
+        let progress = self.gc.map(|plan| plan.run(txn)).transpose()?;
         progress.map_or(Ok(()), |progress| state::put_progress(txn, &progress))?;
         Ok(progress)
     }
 }
 
 /// The tables whose rows are written before the state is updated.
-const AHEAD: [Table; 2] = [Table::Revs, Table::Keys];
+const MVCC_TABLES: [Table; 2] = [Table::Revs, Table::Keys];
 
 /// Splits the rows of a layer into transactions.
-struct Pieces<'a> {
+struct LayerWriter<'a> {
     layer: &'a Layer,
     bytes_max: u64,
     /// The average page bytes written per row of `keys`.
     key_weight_bytes: u64,
 }
 
-impl<'a> Pieces<'a> {
-    fn new(layer: &'a Layer, backend: &dyn Backend, pages_max: u32) -> Result<Pieces<'a>, StoreError> {
+impl<'a> LayerWriter<'a> {
+    fn new(layer: &'a Layer, backend: &dyn Backend, pages_max: u32) -> Result<LayerWriter<'a>, StoreError> {
         let page_bytes = backend.usage()?.page_bytes.into();
         let table_pages = backend.read()?.pages(Table::Keys)?;
         let key_weight_bytes = layer.key_weight_bytes(page_bytes, table_pages);
-        Ok(Pieces { layer, bytes_max: u64::from(pages_max) * page_bytes, key_weight_bytes })
+        Ok(LayerWriter { layer, bytes_max: u64::from(pages_max) * page_bytes, key_weight_bytes })
     }
 
     /// The layer's rows of `revs` and `keys`, in write order: first all records, then the versions, grouped by key and
     /// oldest first.
-    fn rows(&self) -> Peekable<impl Iterator<Item = (Table, Change<'a>)> + Clone + use<'a>> {
+    fn rows(&self) -> Peekable<impl Iterator<Item = (Table, LayerRow<'a>)> + Clone + use<'a>> {
         let records = self.layer.rows(Table::Revs).map(|row| (Table::Revs, row));
         let versions = self.layer.rows(Table::Keys).rev().map(|row| (Table::Keys, row));
         records.chain(versions).peekable()
@@ -148,9 +146,9 @@ impl<'a> Pieces<'a> {
     fn write_next(
         &self,
         txn: &mut dyn Transaction,
-        rows: &mut impl Iterator<Item = (Table, Change<'a>)>,
+        rows: &mut impl Iterator<Item = (Table, LayerRow<'a>)>,
     ) -> Result<(), StoreError> {
-        let (mut bytes, mut versions) = (0, Adding::default());
+        let (mut bytes, mut versions) = (0, VersionWriter::default());
         while bytes < self.bytes_max
             && let Some((table, (key, value))) = rows.next()
         {
@@ -165,18 +163,18 @@ impl<'a> Pieces<'a> {
                 }
             }
         }
-        versions.end(txn)
+        versions.finish(txn)
     }
 }
 
-fn write_others(txn: &mut dyn Transaction, layer: &Layer) -> Result<(), StoreError> {
-    for table in Table::ALL.into_iter().filter(|table| !AHEAD.contains(table)) {
+fn write_small_tables(txn: &mut dyn Transaction, layer: &Layer) -> Result<(), StoreError> {
+    for table in Table::ALL.into_iter().filter(|table| !MVCC_TABLES.contains(table)) {
         layer.rows(table).try_for_each(|row| write_row(txn, table, row))?;
     }
     Ok(())
 }
 
-fn write_row(txn: &mut dyn Transaction, table: Table, (key, value): Change<'_>) -> Result<(), StoreError> {
+fn write_row(txn: &mut dyn Transaction, table: Table, (key, value): LayerRow<'_>) -> Result<(), StoreError> {
     match value {
         Some(value) => txn.put(table, key, value),
         None => txn.delete(table, key),
@@ -187,9 +185,9 @@ impl Store {
     /// Returns whether a flush is due: a layer is sealed, half of the pending limit is used, or there are records to
     /// remove. The other half of the limit is for changes that arrive during the flush.
     pub fn flush_due(&self) -> bool {
-        let idle = self.job.is_none() && self.mark.is_none();
+        let idle = self.job.is_none() && self.receive_mark.is_none();
         let is_half_full = self.pending.bytes() >= self.options.pending_bytes_max / 2;
-        idle && (!self.pending.sealed.is_empty() || is_half_full || self.plan(1).is_some())
+        idle && (!self.pending.sealed.is_empty() || is_half_full || self.plan_gc(1).is_some())
     }
 
     /// Creates the next flush job. `durable` is the last index synced to this board's WAL. Returns `None` if there is
@@ -203,20 +201,20 @@ impl Store {
         }
         let layer =
             self.pending.sealed.front().filter(|layer| layer.as_of().last().index <= durable).cloned();
-        let plan = self.plan(if layer.is_some() { REMOVAL_SHARE } else { 1 });
-        if layer.is_none() && plan.is_none() {
+        let gc = self.plan_gc(if layer.is_some() { GC_SHARE } else { 1 });
+        if layer.is_none() && gc.is_none() {
             return None;
         }
-        if let Some(plan) = &plan {
-            self.removed = self.removed.max(plan.target());
+        if let Some(gc) = &gc {
+            self.removed = self.removed.max(gc.target());
         }
-        self.job = Some(Job::Flush { removes: plan.is_some() });
+        self.job = Some(Job::Flush { removes: gc.is_some() });
         let mut as_of = layer.as_ref().map_or(self.flushed_as_of(), |layer| layer.as_of()).clone();
         if self.options.bugs.has(Bug::AppliedTwice) {
             as_of.state.applied = self.flushed();
         }
         let pages_max = self.options.flush_pages_max;
-        Some(FlushJob { ahead: self.hidden, layer, as_of: Box::new(as_of), plan, pages_max })
+        Some(FlushJob { orphans: self.orphans, layer, as_of: Box::new(as_of), gc, pages_max })
     }
 
     /// Records the job's result, and returns its error if it failed. After `Full` the next job repeats the work. Any
@@ -226,35 +224,35 @@ impl Store {
         assert!(matches!(job, Some(Job::Flush { .. })), "a flush ended during {job:?}: {result:?}");
         let FlushReport { layer_written, progress, usage } = result?;
         self.usage = usage;
-        self.hidden = None;
+        self.orphans = None;
         if layer_written {
             self.flushed = Some(self.pending.drop_oldest().as_of().clone());
         }
-        self.progress = progress.unwrap_or(self.progress);
+        self.gc_progress = progress.unwrap_or(self.gc_progress);
         Ok(())
     }
 
     /// Returns whether a flush or defragmentation job may start.
     pub(super) fn may_start_job(&self) -> bool {
-        self.job.is_none() && !self.broken && self.mark.is_none() && self.state.is_some()
+        self.job.is_none() && !self.poisoned && self.receive_mark.is_none() && self.state.is_some()
     }
 
     /// Returns whether everything that a compaction at `revision` made unreachable has been deleted from the database.
-    pub fn is_removed(&self, revision: Revision) -> bool {
-        revision.0 <= 0 || self.progress.has_passed(revision)
+    pub fn is_gc_done(&self, revision: Revision) -> bool {
+        revision.0 <= 0 || self.gc_progress.has_passed(revision)
     }
 
     /// Returns whether further flushes would advance garbage collection. They would not if it has finished or has
     /// reached a pin.
-    pub fn is_removing(&self) -> bool {
+    pub fn is_gc_pending(&self) -> bool {
         let is_unflushed =
             self.flushed.as_ref().is_some_and(|flushed| flushed.state.compacted < self.compacted());
-        is_unflushed || self.plan(1).is_some()
+        is_unflushed || self.plan_gc(1).is_some()
     }
 
-    fn plan(&self, share: u32) -> Option<Plan> {
+    fn plan_gc(&self, share: u32) -> Option<GcPlan> {
         let compacted = self.flushed.as_ref()?.state.compacted;
         let pages_max = self.options.flush_pages_max / share;
-        Plan::make(&self.progress, compacted, &self.pins, pages_max, self.options.bugs)
+        GcPlan::next(&self.gc_progress, compacted, &self.pins, pages_max, self.options.bugs)
     }
 }

@@ -48,7 +48,7 @@ use crc32fast::Hasher;
 use serde::{Deserialize, Serialize, Serializer, de::DeserializeOwned};
 use solder_base::types::{Bytes, KeyRev, LeaseId, NodeId, Revision, limits};
 
-use super::{Record, StoreError};
+use super::{RecordRef, StoreError};
 
 pub(super) const REV_BYTES: usize = 12;
 
@@ -76,19 +76,19 @@ impl Version {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Body<'a> {
+struct RecordBody<'a> {
     version: Version,
     #[serde(borrow)]
-    key: Raw<'a>,
+    key: RawBytes<'a>,
     #[serde(borrow)]
-    value: Raw<'a>,
+    value: RawBytes<'a>,
 }
 
 /// A slice that is serialized as one byte string. By default, serde would serialize it byte by byte.
 #[derive(Deserialize)]
-struct Raw<'a>(&'a [u8]);
+struct RawBytes<'a>(&'a [u8]);
 
-impl Serialize for Raw<'_> {
+impl Serialize for RawBytes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(self.0)
     }
@@ -198,15 +198,15 @@ fn take_inverted<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 /// A position after all rows with this prefix, and before the rows of any later key.
-pub(super) fn behind(prefix: &[u8]) -> Vec<u8> {
+pub(super) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(prefix.len() + 3);
     bytes.extend_from_slice(prefix);
-    bytes.extend(BEHIND);
+    bytes.extend(AFTER_REVISIONS);
     bytes
 }
 
 /// Sorts after every encoded revision. The last possible one is revision 0.0, which is 0xff twice.
-pub(super) const BEHIND: [u8; 3] = [0xff; 3];
+pub(super) const AFTER_REVISIONS: [u8; 3] = [0xff; 3];
 
 /// Splits a row key of `keys` into its prefix and its revision.
 pub(super) fn split_version_key(bytes: &[u8]) -> Result<(&[u8], KeyRev), StoreError> {
@@ -236,18 +236,18 @@ pub(super) fn decode_version(bytes: &[u8]) -> Result<Version, StoreError> {
 
 pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &[u8]) -> Vec<u8> {
     let bytes = Vec::with_capacity(4 + 24 + key.len() + value.len());
-    let body = Body { version: *version, key: Raw(key), value: Raw(value) };
-    seal(&rev_key(rev), |bytes| encode(&body, bytes), bytes)
+    let body = RecordBody { version: *version, key: RawBytes(key), value: RawBytes(value) };
+    with_checksum(&rev_key(rev), |bytes| encode(&body, bytes), bytes)
 }
 
 /// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than `rev`.
-pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<Record<'_>, StoreError> {
-    let body = unseal(&rev_key(rev), bytes)
+pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<RecordRef<'_>, StoreError> {
+    let body = verify_checksum(&rev_key(rev), bytes)
         .ok_or_else(|| corrupt(format!("the record of revision {rev}: its checksum is wrong")))?;
-    let Body { version, key, value } = postcard::from_bytes(body)
+    let RecordBody { version, key, value } = postcard::from_bytes(body)
         .map_err(|error| corrupt(format!("the record of revision {rev}: {error}")))?;
     let Version { tombstone, create, version, lease } = version;
-    Ok(Record { rev, key: key.0, value: value.0, create, version, lease, tombstone })
+    Ok(RecordRef { rev, key: key.0, value: value.0, create, version, lease, tombstone })
 }
 
 pub(super) fn lease_key(id: LeaseId) -> [u8; 8] {
@@ -259,7 +259,7 @@ pub(super) fn decode_lease_key(bytes: &[u8]) -> Result<LeaseId, StoreError> {
     Ok(LeaseId((u64::from_be_bytes(bytes) ^ (1 << 63)) as i64))
 }
 
-pub(super) fn held_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
+pub(super) fn lease_keys_row(id: LeaseId, key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(8 + key.len());
     bytes.extend_from_slice(&lease_key(id));
     bytes.extend_from_slice(key);
@@ -286,11 +286,11 @@ pub(super) fn decode_plain<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Res
 
 /// Encodes a row of `meta`, with a checksum.
 pub(super) fn encode_meta<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
-    seal(name.as_bytes(), |bytes| encode(value, bytes), Vec::new())
+    with_checksum(name.as_bytes(), |bytes| encode(value, bytes), Vec::new())
 }
 
 pub(super) fn decode_meta<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T, StoreError> {
-    let body = unseal(name.as_bytes(), bytes)
+    let body = verify_checksum(name.as_bytes(), bytes)
         .ok_or_else(|| corrupt(format!("\"{name}\" in table meta: its checksum is wrong")))?;
     decode_plain(name, body)
 }
@@ -299,7 +299,7 @@ fn encode<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
     postcard::to_extend(value, bytes).expect("a vector takes what memory takes")
 }
 
-fn seal(key: &[u8], body: impl FnOnce(Vec<u8>) -> Vec<u8>, mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_checksum(key: &[u8], body: impl FnOnce(Vec<u8>) -> Vec<u8>, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes.extend_from_slice(&[0; 4]);
     let mut bytes = body(bytes);
     let crc = checksum(key, &bytes[4..]);
@@ -307,7 +307,7 @@ fn seal(key: &[u8], body: impl FnOnce(Vec<u8>) -> Vec<u8>, mut bytes: Vec<u8>) -
     bytes
 }
 
-fn unseal<'a>(key: &[u8], bytes: &'a [u8]) -> Option<&'a [u8]> {
+fn verify_checksum<'a>(key: &[u8], bytes: &'a [u8]) -> Option<&'a [u8]> {
     let (crc, body) = bytes.split_first_chunk::<4>()?;
     (u32::from_le_bytes(*crc) == checksum(key, body)).then_some(body)
 }
@@ -351,9 +351,9 @@ mod tests {
         }
         for pair in prefixes.windows(2) {
             assert!(pair[0] < pair[1], "{pair:?}");
-            assert!(!pair[1].starts_with(&pair[0]) && behind(&pair[0]) < pair[1], "{pair:?}");
+            assert!(!pair[1].starts_with(&pair[0]) && after_prefix(&pair[0]) < pair[1], "{pair:?}");
         }
-        assert!(behind(prefixes.last().expect("many")) < END.to_vec());
+        assert!(after_prefix(prefixes.last().expect("many")) < END.to_vec());
     }
 
     /// Keys whose runs of zeros are near multiples of `ZEROS_MAX`, followed by every kind of ending.
@@ -371,7 +371,7 @@ mod tests {
         let revs: Vec<KeyRev> = revs.collect();
         let rows: Vec<Vec<u8>> = revs.iter().map(|&rev| version_key(b"k", rev)).collect();
         assert!(rows.windows(2).all(|pair| pair[0] > pair[1]));
-        assert!(behind(&key_prefix(b"k")) > rows[0]);
+        assert!(after_prefix(&key_prefix(b"k")) > rows[0]);
         for (row, rev) in rows.iter().zip(revs) {
             assert_eq!(split_version_key(row).expect("whole"), (&b"k\0\0"[..], rev));
         }

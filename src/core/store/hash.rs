@@ -17,7 +17,7 @@ pub struct HashCursor {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HashAt {
+pub struct RevisionHash {
     pub hash: u32,
     /// The last revision included in the hash.
     pub revision: Revision,
@@ -31,9 +31,9 @@ impl HashCursor {
         self.compacted
     }
 
-    fn end(&self) -> HashAt {
+    fn finish(&self) -> RevisionHash {
         let hash = self.hasher.clone().finalize();
-        HashAt { hash, revision: self.revision, compact_revision: self.compacted }
+        RevisionHash { hash, revision: self.revision, compact_revision: self.compacted }
     }
 }
 
@@ -48,19 +48,23 @@ impl Store {
     /// Hashes the next slice of records. Returns `None` if more records remain.
     ///
     /// Errors: `Compacted` if the revision was not pinned and records still to be hashed were removed.
-    pub fn hash(&self, cursor: &mut HashCursor, limits: SliceLimits) -> Result<Option<HashAt>, ReadError> {
+    pub fn hash(
+        &self,
+        cursor: &mut HashCursor,
+        limits: SliceLimits,
+    ) -> Result<Option<RevisionHash>, ReadError> {
         self.check_removed(cursor.compacted)?;
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let mut rows = view.scan(Table::Revs, &format::rev_key(cursor.next))?;
         for _ in 0..limits.rows.max(1) {
-            let Some((row, bytes)) = rows.next()? else { return Ok(Some(cursor.end())) };
+            let Some((row, bytes)) = rows.next()? else { return Ok(Some(cursor.finish())) };
             let rev = format::decode_rev(row)?;
             if rev.main > cursor.revision {
-                return Ok(Some(cursor.end()));
+                return Ok(Some(cursor.finish()));
             }
             cursor.next = rev.next();
-            if readable(&view, cursor.compacted, rev, bytes)? {
+            if is_readable(&view, cursor.compacted, rev, bytes)? {
                 cursor.hasher.update(row);
                 cursor.hasher.update(bytes);
             }
@@ -70,7 +74,7 @@ impl Store {
 }
 
 /// Returns whether a read at the compacted revision or later can return this record.
-pub(super) fn readable(
+pub(super) fn is_readable(
     view: &View<'_>,
     compacted: Revision,
     rev: KeyRev,

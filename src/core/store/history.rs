@@ -25,30 +25,30 @@ impl Store {
     ) -> Result<HistorySlice, ReadError> {
         self.check_ready()?;
         self.check_not_compacted(from.main)?;
-        Ok(self.slice_of_history(from, range, limits)?)
+        Ok(self.read_history(from, range, limits)?)
     }
 
     /// Like `history`, but for a reader that has pinned the revision before `from`. It works even if that revision has
     /// since been compacted.
     ///
     /// Errors: `Compacted` if the revision was not pinned and has been removed.
-    pub fn history_kept(
+    pub fn history_pinned(
         &self,
         from: KeyRev,
         range: &KeyRange,
         limits: SliceLimits,
     ) -> Result<HistorySlice, ReadError> {
         self.check_removed(from.main)?;
-        Ok(self.slice_of_history(from, range, limits)?)
+        Ok(self.read_history(from, range, limits)?)
     }
 
-    fn slice_of_history(
+    fn read_history(
         &self,
         from: KeyRev,
         range: &KeyRange,
         limits: SliceLimits,
     ) -> Result<HistorySlice, StoreError> {
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Revs, &format::rev_key(from))?;
         let mut slice = HistorySlice { events: Vec::new(), next: from, done: false };
         let (mut seen, mut bytes) = (0, 0);

@@ -12,21 +12,21 @@
 
 use std::{collections::BTreeMap, collections::VecDeque, ops::Bound, sync::Arc};
 
-use super::{Table, state::AsOf, unfinished::Unfinished};
+use super::{Table, partial_apply::PartialApply, state::AppliedState};
 
 /// The memory overhead of one row change: two allocations with their headers, and a slot in the tree (half empty at
 /// worst). A put changes two rows, or three with a lease: about 430 bytes for a 16-byte key and a 128-byte value.
 const CHANGE_OVERHEAD_BYTES: u64 = 112;
 
 /// Two rows that are at least this many bytes apart are assumed to be on different pages.
-pub(super) const FAR_APART: u64 = 2048;
+pub(super) const PAGE_GAP_BYTES: u64 = 2048;
 
 /// The ratio of page bytes to row bytes. Pages are half full at worst.
-const FILL: u64 = 2;
+const PAGE_FILL_FACTOR: u64 = 2;
 
 /// Estimates how many database pages a set of changes will touch.
 #[derive(Debug, Default)]
-struct Spread {
+struct PageEstimate {
     /// The number of changes far from any other. In a large table, each of them touches its own page.
     scattered: u64,
     /// The size of the changes that are near another change, including the rows between them.
@@ -35,11 +35,11 @@ struct Spread {
     bytes: u64,
 }
 
-impl Spread {
-    fn add(&mut self, bytes: u64, apart_bytes: u64) {
+impl PageEstimate {
+    fn add(&mut self, bytes: u64, gap_bytes: u64) {
         self.bytes += bytes;
-        if apart_bytes < FAR_APART {
-            self.near_bytes += FILL * (apart_bytes + bytes);
+        if gap_bytes < PAGE_GAP_BYTES {
+            self.near_bytes += PAGE_FILL_FACTOR * (gap_bytes + bytes);
         } else {
             self.scattered += 1;
         }
@@ -54,30 +54,30 @@ impl Spread {
 const ROW_OVERHEAD_BYTES: u64 = 16;
 
 /// A row of a layer. A row without a value is a deletion marker.
-pub(super) type Change<'a> = (&'a [u8], Option<&'a [u8]>);
+pub(super) type LayerRow<'a> = (&'a [u8], Option<&'a [u8]>);
 
-type Rows = BTreeMap<Box<[u8]>, Option<Box<[u8]>>>;
+type LayerTable = BTreeMap<Box<[u8]>, Option<Box<[u8]>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Layer {
-    tables: [Rows; Table::ALL.len()],
+    tables: [LayerTable; Table::ALL.len()],
     bytes: u64,
-    keys: Spread,
+    keys: PageEstimate,
     /// The changes to the small tables: all except `keys` and `revs`.
-    others: Spread,
+    small_tables: PageEstimate,
     /// The state after this layer. Set when the layer is sealed.
-    as_of: Option<AsOf>,
+    as_of: Option<AppliedState>,
 }
 
 impl Layer {
-    /// Sets a row, or marks it as deleted. `apart_bytes` is its distance from a previously changed row of the same
+    /// Sets a row, or marks it as deleted. `gap_bytes` is its distance from a previously changed row of the same
     /// table, and is used to estimate the pages that a flush writes.
-    pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, apart_bytes: u64) {
+    pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
         let bytes = (key.len() + value.as_ref().map_or(0, Vec::len)) as u64;
         match table {
             Table::Revs => {}
-            Table::Keys => self.keys.add(bytes + ROW_OVERHEAD_BYTES, apart_bytes),
-            _ => self.others.add(bytes + ROW_OVERHEAD_BYTES, apart_bytes),
+            Table::Keys => self.keys.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
+            _ => self.small_tables.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
         }
         self.bytes += bytes + CHANGE_OVERHEAD_BYTES;
         self.tables[table as usize].insert(key.into_boxed_slice(), value.map(Vec::into_boxed_slice));
@@ -88,52 +88,52 @@ impl Layer {
     }
 
     /// The rows at or after `key`, including markers.
-    pub(super) fn from<'a>(
+    pub(super) fn rows_from<'a>(
         &'a self,
         table: Table,
         key: &[u8],
-    ) -> impl DoubleEndedIterator<Item = Change<'a>> + Clone + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = LayerRow<'a>> + Clone + use<'a> {
         let rows = self.tables[table as usize].range::<[u8], _>((Bound::Included(key), Bound::Unbounded));
         rows.map(|(key, value)| (&**key, value.as_deref()))
     }
 
     /// The last row before `key`, which may be a marker.
-    pub(super) fn before(&self, table: Table, key: &[u8]) -> Option<Change<'_>> {
+    pub(super) fn row_before(&self, table: Table, key: &[u8]) -> Option<LayerRow<'_>> {
         let mut rows = self.tables[table as usize].range::<[u8], _>((Bound::Unbounded, Bound::Excluded(key)));
         rows.next_back().map(|(key, value)| (&**key, value.as_deref()))
     }
 
-    pub(super) fn rows(&self, table: Table) -> impl DoubleEndedIterator<Item = Change<'_>> + Clone {
-        self.from(table, &[])
+    pub(super) fn rows(&self, table: Table) -> impl DoubleEndedIterator<Item = LayerRow<'_>> + Clone {
+        self.rows_from(table, &[])
     }
 
     /// Estimates the average page bytes written per change to `keys`, given that the table has `table_pages` pages.
     pub(super) fn key_weight_bytes(&self, page_bytes: u64, table_pages: u64) -> u64 {
         let rows = self.tables[Table::Keys as usize].len() as u64;
-        let pages_max = table_pages + FILL * self.keys.bytes / page_bytes;
+        let pages_max = table_pages + PAGE_FILL_FACTOR * self.keys.bytes / page_bytes;
         self.keys.pages(page_bytes).min(pages_max) * page_bytes / rows.max(1)
     }
 
     /// Estimates how many pages the changes to the small tables touch.
     pub(super) fn small_pages(&self, page_bytes: u64) -> u64 {
-        self.others.pages(page_bytes)
+        self.small_tables.pages(page_bytes)
     }
 
     /// The state after this layer. Only sealed layers have one.
-    pub(super) fn as_of(&self) -> &AsOf {
+    pub(super) fn as_of(&self) -> &AppliedState {
         self.as_of.as_ref().expect("a sealed layer leads somewhere")
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingLayers {
     pub(super) active: Layer,
     /// The sealed layers, oldest first. The oldest is flushed next.
     pub(super) sealed: VecDeque<Arc<Layer>>,
     sealed_bytes: u64,
 }
 
-impl Pending {
+impl PendingLayers {
     /// Iterates over all layers, newest first.
     pub(super) fn layers(&self) -> impl Iterator<Item = &Layer> {
         std::iter::once(&self.active).chain(self.sealed.iter().rev().map(|layer| &**layer))
@@ -144,9 +144,9 @@ impl Pending {
     }
 
     /// Seals the active layer. `as_of` is the state after it.
-    pub(super) fn seal(&mut self, as_of: AsOf) {
+    pub(super) fn seal(&mut self, as_of: AppliedState) {
         let mut layer = std::mem::take(&mut self.active);
-        layer.bytes += as_of.unfinished.as_ref().map_or(0, Unfinished::weight_bytes);
+        layer.bytes += as_of.partial_apply.as_ref().map_or(0, PartialApply::weight_bytes);
         layer.as_of = Some(as_of);
         self.sealed_bytes += layer.bytes;
         self.sealed.push_back(Arc::new(layer));

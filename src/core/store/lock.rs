@@ -2,10 +2,8 @@
 
 use std::{fs::File, io, ops::Deref};
 
-use rustix::{
-    fs::{FlockOperation, flock},
-    io::Errno,
-};
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 
 /// Holds an exclusive `flock` on a file until it is dropped.
 #[derive(Debug)]
@@ -13,7 +11,7 @@ pub struct FileLock(File);
 
 impl FileLock {
     /// Tries to take the lock. If another process holds it, the inner `Err` returns the file.
-    pub fn take(file: File) -> io::Result<Result<FileLock, File>> {
+    pub fn try_lock(file: File) -> io::Result<Result<FileLock, File>> {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Ok(FileLock(file))),
             Err(Errno::WOULDBLOCK) => Ok(Err(file)),
@@ -46,11 +44,11 @@ mod tests {
     fn a_copy_of_the_descriptor_does_not_keep_the_lock() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = || File::create(dir.path().join("LOCK")).expect("a file");
-        let held = FileLock::take(open()).expect("a lock").expect("nobody has it");
-        assert!(FileLock::take(open()).expect("an answer").is_err());
+        let held = FileLock::try_lock(open()).expect("a lock").expect("nobody has it");
+        assert!(FileLock::try_lock(open()).expect("an answer").is_err());
         let copy = held.try_clone().expect("a copy, as a forked process has");
         drop(held);
-        assert!(FileLock::take(open()).expect("an answer").is_ok());
+        assert!(FileLock::try_lock(open()).expect("an answer").is_ok());
         drop(copy);
     }
 }

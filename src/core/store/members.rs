@@ -3,21 +3,18 @@
 
 use solder_base::types::{
     AuthChange, AuthState, AutopilotChange, Bytes, ClusterChange, ClusterRow, DecodeError, Error, MemberRow,
-    MembershipChange, NodeId, Outcome, RoleChange, USERS, check_users_size,
+    MembershipChange, NodeId, Outcome, RoleChange, USERS_ROW, check_users_size,
 };
 
-use super::{
-    Store, StoreError, Table,
-    apply::{Apply, Stop},
-    format,
-};
+use super::apply::{Applier, ApplyError};
+use super::{Store, StoreError, Table, format};
 
 /// The id of the row with the cluster's settings.
 const CLUSTER: NodeId = NodeId(0);
 
-impl Apply<'_> {
+impl Applier<'_> {
     pub(super) fn membership(&mut self, change: MembershipChange, info: &[u8]) -> Result<(), StoreError> {
-        let next = self.state.membership.with(change);
+        let next = self.state.membership.with_change(change);
         let next = next.unwrap_or_else(|| panic!("{change:?} does not fit {:?}", self.state.membership));
         let row = format::member_key(change.node()).to_vec();
         match change {
@@ -27,8 +24,8 @@ impl Apply<'_> {
             MembershipChange::Remove(_) => self.set(Table::Members, row, None),
             MembershipChange::Promote(id) | MembershipChange::Demote(id) => {
                 if let Some(RoleChange { since_s, .. }) = RoleChange::decode(info) {
-                    let known = self.row(id, MemberRow::decode)?.unwrap_or_default();
-                    let changed = MemberRow { since_s, ..known };
+                    let current = self.read_row(id, MemberRow::decode)?.unwrap_or_default();
+                    let changed = MemberRow { since_s, ..current };
                     self.set(Table::Members, row, Some(changed.encode().to_vec()));
                 }
             }
@@ -42,11 +39,11 @@ impl Apply<'_> {
         &mut self,
         id: NodeId,
         change: impl FnOnce(&mut MemberRow) -> Result<(), Error>,
-    ) -> Result<Outcome, Stop> {
+    ) -> Result<Outcome, ApplyError> {
         if !self.state.membership.contains(id) {
             return Err(Error::MemberNotFound.into());
         }
-        let mut row = self.row(id, MemberRow::decode)?.unwrap_or_default();
+        let mut row = self.read_row(id, MemberRow::decode)?.unwrap_or_default();
         change(&mut row)?;
         self.set(Table::Members, format::member_key(id).to_vec(), Some(row.encode().to_vec()));
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
@@ -57,7 +54,7 @@ impl Apply<'_> {
         members: &[NodeId],
         since_s: Option<u64>,
         board: Option<&Bytes>,
-    ) -> Result<Outcome, Stop> {
+    ) -> Result<Outcome, ApplyError> {
         for id in members {
             if !self.state.membership.contains(*id) {
                 continue;
@@ -73,7 +70,7 @@ impl Apply<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
-    pub(super) fn update_cluster(&mut self, change: &ClusterChange) -> Result<Outcome, Stop> {
+    pub(super) fn update_cluster(&mut self, change: &ClusterChange) -> Result<Outcome, ApplyError> {
         self.change_cluster(|row| {
             if let Some(timeouts) = change.timeouts_ms {
                 (row.heartbeat_ms, row.election_ms) = timeouts;
@@ -82,7 +79,7 @@ impl Apply<'_> {
         })
     }
 
-    pub(super) fn set_autopilot(&mut self, change: &AutopilotChange) -> Result<Outcome, Stop> {
+    pub(super) fn set_autopilot(&mut self, change: &AutopilotChange) -> Result<Outcome, ApplyError> {
         self.change_cluster(|row| {
             row.voters_max = change.voters_max.unwrap_or(row.voters_max);
             row.replace_after_s = change.replace_after_s.unwrap_or(row.replace_after_s);
@@ -91,42 +88,42 @@ impl Apply<'_> {
         })
     }
 
-    fn change_cluster(&mut self, change: impl FnOnce(&mut ClusterRow)) -> Result<Outcome, Stop> {
-        let mut row = self.row(CLUSTER, ClusterRow::decode)?.unwrap_or_default();
+    fn change_cluster(&mut self, change: impl FnOnce(&mut ClusterRow)) -> Result<Outcome, ApplyError> {
+        let mut row = self.read_row(CLUSTER, ClusterRow::decode)?.unwrap_or_default();
         change(&mut row);
         self.set(Table::Members, format::member_key(CLUSTER).to_vec(), Some(row.encode().to_vec()));
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
     /// Rejects a client's write if users or roles have changed since it was authorized at auth revision `at`.
-    pub(super) fn check_allowed(&mut self, at: u64) -> Result<(), Stop> {
-        let gate = match self.learned.auth {
+    pub(super) fn check_auth_revision(&mut self, at: u64) -> Result<(), ApplyError> {
+        let gate = match self.caches.auth {
             Some(gate) => gate,
-            None => match self.view().get(Table::Members, &format::member_key(USERS))? {
-                Some(row) => AuthState::decode_gate(row).map_err(unreadable)?,
+            None => match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
+                Some(row) => AuthState::decode_header(row).map_err(unreadable)?,
                 None => (false, AuthState::default().revision),
             },
         };
-        self.learned.auth = Some(gate);
-        Ok(AuthState::check_gate(gate, at).map_err(Error::from)?)
+        self.caches.auth = Some(gate);
+        Ok(AuthState::check_revision(gate, at).map_err(Error::from)?)
     }
 
-    pub(super) fn change_auth(&mut self, change: &AuthChange) -> Result<Outcome, Stop> {
-        let mut state = match self.view().get(Table::Members, &format::member_key(USERS))? {
+    pub(super) fn change_auth(&mut self, change: &AuthChange) -> Result<Outcome, ApplyError> {
+        let mut state = match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
             Some(row) => AuthState::decode(row).map_err(unreadable)?,
             None => AuthState::default(),
         };
         if state.apply(change).map_err(Error::from)? {
             let row = state.encode();
             check_users_size(&row).map_err(Error::from)?;
-            self.set(Table::Members, format::member_key(USERS).to_vec(), Some(row.to_vec()));
-            self.learned.auth = Some((state.is_enabled, state.revision));
+            self.set(Table::Members, format::member_key(USERS_ROW).to_vec(), Some(row.to_vec()));
+            self.caches.auth = Some((state.is_enabled, state.revision));
         }
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
     /// Reads and decodes a row. Older versions did not store valid rows here, so an undecodable row counts as missing.
-    fn row<T, E>(&self, id: NodeId, decode: fn(&[u8]) -> Result<T, E>) -> Result<Option<T>, StoreError> {
+    fn read_row<T, E>(&self, id: NodeId, decode: fn(&[u8]) -> Result<T, E>) -> Result<Option<T>, StoreError> {
         let bytes = self.view().get(Table::Members, &format::member_key(id))?;
         Ok(bytes.and_then(|bytes| decode(bytes).ok()))
     }
@@ -139,7 +136,7 @@ fn unreadable(error: DecodeError) -> StoreError {
 impl Store {
     /// All rows, in the order of their ids. The cluster's own row comes first, with id 0.
     pub fn members(&self) -> Result<Vec<(NodeId, Bytes)>, StoreError> {
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Members, &[])?;
         let mut members = Vec::new();
         while let Some((id, info)) = rows.next()? {

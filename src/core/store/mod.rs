@@ -26,74 +26,72 @@
 //!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
 
-mod ahead;
 mod apply;
-mod applying;
+mod apply_entry;
 mod backend;
-mod check;
+mod caches;
+mod count_cache;
 mod defragment;
 mod delete;
 mod error;
 mod export;
 mod flush;
+mod force_new_cluster;
 mod format;
+mod gc;
 mod hash;
 mod history;
-mod hot;
 mod layer;
-mod learned;
 mod lmdb;
 mod lock;
 mod members;
+mod orphans;
 mod range;
 mod receive;
 mod record;
-mod refound;
-mod removal;
+mod row_cache;
 mod sorted;
 mod state;
-mod tally;
 mod transfer;
-// Compiled here because unit tests of both packages use it.
+mod validate;
+// Compiled here because the unit tests of several crates use it.
+mod partial_apply;
 #[cfg(feature = "testing")]
 #[path = "../../../tests/support/sim_backend.rs"]
 mod sim_backend;
 mod txn;
-mod unfinished;
 mod versions;
 mod view;
 mod walk;
 
 use std::{cell::RefCell, sync::Arc};
 
-pub use applying::Applying;
-pub use backend::{Backend, Inspect, Row, Rows, Snapshot, Table, Transaction, Usage, Work};
-pub use check::{check, check_compare, check_op, check_range, check_txn};
+pub use apply_entry::ApplyStatus;
+pub use backend::{Backend, CopyCheck, Row, Rows, Snapshot, Table, Transaction, TxnBody, Usage};
 pub use defragment::{DefragmentJob, DefragmentReport, Defragmented};
 pub use error::{ReadError, StoreError};
 pub use export::{ExportCursor, ExportSlice};
 pub use flush::{FlushJob, FlushReport};
-pub use hash::{HashAt, HashCursor};
+pub use gc::{PinId, TransferId};
+pub use hash::{HashCursor, RevisionHash};
 pub use history::HistorySlice;
 pub use lmdb::{Lmdb, LmdbOptions};
 pub use lock::FileLock;
-pub use range::{RangeCursor, RangeDone, RangeSlice, SliceLimits};
-pub use receive::{ReceiveEnd, ReceiveMark};
-pub use record::{Lease, Record, Records, RevRecord};
-pub use removal::{PinId, TransferId};
+pub use range::{RangeCursor, RangeSlice, RangeTotals, SliceLimits};
+pub use receive::{ReceiveMark, ReceiveResult};
+pub use record::{Lease, RecordBuffer, RecordRef, RevRecord};
 #[cfg(feature = "testing")]
-pub use sim_backend::{Fault, Twin};
+pub use sim_backend::{Fault, SimBackend};
 pub use transfer::{TransferBase, TransferSlice, TransferTail};
+pub use validate::{check, check_compare, check_op, check_range, check_txn};
 
-use self::{
-    ahead::Ahead,
-    layer::Pending,
-    learned::Learned,
-    removal::{Pins, Progress},
-    state::{AsOf, Meta, State},
-    unfinished::Unfinished,
-    view::View,
-};
+use self::caches::Caches;
+use self::gc::{GcProgress, Pins};
+use self::layer::PendingLayers;
+use self::orphans::OrphanRows;
+use self::partial_apply::PartialApply;
+use self::state::{AppliedState, Meta, StoreState};
+use self::view::View;
 use solder_base::types::{
     AlarmKind, Bugs, Bytes, ClusterId, EntryId, Error, LeaseId, Membership, NodeId, Revision, is_private,
 };
@@ -127,18 +125,18 @@ pub struct Store {
     backend: Arc<dyn Backend>,
     options: Options,
     /// Layers of changes that are not in the database yet.
-    pending: Pending,
+    pending: PendingLayers,
     /// The state after the last applied entry. `None`: never initialised.
-    state: Option<State>,
+    state: Option<StoreState>,
     /// The progress of the next entry, if it is partly applied on top of `state`.
-    unfinished: Option<Unfinished>,
+    partial_apply: Option<PartialApply>,
     /// Caches of the current rows. They match `state` unless an entry is partly applied.
-    learned: RefCell<Learned>,
+    caches: RefCell<Caches>,
     /// The state of the database after the last flush.
-    flushed: Option<AsOf>,
+    flushed: Option<AppliedState>,
     /// Rows left by an interrupted flush. Reads ignore them, and the next flush deletes them.
-    hidden: Option<Ahead>,
-    progress: Progress,
+    orphans: Option<OrphanRows>,
+    gc_progress: GcProgress,
     /// Reads at revisions below this may miss records that were removed, or are being removed.
     removed: Revision,
     pins: Pins,
@@ -146,9 +144,9 @@ pub struct Store {
     job: Option<Job>,
     /// The size of the database after the last job.
     usage: Usage,
-    mark: Option<ReceiveMark>,
+    receive_mark: Option<ReceiveMark>,
     /// Applying an entry failed, so the pending data may hold part of it.
-    broken: bool,
+    poisoned: bool,
 }
 
 impl Store {
@@ -159,19 +157,19 @@ impl Store {
         let mut store = Store {
             backend,
             options,
-            pending: Pending::default(),
+            pending: PendingLayers::default(),
             state: None,
-            unfinished: None,
-            learned: RefCell::default(),
+            partial_apply: None,
+            caches: RefCell::default(),
             flushed: None,
-            hidden: None,
-            progress: Progress::default(),
+            orphans: None,
+            gc_progress: GcProgress::default(),
             removed: Revision(-1),
             pins: Pins::default(),
             job: None,
             usage,
-            mark: None,
-            broken: false,
+            receive_mark: None,
+            poisoned: false,
         };
         store.load()?;
         Ok(store)
@@ -181,15 +179,16 @@ impl Store {
     fn load(&mut self) -> Result<(), StoreError> {
         let Meta { as_of, progress, mark } = Meta::load(&*self.backend)?;
         self.flushed.clone_from(&as_of);
-        let (state, unfinished) = as_of.map_or((None, None), |as_of| (Some(as_of.state), as_of.unfinished));
-        self.pending = Pending::default();
-        self.learned = RefCell::default();
+        let (state, partial_apply) =
+            as_of.map_or((None, None), |as_of| (Some(as_of.state), as_of.partial_apply));
+        self.pending = PendingLayers::default();
+        self.caches = RefCell::default();
         self.removed = state.as_ref().map_or(Revision(-1), |state| state.compacted);
         self.state = state;
-        self.unfinished = unfinished;
-        self.progress = progress;
-        self.mark = mark;
-        self.settle_ahead()?;
+        self.partial_apply = partial_apply;
+        self.gc_progress = progress;
+        self.receive_mark = mark;
+        self.recover_orphans()?;
         self.usage = self.backend.usage()?;
         Ok(())
     }
@@ -212,7 +211,7 @@ impl Store {
         members: &[(NodeId, Bytes)],
     ) -> Result<(), StoreError> {
         assert!(self.state.is_none(), "the store of {cluster} exists already: {:?}", self.state);
-        let as_of = AsOf { state: State::new(cluster, membership), unfinished: None };
+        let as_of = AppliedState { state: StoreState::new(cluster, membership), partial_apply: None };
         let usage = self.backend.usage()?;
         self.backend.write(&mut |txn| {
             state::put_layout(txn, &usage)?;
@@ -224,11 +223,11 @@ impl Store {
         self.load()
     }
 
-    fn state(&self) -> &State {
+    fn state(&self) -> &StoreState {
         self.state.as_ref().expect("the store has been initialised")
     }
 
-    fn flushed_as_of(&self) -> &AsOf {
+    fn flushed_as_of(&self) -> &AppliedState {
         self.flushed.as_ref().expect("the store has been initialised")
     }
 
@@ -288,13 +287,13 @@ impl Store {
 
     /// Reserves disk space for the pending data. On `Full`, the caller must propose the `NoSpace` alarm before it
     /// acknowledges anything else.
-    pub fn secure_room(&self) -> Result<(), StoreError> {
-        self.backend.secure()
+    pub fn reserve_space(&self) -> Result<(), StoreError> {
+        self.backend.reserve_space()
     }
 
-    /// Like `secure_room`, but also succeeds if the file has at least `bytes` of unused pages for a transaction.
-    pub fn secure_room_for(&self, bytes: u64) -> Result<(), StoreError> {
-        match self.backend.secure() {
+    /// Like `reserve_space`, but also succeeds if the file has at least `bytes` of unused pages for a transaction.
+    pub fn reserve_space_for(&self, bytes: u64) -> Result<(), StoreError> {
+        match self.backend.reserve_space() {
             Err(full @ StoreError::Full { .. }) => {
                 let Usage { file_bytes, used_bytes, .. } = self.backend.usage()?;
                 if file_bytes.saturating_sub(used_bytes) >= bytes { Ok(()) } else { Err(full) }
@@ -325,7 +324,7 @@ impl Store {
 
     /// A store that is catching up serves no reads.
     fn check_ready(&self) -> Result<(), Error> {
-        if self.mark.is_some() { Err(Error::NotReady) } else { Ok(()) }
+        if self.receive_mark.is_some() { Err(Error::NotReady) } else { Ok(()) }
     }
 
     /// Checks that a requested revision can be read. A revision of 0 or less means the current revision.
@@ -349,12 +348,12 @@ impl Store {
     }
 
     pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, StoreError> {
-        self.view(&*self.base()?).lease(id)
+        self.view(&*self.db_snapshot()?).lease(id)
     }
 
     /// All leases, in the order of their ids. There are at most `limits::LEASES_MAX`.
     pub fn leases(&self) -> Result<Vec<(LeaseId, Lease)>, StoreError> {
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Leases, &[])?;
         let mut leases = Vec::with_capacity(self.state().leases as usize);
         while let Some((id, lease)) = rows.next()? {
@@ -370,7 +369,7 @@ impl Store {
         after: Option<&[u8]>,
         rows: usize,
     ) -> Result<Vec<Bytes>, StoreError> {
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let keys = self.view(&*snapshot).lease_keys(id, after, rows)?;
         Ok(keys.into_iter().map(Bytes::from).collect())
     }

@@ -10,18 +10,16 @@
 use std::cell::RefMut;
 
 use solder_base::types::{
-    Error, KeyRange, KeyRev, RangeAt, RangeEnd, RangeRequest, Seen, SortOrder, SortTarget,
+    Error, KeyRange, KeyRev, RangeAt, RangeEnd, RangeRequest, SortOrder, SortTarget, VisibleRange,
 };
 
-use super::{
-    ReadError, Record, Records, RevRecord, Store, StoreError, check_range, format,
-    hot::{Block, Filling},
-    learned::Learned,
-    sorted::Sorted,
-    tally::Tally,
-    view::{Found, View},
-    walk::{self, Bounds, Walk},
-};
+use super::caches::Caches;
+use super::count_cache::CountCache;
+use super::row_cache::{BlockBuilder, CacheBlock};
+use super::sorted::SortState;
+use super::view::{KeyVersion, View};
+use super::walk::{self, Bounds, KeyWalk};
+use super::{ReadError, RecordBuffer, RecordRef, RevRecord, Store, StoreError, check_range, format};
 
 /// The size limits of one slice. A slice always makes progress by at least one row, however large that row is.
 #[derive(Clone, Copy, Debug)]
@@ -36,31 +34,31 @@ pub struct SliceLimits {
 #[derive(Clone)]
 pub struct RangeCursor {
     range: RangeAt,
-    totals: RangeDone,
-    order: Order,
+    totals: RangeTotals,
+    order: ScanMode,
     /// The second part of a range that the private keys split in two. It is read after the first part.
     second: Option<KeyRange>,
 }
 
 #[derive(Clone)]
-enum Order {
+enum ScanMode {
     /// A single key, which needs no walk.
     Single,
     Count(Bounds),
     Ascending(Bounds, u64),
     Descending(Bounds, u64),
-    Sorted(Box<Sorted>),
+    Sorted(Box<SortState>),
 }
 
 pub struct RangeSlice {
-    pub rows: Records,
+    pub rows: RecordBuffer,
     /// Set with the last slice.
-    pub end: Option<RangeDone>,
+    pub end: Option<RangeTotals>,
 }
 
 /// Totals of a range, known once it was read to its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RangeDone {
+pub struct RangeTotals {
     /// The number of keys in the range, ignoring the limit and filters.
     pub count: u64,
     /// The range has more rows than the limit.
@@ -69,45 +67,45 @@ pub struct RangeDone {
 
 impl RangeCursor {
     pub fn new(range: RangeAt) -> RangeCursor {
-        RangeCursor::of_parts(range, None)
+        RangeCursor::from_parts(range, None)
     }
 
     /// Creates a cursor for a client's read. It skips the private keys as if they did not exist.
     ///
     /// Errors: `PrivateKeys` if the range has only private keys.
-    pub fn of_client(mut range: RangeAt) -> Result<RangeCursor, Error> {
-        let is_down =
+    pub fn for_client(mut range: RangeAt) -> Result<RangeCursor, Error> {
+        let is_descending =
             range.request.sort_order == SortOrder::Descend && range.request.sort_target == SortTarget::Key;
-        let second = match range.request.range.seen()? {
-            Seen::Whole => None,
-            Seen::Part(part) => {
+        let second = match range.request.range.visible()? {
+            VisibleRange::All => None,
+            VisibleRange::Trimmed(part) => {
                 range.request.range = part;
                 None
             }
-            Seen::Parts(low, high) => {
-                let (first, second) = if is_down { (high, low) } else { (low, high) };
+            VisibleRange::Split(low, high) => {
+                let (first, second) = if is_descending { (high, low) } else { (low, high) };
                 range.request.range = first;
                 Some(second)
             }
         };
-        Ok(RangeCursor::of_parts(range, second))
+        Ok(RangeCursor::from_parts(range, second))
     }
 
-    fn of_parts(range: RangeAt, second: Option<KeyRange>) -> RangeCursor {
+    fn from_parts(range: RangeAt, second: Option<KeyRange>) -> RangeCursor {
         let request = &range.request;
-        let bounds = || Bounds::of(&request.range);
+        let bounds = || Bounds::from_range(&request.range);
         let order = match (request.sort_order, request.sort_target) {
-            _ if request.count_only => Order::Count(bounds()),
-            (_, SortTarget::Key) if request.range.end() == RangeEnd::Single => Order::Single,
-            (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => Order::Ascending(bounds(), 0),
-            (SortOrder::Descend, SortTarget::Key) => Order::Descending(bounds(), 0),
+            _ if request.count_only => ScanMode::Count(bounds()),
+            (_, SortTarget::Key) if request.range.end() == RangeEnd::Single => ScanMode::Single,
+            (SortOrder::None | SortOrder::Ascend, SortTarget::Key) => ScanMode::Ascending(bounds(), 0),
+            (SortOrder::Descend, SortTarget::Key) => ScanMode::Descending(bounds(), 0),
             // Each sorting pass covers both parts of the range.
             _ => {
-                let order = Order::Sorted(Box::new(Sorted::new(request, second)));
-                return RangeCursor { range, totals: RangeDone::default(), order, second: None };
+                let order = ScanMode::Sorted(Box::new(SortState::new(request, second)));
+                return RangeCursor { range, totals: RangeTotals::default(), order, second: None };
             }
         };
-        RangeCursor { range, totals: RangeDone::default(), order, second }
+        RangeCursor { range, totals: RangeTotals::default(), order, second }
     }
 
     /// The position in history that this cursor reads. The caller should pin its revision.
@@ -116,14 +114,14 @@ impl RangeCursor {
     }
 }
 
-impl Order {
+impl ScanMode {
     /// Continues with another part of the range.
-    fn begin(&mut self, range: &KeyRange) {
+    fn restart(&mut self, range: &KeyRange) {
         match self {
-            Order::Count(bounds) | Order::Ascending(bounds, _) | Order::Descending(bounds, _) => {
-                *bounds = Bounds::of(range);
+            ScanMode::Count(bounds) | ScanMode::Ascending(bounds, _) | ScanMode::Descending(bounds, _) => {
+                *bounds = Bounds::from_range(range);
             }
-            Order::Single | Order::Sorted(_) => {
+            ScanMode::Single | ScanMode::Sorted(_) => {
                 unreachable!("one key has one part, and what is sorted is sorted as a whole")
             }
         }
@@ -131,7 +129,7 @@ impl Order {
 }
 
 /// Returns whether a row passes the request's revision filters.
-pub(super) fn passes_filters(request: &RangeRequest, found: &Found) -> bool {
+pub(super) fn passes_filters(request: &RangeRequest, found: &KeyVersion) -> bool {
     let (create, modified) = (found.version.create, found.rev.main);
     (request.min_mod_revision.0 == 0 || modified >= request.min_mod_revision)
         && (request.max_mod_revision.0 == 0 || modified <= request.max_mod_revision)
@@ -154,17 +152,17 @@ impl Store {
     /// Errors: `Compacted` if the revision was not pinned and has been removed meanwhile; `NotReady`, like all reads.
     pub fn range(&self, cursor: &mut RangeCursor, limits: SliceLimits) -> Result<RangeSlice, ReadError> {
         self.check_removed(cursor.range.at.main)?;
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let RangeCursor { range: RangeAt { request, at }, totals, order, second } = cursor;
-        let is_newest = at.main >= self.revision() && at.sub == u32::MAX && self.unfinished.is_none();
-        let learned = is_newest.then(|| self.learned.borrow_mut());
-        let (rows, bytes, looked) = (Records::default(), 0, 0);
-        let mut slice = Slice { view, request, at: *at, limits, totals, learned, rows, bytes, looked };
-        let mut ended = slice.go_on(order)?;
+        let is_newest = at.main >= self.revision() && at.sub == u32::MAX && self.partial_apply.is_none();
+        let caches = is_newest.then(|| self.caches.borrow_mut());
+        let (rows, bytes, examined) = (RecordBuffer::default(), 0, 0);
+        let mut slice = SliceReader { view, request, at: *at, limits, totals, caches, rows, bytes, examined };
+        let mut ended = slice.advance(order)?;
         if ended && let Some(second) = second.take() {
-            order.begin(&second);
-            ended = slice.go_on(order)?;
+            order.restart(&second);
+            ended = slice.advance(order)?;
         }
         let end = ended.then_some(*slice.totals);
         Ok(RangeSlice { rows: slice.rows, end })
@@ -173,16 +171,16 @@ impl Store {
     /// Returns the version of a key at position `at`, or `None` if the key does not exist there.
     pub fn get(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         self.check_not_compacted(at.main)?;
-        self.get_kept(key, at)
+        self.get_pinned(key, at)
     }
 
     /// Like `get`, but for a reader that has pinned the revision. It works even if the revision has since been
     /// compacted.
     ///
     /// Errors: `Compacted` if the revision was not pinned and has been removed.
-    pub fn get_kept(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
+    pub fn get_pinned(&self, key: &[u8], at: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         self.check_removed(at.main)?;
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let found = view.live_at(key, at)?;
         Ok(found.map(|found| view.record_of(&found)).transpose()?.map(RevRecord::from))
@@ -191,28 +189,28 @@ impl Store {
     /// Returns the record at exactly `rev`, which may be a tombstone. Returns `None` if it was compacted away.
     pub fn record(&self, rev: KeyRev) -> Result<Option<RevRecord>, ReadError> {
         self.check_ready()?;
-        Ok(self.view(&*self.base()?).record(rev)?.map(RevRecord::from))
+        Ok(self.view(&*self.db_snapshot()?).record(rev)?.map(RevRecord::from))
     }
 }
 
-/// The part of the key space whose key count a walk can add to the `Tally`. It extends from `from` to the next
+/// The part of the key space whose key count a walk can add to the `CountCache`. It extends from `from` to the next
 /// boundary, or to a new boundary that the walk sets.
-struct Stretch {
+struct CountSegment {
     from: Vec<u8>,
     /// The next boundary.
     end: Vec<u8>,
     /// `from` is a boundary, so the count up to the next boundary can be cached.
-    is_whole: bool,
+    starts_at_boundary: bool,
     /// A boundary is set after this many keys.
     keys_max: u32,
 }
 
-impl Stretch {
-    fn at(tally: &Tally, bounds: &Bounds) -> Stretch {
+impl CountSegment {
+    fn at(counts: &CountCache, bounds: &Bounds) -> CountSegment {
         let from = bounds.from().to_vec();
-        let end = tally.boundary_after(&from).to_vec();
-        let keys_max = if tally.is_known_around(&from) { u32::MAX } else { tally.stride() };
-        Stretch { is_whole: tally.is_boundary(&from), from, end, keys_max }
+        let end = counts.boundary_after(&from).to_vec();
+        let keys_max = if counts.is_counted(&from) { u32::MAX } else { counts.stride() };
+        CountSegment { starts_at_boundary: counts.is_boundary(&from), from, end, keys_max }
     }
 
     /// Returns the end of the segment if the walk has reached it at key `prefix`, having counted `count` keys.
@@ -224,141 +222,146 @@ impl Stretch {
         }
     }
 
-    fn learn(&self, tally: &mut Tally, stop: &[u8], count: u32) {
+    fn cache_count(&self, counts: &mut CountCache, stop: &[u8], count: u32) {
         let is_split = count >= self.keys_max && stop < &self.end[..];
         if is_split {
-            tally.split(stop);
+            counts.split(stop);
         }
         // `split` may have cleared all boundaries to stay within its memory limit.
-        if self.is_whole && (is_split || stop == &self.end[..]) && tally.is_boundary(&self.from) {
-            tally.learn(&self.from, count);
+        if self.starts_at_boundary && (is_split || stop == &self.end[..]) && counts.is_boundary(&self.from) {
+            counts.set_count(&self.from, count);
         }
     }
 }
 
 /// The state for reading one slice of a range.
-pub(super) struct Slice<'a> {
+pub(super) struct SliceReader<'a> {
     pub(super) view: View<'a>,
     pub(super) request: &'a RangeRequest,
     pub(super) at: KeyRev,
     pub(super) limits: SliceLimits,
-    pub(super) totals: &'a mut RangeDone,
+    pub(super) totals: &'a mut RangeTotals,
     /// The caches. They are only used for reads of the current revision.
-    learned: Option<RefMut<'a, Learned>>,
-    pub(super) rows: Records,
+    caches: Option<RefMut<'a, Caches>>,
+    pub(super) rows: RecordBuffer,
     pub(super) bytes: u64,
     /// The number of keys examined so far.
-    looked: u32,
+    examined: u32,
 }
 
 /// Space is reserved for this many rows of a range without a limit.
 const EXPECTED_ROWS: u64 = 16;
 
-impl Slice<'_> {
-    fn go_on(&mut self, order: &mut Order) -> Result<bool, StoreError> {
+impl SliceReader<'_> {
+    fn advance(&mut self, order: &mut ScanMode) -> Result<bool, StoreError> {
         match order {
-            Order::Single => self.single(),
-            Order::Count(bounds) => self.count(bounds),
-            Order::Ascending(bounds, given) => self.ascending(bounds, given),
-            Order::Descending(bounds, given) => self.descending(bounds, given),
-            Order::Sorted(sorted) => self.sorted(sorted),
+            ScanMode::Single => self.single(),
+            ScanMode::Count(bounds) => self.count(bounds),
+            ScanMode::Ascending(bounds, returned) => self.ascending(bounds, returned),
+            ScanMode::Descending(bounds, returned) => self.descending(bounds, returned),
+            ScanMode::Sorted(sorted) => self.sorted(sorted),
         }
     }
 
-    /// Reads a single key. Like the other methods that `go_on` calls, it returns true when the range is finished.
+    /// Reads a single key. Like the other methods that `advance` calls, it returns true when the range is finished.
     fn single(&mut self) -> Result<bool, StoreError> {
         let prefix = format::key_prefix(&self.request.range.key);
         let prefix_len = prefix.len();
         let from = format::with_rev(prefix, self.at);
         let found = self.view.newest_from(&from, prefix_len, self.at)?;
         if let Some(found) = found.filter(|found| !found.version.tombstone) {
-            self.take(&from[..prefix_len], &found, &mut 0)?;
+            self.visit(&from[..prefix_len], &found, &mut 0)?;
         }
         Ok(true)
     }
 
-    fn ascending(&mut self, bounds: &mut Bounds, given: &mut u64) -> Result<bool, StoreError> {
+    fn ascending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
         // Only the start of a range is worth caching. A client that reads further reads everything, and only once.
-        let keeps = *given == 0 && !self.request.keys_only && !self.request.has_filters();
+        let fills_cache = *returned == 0 && !self.request.keys_only && !self.request.has_filters();
         while !self.totals.more {
             if bounds.from() >= bounds.until() {
                 return Ok(true);
             }
-            if !self.has_room() {
+            if !self.has_budget() {
                 return Ok(false);
             }
-            match self.learned.as_ref().and_then(|learned| learned.hot.at(bounds.from())) {
-                Some(block) => self.take_block(&block, bounds, given),
-                None => self.take_stretch(bounds, given, keeps)?,
+            match self.caches.as_ref().and_then(|caches| caches.rows.block_at(bounds.from())) {
+                Some(block) => self.read_cached(&block, bounds, returned),
+                None => self.read_uncached(bounds, returned, fills_cache)?,
             }
         }
         self.count(bounds)
     }
 
     /// Takes rows from a cached block until the block ends, the request's limit is reached, or the slice is full.
-    fn take_block(&mut self, block: &Block, bounds: &mut Bounds, given: &mut u64) {
+    fn read_cached(&mut self, block: &CacheBlock, bounds: &mut Bounds, returned: &mut u64) {
         let mut end = block.end().min(bounds.until()).to_vec();
         for row in block.between(bounds.from(), bounds.until()) {
-            self.looked += 1;
-            let found = Found::of(&row);
-            if self.admits(&found, given) {
-                let answered = if self.request.keys_only { found.without_value(row.key) } else { row };
-                self.push(&answered);
+            self.examined += 1;
+            let found = KeyVersion::from_record(&row);
+            if self.count_and_filter(&found, returned) {
+                let output = if self.request.keys_only { found.without_value(row.key) } else { row };
+                self.push(&output);
             }
-            if self.totals.more || !self.has_room() {
-                end = format::behind(&format::key_prefix(row.key));
+            if self.totals.more || !self.has_budget() {
+                end = format::after_prefix(&format::key_prefix(row.key));
                 break;
             }
         }
-        bounds.at_boundary(&end);
+        bounds.start_at(&end);
     }
 
     /// Reads uncached rows until the next cached block starts, the request's limit is reached, or the slice is full.
-    fn take_stretch(&mut self, bounds: &mut Bounds, given: &mut u64, keeps: bool) -> Result<(), StoreError> {
+    fn read_uncached(
+        &mut self,
+        bounds: &mut Bounds,
+        returned: &mut u64,
+        fills_cache: bool,
+    ) -> Result<(), StoreError> {
         let start = bounds.from().to_vec();
-        let block = self.learned.as_ref().and_then(|learned| learned.hot.next_start(&start));
+        let block = self.caches.as_ref().and_then(|caches| caches.rows.next_start(&start));
         let until = block.map_or(bounds.until(), |start| start.min(bounds.until())).to_vec();
-        let mut filling = (keeps && self.learned.is_some()).then(|| Filling::from(&start));
-        let mut walk = Walk::new(self.view, &bounds.up_to(&until), self.at)?;
+        let mut builder = (fills_cache && self.caches.is_some()).then(|| BlockBuilder::starting_at(&start));
+        let mut walk = KeyWalk::new(self.view, &bounds.up_to(&until), self.at)?;
         let mut end = start;
-        while !self.totals.more && self.has_room() {
+        while !self.totals.more && self.has_budget() {
             let Some(found) = walk.next()? else {
-                bounds.at_boundary(&until);
+                bounds.start_at(&until);
                 end = until;
                 break;
             };
-            self.looked += 1;
-            bounds.after(walk.prefix());
-            if self.admits(&found, given) {
-                match (&mut filling, &mut self.learned) {
-                    (Some(filling), Some(learned)) => {
+            self.examined += 1;
+            bounds.start_after(walk.prefix());
+            if self.count_and_filter(&found, returned) {
+                match (&mut builder, &mut self.caches) {
+                    (Some(builder), Some(caches)) => {
                         let row = self.view.record_of(&found)?;
-                        filling.row(&mut learned.hot, walk.prefix(), &row);
+                        builder.push(&mut caches.rows, walk.prefix(), &row);
                         self.push(&row);
                     }
-                    _ => self.answer(walk.prefix(), &found)?,
+                    _ => self.emit(walk.prefix(), &found)?,
                 }
                 end.clear();
                 end.extend_from_slice(bounds.from());
             }
         }
-        if let (Some(filling), Some(learned)) = (&mut filling, &mut self.learned) {
-            filling.end(&mut learned.hot, &end);
+        if let (Some(builder), Some(caches)) = (&mut builder, &mut self.caches) {
+            builder.finish(&mut caches.rows, &end);
         }
         Ok(())
     }
 
-    fn has_room(&self) -> bool {
-        self.looked < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
+    fn has_budget(&self) -> bool {
+        self.examined < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
     }
 
     /// Counts the remaining keys without returning them.
     fn count(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
         while bounds.from() < bounds.until() {
-            if let Some((end, count)) = self.counted(bounds) {
+            if let Some((end, count)) = self.cached_count(bounds) {
                 self.totals.count += count;
-                bounds.at_boundary(&end);
-            } else if !self.walk_a_stretch(bounds)? {
+                bounds.start_at(&end);
+            } else if !self.count_segment(bounds)? {
                 return Ok(false);
             }
         }
@@ -367,73 +370,73 @@ impl Slice<'_> {
 
     /// Counts keys from the start of `bounds` using only the caches. Returns the end position and the count. The result
     /// covers either whole segments, or the part of one segment whose rows are cached.
-    fn counted(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
-        let Learned { tally, hot, .. } = self.learned.as_deref()?;
+    fn cached_count(&self, bounds: &Bounds) -> Option<(Vec<u8>, u64)> {
+        let Caches { counts, rows, .. } = self.caches.as_deref()?;
         let (from, until) = (bounds.from(), bounds.until());
-        if let Some((end, count)) = tally.known(from, until) {
+        if let Some((end, count)) = counts.cached_count(from, until) {
             return Some((end.to_vec(), count));
         }
-        if !tally.is_known_around(from) {
+        if !counts.is_counted(from) {
             return None;
         }
-        let block = hot.at(from)?;
-        let end = block.end().min(until).min(tally.boundary_after(from));
+        let block = rows.block_at(from)?;
+        let end = block.end().min(until).min(counts.boundary_after(from));
         Some((end.to_vec(), block.between(from, end).count() as u64))
     }
 
     /// Counts keys up to the next boundary, or sets a new boundary. Returns false if the slice is full.
-    fn walk_a_stretch(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
-        let stretch = self.learned.as_deref().map(|learned| Stretch::at(&learned.tally, bounds));
-        let mut walk = Walk::new(self.view, bounds, self.at)?;
+    fn count_segment(&mut self, bounds: &mut Bounds) -> Result<bool, StoreError> {
+        let segment = self.caches.as_deref().map(|caches| CountSegment::at(&caches.counts, bounds));
+        let mut walk = KeyWalk::new(self.view, bounds, self.at)?;
         let mut count = 0;
-        while self.has_room() {
+        while self.has_budget() {
             let stop = match walk.next()? {
                 None => Some(bounds.until().to_vec()),
-                Some(_) => stretch.as_ref().and_then(|stretch| stretch.stop(walk.prefix(), count)),
+                Some(_) => segment.as_ref().and_then(|segment| segment.stop(walk.prefix(), count)),
             };
             if let Some(stop) = stop {
-                if let (Some(stretch), Some(learned)) = (&stretch, &mut self.learned) {
-                    stretch.learn(&mut learned.tally, &stop, count);
+                if let (Some(segment), Some(caches)) = (&segment, &mut self.caches) {
+                    segment.cache_count(&mut caches.counts, &stop, count);
                 }
-                bounds.at_boundary(&stop);
+                bounds.start_at(&stop);
                 return Ok(true);
             }
-            bounds.after(walk.prefix());
+            bounds.start_after(walk.prefix());
             count += 1;
             self.totals.count += 1;
-            self.looked += 1;
+            self.examined += 1;
         }
         Ok(false)
     }
 
-    fn descending(&mut self, bounds: &mut Bounds, given: &mut u64) -> Result<bool, StoreError> {
-        while self.has_room() {
+    fn descending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
+        while self.has_budget() {
             if self.totals.more {
                 return self.count(bounds);
             }
-            let Some(found) = walk::last(&self.view, bounds, self.at)? else { return Ok(true) };
-            self.looked += 1;
-            self.take(bounds.until(), &found, given)?;
+            let Some(found) = walk::last_key(&self.view, bounds, self.at)? else { return Ok(true) };
+            self.examined += 1;
+            self.visit(bounds.until(), &found, returned)?;
         }
         Ok(false)
     }
 
-    fn take(&mut self, prefix: &[u8], found: &Found, given: &mut u64) -> Result<(), StoreError> {
-        if self.admits(found, given) { self.answer(prefix, found) } else { Ok(()) }
+    fn visit(&mut self, prefix: &[u8], found: &KeyVersion, returned: &mut u64) -> Result<(), StoreError> {
+        if self.count_and_filter(found, returned) { self.emit(prefix, found) } else { Ok(()) }
     }
 
     /// Counts one more key, and returns whether it belongs in the response.
-    fn admits(&mut self, found: &Found, given: &mut u64) -> bool {
+    fn count_and_filter(&mut self, found: &KeyVersion, returned: &mut u64) -> bool {
         self.totals.count += 1;
         if self.totals.more || !passes_filters(&self.request, found) {
             return false;
         }
-        self.totals.more = self.request.rows_max().is_some_and(|max| *given == max);
-        *given += u64::from(!self.totals.more);
+        self.totals.more = self.request.rows_max().is_some_and(|max| *returned == max);
+        *returned += u64::from(!self.totals.more);
         !self.totals.more
     }
 
-    pub(super) fn answer(&mut self, prefix: &[u8], found: &Found) -> Result<(), StoreError> {
+    pub(super) fn emit(&mut self, prefix: &[u8], found: &KeyVersion) -> Result<(), StoreError> {
         if self.request.keys_only {
             self.push(&found.without_value(&format::decode_prefix(prefix)?));
         } else {
@@ -442,7 +445,7 @@ impl Slice<'_> {
         Ok(())
     }
 
-    fn push(&mut self, row: &Record<'_>) {
+    fn push(&mut self, row: &RecordRef<'_>) {
         let weight_bytes = row.weight_bytes();
         self.bytes += weight_bytes;
         // The rows of a range tend to have similar sizes.
@@ -450,7 +453,7 @@ impl Slice<'_> {
             RangeEnd::Single => 0,
             _ => self.request.rows_max().unwrap_or(EXPECTED_ROWS).saturating_sub(self.rows.len() as u64 + 1),
         };
-        let room = self.limits.bytes.saturating_sub(self.bytes) / weight_bytes;
-        self.rows.push(row, expected.min(room) as usize);
+        let rows_left = self.limits.bytes.saturating_sub(self.bytes) / weight_bytes;
+        self.rows.push(row, expected.min(rows_left) as usize);
     }
 }

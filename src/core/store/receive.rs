@@ -18,12 +18,12 @@
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, LeaseId};
 
+use super::gc::GcProgress;
+use super::state::{self, AppliedState, StoreState};
+use super::versions::{VersionWriter, Versions};
+use super::view::KeyVersion;
 use super::{
     RevRecord, Store, StoreError, Table, Transaction, TransferBase, TransferSlice, TransferTail, format,
-    removal::Progress,
-    state::{self, AsOf, State},
-    versions::{Adding, Versions},
-    view::Found,
 };
 
 /// The progress of an incoming transfer. It is stored in the database while the store catches up.
@@ -40,7 +40,7 @@ pub struct ReceiveMark {
 
 /// The result of a transfer's last step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReceiveEnd {
+pub enum ReceiveResult {
     /// The store is complete, as of the tail's entry.
     Done,
     /// The sender has not applied as much as this store has received. Ask it for a tail again later.
@@ -48,13 +48,13 @@ pub enum ReceiveEnd {
     /// Records before the tail are missing. Ask for slices from the cursor on.
     SliceMissing,
     /// The tail is invalid and was ignored.
-    Unsound,
+    Invalid,
 }
 
 impl Store {
     /// Set while this store is catching up.
     pub fn receive_mark(&self) -> Option<ReceiveMark> {
-        self.mark
+        self.receive_mark
     }
 
     /// Starts or resumes a transfer from a sender with the given base, and returns the cursor to send from.
@@ -64,23 +64,23 @@ impl Store {
     /// flush or defragmentation job may be running.
     pub fn receive_begin(&mut self, sender: TransferBase) -> Result<KeyRev, StoreError> {
         assert_eq!(self.job, None, "a transfer began during a job");
-        self.remove_ahead()?;
-        let before = self.mark.unwrap_or(ReceiveMark {
+        self.remove_orphans()?;
+        let before = self.receive_mark.unwrap_or(ReceiveMark {
             cursor: self.flushed_as_of().last_change(),
             base: TransferBase { applied: self.flushed(), ..self.transfer_base() },
             committed: self.flushed_as_of().last(),
         });
-        let committed = further(before.committed, sender.applied);
-        let whole = sender.reach <= before.cursor.next();
-        let resumes = self.mark.is_some() && sender.reach <= before.base.done;
-        let mark = if whole || resumes {
+        let committed = later_entry(before.committed, sender.applied);
+        let can_extend = sender.reach <= before.cursor.next();
+        let resumes = self.receive_mark.is_some() && sender.reach <= before.base.done;
+        let mark = if can_extend || resumes {
             let done = before.base.done.min(sender.done);
             let reach = before.base.reach.max(sender.reach);
             ReceiveMark { base: TransferBase { done, reach, ..before.base }, committed, ..before }
         } else {
             ReceiveMark { cursor: KeyRev::default(), base: sender, committed }
         };
-        let wipe = !(whole || resumes);
+        let wipe = !(can_extend || resumes);
         self.backend.write(&mut |txn| {
             state::raise_format(txn)?;
             state::put_mark(txn, Some(&mark))?;
@@ -99,39 +99,40 @@ impl Store {
     /// slice is ignored if it is invalid, or if it starts after the cursor because an earlier slice was lost. Do not
     /// call this after the transfer has finished.
     pub fn receive_slice(&mut self, slice: &TransferSlice) -> Result<KeyRev, StoreError> {
-        let before = self.mark.unwrap_or_else(|| panic!("a slice up to {} without a beginning", slice.next));
-        if slice.after > before.cursor || !slice.is_sound() {
+        let before =
+            self.receive_mark.unwrap_or_else(|| panic!("a slice up to {} without a beginning", slice.next));
+        if slice.after > before.cursor || !slice.is_valid() {
             return Ok(before.cursor);
         }
         let mut mark = before;
         self.backend.write(&mut |txn| {
-            mark = ReceiveMark { committed: further(before.committed, slice.applied), ..before };
+            mark = ReceiveMark { committed: later_entry(before.committed, slice.applied), ..before };
             for record in &slice.records {
                 if record.rev > mark.cursor {
-                    keep(txn, record)?;
+                    insert_record(txn, record)?;
                     mark.cursor = record.rev;
                 }
             }
             state::put_mark(txn, Some(&mark))
         })?;
-        self.mark = Some(mark);
+        self.receive_mark = Some(mark);
         Ok(mark.cursor)
     }
 
     /// Stores the tail. On success the store is complete, as of the tail's entry.
-    pub fn receive_finish(&mut self, tail: &TransferTail) -> Result<ReceiveEnd, StoreError> {
-        let mark = self.mark.unwrap_or_else(|| panic!("a tail at {} without a beginning", tail.at));
-        if !tail.is_sound() {
-            return Ok(ReceiveEnd::Unsound);
+    pub fn receive_finish(&mut self, tail: &TransferTail) -> Result<ReceiveResult, StoreError> {
+        let mark = self.receive_mark.unwrap_or_else(|| panic!("a tail at {} without a beginning", tail.at));
+        if !tail.is_valid() {
+            return Ok(ReceiveResult::Invalid);
         }
         if self.is_ahead_of(tail, &mark) {
-            return Ok(ReceiveEnd::SenderBehind);
+            return Ok(ReceiveResult::SenderBehind);
         }
         if mark.cursor < tail.last {
-            return Ok(ReceiveEnd::SliceMissing);
+            return Ok(ReceiveResult::SliceMissing);
         }
-        let progress = Progress::received(mark.base.done, mark.base.reach);
-        let as_of = AsOf { state: state_of(tail), unfinished: None };
+        let progress = GcProgress::received(mark.base.done, mark.base.reach);
+        let as_of = AppliedState { state: state_of(tail), partial_apply: None };
         self.backend.write(&mut |txn| {
             replace_small_tables(txn, tail)?;
             state::put_as_of(txn, &as_of)?;
@@ -139,7 +140,7 @@ impl Store {
             state::put_mark(txn, None)
         })?;
         self.load()?;
-        Ok(ReceiveEnd::Done)
+        Ok(ReceiveResult::Done)
     }
 
     /// Returns whether this store has anything that the sender has not applied yet: entries, records, or a compaction
@@ -148,33 +149,33 @@ impl Store {
         let reach = mark.base.reach;
         // A store that does not know its cluster yet accepts the tail, even if the sender has not applied anything
         // either.
-        let is_news = tail.at.index > self.flushed().index || self.membership().is_blank();
-        !is_news
+        let is_newer = tail.at.index > self.flushed().index || self.membership().is_unknown();
+        !is_newer
             || tail.revision < mark.cursor.main
             || (reach > KeyRev::default() && tail.compacted < reach.main)
     }
 }
 
-fn further(a: EntryId, b: EntryId) -> EntryId {
+fn later_entry(a: EntryId, b: EntryId) -> EntryId {
     if a.index < b.index { b } else { a }
 }
 
 /// Adds a record to all tables. Records arrive in order, so any existing records of the same key are older.
-fn keep(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
+fn insert_record(txn: &mut dyn Transaction, record: &RevRecord) -> Result<(), StoreError> {
     let RevRecord { rev, key, value, .. } = record;
-    let version = Found::of(&record.as_record()).version;
-    let held_before = newest_lease(txn, key)?;
-    if held_before != version.lease {
-        if !held_before.is_none() {
-            txn.delete(Table::LeaseKeys, &format::held_key(held_before, key))?;
+    let version = KeyVersion::from_record(&record.as_record()).version;
+    let old_lease = newest_lease(txn, key)?;
+    if old_lease != version.lease {
+        if !old_lease.is_none() {
+            txn.delete(Table::LeaseKeys, &format::lease_keys_row(old_lease, key))?;
         }
         if !version.lease.is_none() {
-            txn.put(Table::LeaseKeys, &format::held_key(version.lease, key), &[])?;
+            txn.put(Table::LeaseKeys, &format::lease_keys_row(version.lease, key), &[])?;
         }
     }
-    let mut adding = Adding::default();
-    adding.add(txn, &format::version_key(key, *rev), &format::encode_version(&version))?;
-    adding.end(txn)?;
+    let mut writer = VersionWriter::default();
+    writer.add(txn, &format::version_key(key, *rev), &format::encode_version(&version))?;
+    writer.finish(txn)?;
     txn.put(Table::Revs, &format::rev_key(*rev), &format::encode_record(*rev, &version, key, value))
 }
 
@@ -184,14 +185,14 @@ fn newest_lease(txn: &dyn Transaction, key: &[u8]) -> Result<LeaseId, StoreError
     match txn.seek(Table::Keys, &prefix)? {
         Some((row, versions)) if row.starts_with(&prefix) => {
             let first = format::decode_version_rev(row, prefix.len())?;
-            Ok(Versions::of(first, versions)?.newest().version.lease)
+            Ok(Versions::parse(first, versions)?.newest().version.lease)
         }
         _ => Ok(LeaseId::NONE),
     }
 }
 
-fn state_of(tail: &TransferTail) -> State {
-    State {
+fn state_of(tail: &TransferTail) -> StoreState {
+    StoreState {
         cluster: tail.cluster,
         applied: tail.at,
         revision: tail.revision,

@@ -18,7 +18,7 @@ pub struct RevRecord {
 
 /// A `RevRecord` with borrowed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Record<'a> {
+pub struct RecordRef<'a> {
     pub rev: KeyRev,
     pub key: &'a [u8],
     pub value: &'a [u8],
@@ -34,13 +34,13 @@ impl RevRecord {
         self.as_record().weight_bytes()
     }
 
-    pub fn as_record(&self) -> Record<'_> {
+    pub fn as_record(&self) -> RecordRef<'_> {
         let RevRecord { rev, ref key, ref value, create, version, lease, tombstone } = *self;
-        Record { rev, key, value, create, version, lease, tombstone }
+        RecordRef { rev, key, value, create, version, lease, tombstone }
     }
 }
 
-impl Record<'_> {
+impl RecordRef<'_> {
     /// The size that counts against byte limits: key, value and a fixed overhead.
     pub fn weight_bytes(&self) -> u64 {
         const OVERHEAD_BYTES: u64 = 96;
@@ -48,9 +48,9 @@ impl Record<'_> {
     }
 }
 
-impl From<Record<'_>> for RevRecord {
-    fn from(record: Record<'_>) -> RevRecord {
-        let Record { rev, key, value, create, version, lease, tombstone } = record;
+impl From<RecordRef<'_>> for RevRecord {
+    fn from(record: RecordRef<'_>) -> RevRecord {
+        let RecordRef { rev, key, value, create, version, lease, tombstone } = record;
         RevRecord { rev, key: key.into(), value: value.into(), create, version, lease, tombstone }
     }
 }
@@ -58,14 +58,14 @@ impl From<Record<'_>> for RevRecord {
 /// A list of records, packed into two allocations regardless of its length. This matters because a different thread
 /// frees it.
 #[derive(Clone, Debug, Default)]
-pub struct Records {
-    heads: Vec<Head>,
+pub struct RecordBuffer {
+    metas: Vec<RecordMeta>,
     /// Key, value, key, value, ..
     bytes: Vec<u8>,
 }
 
 #[derive(Clone, Debug)]
-struct Head {
+struct RecordMeta {
     rev: KeyRev,
     create: Revision,
     version: i64,
@@ -75,45 +75,45 @@ struct Head {
     tombstone: bool,
 }
 
-impl Records {
+impl RecordBuffer {
     pub fn len(&self) -> usize {
-        self.heads.len()
+        self.metas.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+        self.metas.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = Record<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = RecordRef<'_>> {
         let mut rest = &self.bytes[..];
-        self.heads.iter().map(move |head| {
-            let (key, behind) = rest.split_at(head.key_len as usize);
-            let (value, behind) = behind.split_at(head.value_len as usize);
-            rest = behind;
-            let Head { rev, create, version, lease, tombstone, .. } = *head;
-            Record { rev, key, value, create, version, lease, tombstone }
+        self.metas.iter().map(move |meta| {
+            let (key, tail) = rest.split_at(meta.key_len as usize);
+            let (value, tail) = tail.split_at(meta.value_len as usize);
+            rest = tail;
+            let RecordMeta { rev, create, version, lease, tombstone, .. } = *meta;
+            RecordRef { rev, key, value, create, version, lease, tombstone }
         })
     }
 
     /// Frees unused capacity.
     pub(super) fn shrink_to_fit(&mut self) {
-        self.heads.shrink_to_fit();
+        self.metas.shrink_to_fit();
         self.bytes.shrink_to_fit();
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.heads.capacity() * size_of::<Head>() + self.bytes.capacity()
+        self.metas.capacity() * size_of::<RecordMeta>() + self.bytes.capacity()
     }
 
     /// Appends a record. `more` is a capacity hint: the number of further records of similar size to expect.
-    pub(super) fn push(&mut self, record: &Record<'_>, more: usize) {
-        let Record { rev, key, value, create, version, lease, tombstone } = *record;
+    pub(super) fn push(&mut self, record: &RecordRef<'_>, more: usize) {
+        let RecordRef { rev, key, value, create, version, lease, tombstone } = *record;
         let (key_len, value_len) = (key.len() as u32, value.len() as u32);
         if self.bytes.capacity() - self.bytes.len() < key.len() + value.len() {
-            self.heads.reserve(1 + more);
+            self.metas.reserve(1 + more);
             self.bytes.reserve((key.len() + value.len()) * (1 + more));
         }
-        self.heads.push(Head { rev, create, version, lease, key_len, value_len, tombstone });
+        self.metas.push(RecordMeta { rev, create, version, lease, key_len, value_len, tombstone });
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
     }

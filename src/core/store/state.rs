@@ -8,12 +8,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use solder_base::types::{AlarmKind, ClusterId, EntryId, KeyRev, Membership, NodeId, Revision};
 
-use super::{
-    Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usage,
-    format::{decode_meta, encode_meta},
-    removal::Progress,
-    unfinished::Unfinished,
-};
+use super::format::{decode_meta, encode_meta};
+use super::gc::GcProgress;
+use super::partial_apply::PartialApply;
+use super::{Backend, ReceiveMark, Snapshot, StoreError, Table, Transaction, Usage};
 
 /// The on-disk format version. Increment it when the encoding of any row changes.
 ///
@@ -21,7 +19,7 @@ use super::{
 const FORMAT: u16 = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct StoreState {
     pub(super) cluster: ClusterId,
     pub(super) applied: EntryId,
     pub(super) revision: Revision,
@@ -35,9 +33,9 @@ pub(super) struct State {
     pub(super) leases: u32,
 }
 
-impl State {
-    pub(super) fn new(cluster: ClusterId, membership: Membership) -> State {
-        State {
+impl StoreState {
+    pub(super) fn new(cluster: ClusterId, membership: Membership) -> StoreState {
+        StoreState {
             cluster,
             applied: EntryId::default(),
             // As in etcd, the first write makes revision 2.
@@ -58,23 +56,23 @@ impl State {
 /// The state that the database or a sealed layer represents: the state after some entry, plus the progress of the next
 /// entry if that is partly applied.
 #[derive(Clone, Debug)]
-pub(super) struct AsOf {
-    pub(super) state: State,
-    pub(super) unfinished: Option<Unfinished>,
+pub(super) struct AppliedState {
+    pub(super) state: StoreState,
+    pub(super) partial_apply: Option<PartialApply>,
 }
 
-impl AsOf {
+impl AppliedState {
     /// The last entry that is fully or partly included.
     pub(super) fn last(&self) -> EntryId {
-        self.unfinished.as_ref().map_or(self.state.applied, |unfinished| unfinished.entry)
+        self.partial_apply.as_ref().map_or(self.state.applied, |partial_apply| partial_apply.entry)
     }
 
     /// The last change in this state.
     pub(super) fn last_change(&self) -> KeyRev {
         let revision = self.state.revision;
-        match &self.unfinished {
+        match &self.partial_apply {
             None => KeyRev::end_of(revision),
-            Some(unfinished) => KeyRev { main: revision.next(), sub: unfinished.changes - 1 },
+            Some(partial_apply) => KeyRev { main: revision.next(), sub: partial_apply.changes - 1 },
         }
     }
 }
@@ -89,8 +87,8 @@ struct Layout {
 
 /// The whole content of `meta`.
 pub(super) struct Meta {
-    pub(super) as_of: Option<AsOf>,
-    pub(super) progress: Progress,
+    pub(super) as_of: Option<AppliedState>,
+    pub(super) progress: GcProgress,
     pub(super) mark: Option<ReceiveMark>,
 }
 
@@ -101,9 +99,9 @@ impl Meta {
         if let Some(layout) = get::<Layout>(&*snapshot, "layout")? {
             layout.check(&usage)?;
         }
-        let unfinished = get(&*snapshot, "unfinished")?;
+        let partial_apply = get(&*snapshot, "unfinished")?;
         Ok(Meta {
-            as_of: get(&*snapshot, "state")?.map(|state| AsOf { state, unfinished }),
+            as_of: get(&*snapshot, "state")?.map(|state| AppliedState { state, partial_apply }),
             progress: get(&*snapshot, "progress")?.unwrap_or_default(),
             mark: get(&*snapshot, "receive")?,
         })
@@ -132,7 +130,7 @@ impl Layout {
 
 /// The last entry in a database.
 pub(super) fn applied(snapshot: &dyn Snapshot) -> Result<Option<EntryId>, StoreError> {
-    Ok(get::<State>(snapshot, "state")?.map(|state| state.applied))
+    Ok(get::<StoreState>(snapshot, "state")?.map(|state| state.applied))
 }
 
 fn get<T: DeserializeOwned>(snapshot: &dyn Snapshot, name: &str) -> Result<Option<T>, StoreError> {
@@ -157,15 +155,15 @@ pub(super) fn raise_format(txn: &mut dyn Transaction) -> Result<(), StoreError> 
     }
 }
 
-pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AsOf) -> Result<(), StoreError> {
+pub(super) fn put_as_of(txn: &mut dyn Transaction, as_of: &AppliedState) -> Result<(), StoreError> {
     put(txn, "state", &as_of.state)?;
-    match &as_of.unfinished {
-        Some(unfinished) => put(txn, "unfinished", unfinished),
+    match &as_of.partial_apply {
+        Some(partial_apply) => put(txn, "unfinished", partial_apply),
         None => txn.delete(Table::Meta, b"unfinished"),
     }
 }
 
-pub(super) fn put_progress(txn: &mut dyn Transaction, progress: &Progress) -> Result<(), StoreError> {
+pub(super) fn put_progress(txn: &mut dyn Transaction, progress: &GcProgress) -> Result<(), StoreError> {
     put(txn, "progress", progress)
 }
 

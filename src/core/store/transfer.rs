@@ -22,7 +22,7 @@ use solder_base::types::{
     AlarmKind, Bytes, ClusterId, EntryId, KeyRev, LeaseId, Membership, NodeId, Revision, limits,
 };
 
-use super::{Job, Lease, RevRecord, Store, StoreError, Table, format, removal::TransferId};
+use super::{Job, Lease, RevRecord, Store, StoreError, Table, format, gc::TransferId};
 
 /// How far GC has progressed on the sender. The receiver uses it to decide whether it can keep its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ const REVISION_MAX: i64 = 1 << 61;
 
 impl TransferSlice {
     /// Returns whether the slice is well-formed, so that a correct sender could have sent it.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         let mut before = self.after;
         let ascending = self.records.iter().all(|record| {
             let follows = record.rev > before && (0..=REVISION_MAX).contains(&record.rev.main.0);
@@ -86,7 +86,7 @@ impl TransferSlice {
 
 impl TransferTail {
     /// Returns whether the tail is well-formed, so that a correct sender could have sent it.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         let revisions = (1..=REVISION_MAX).contains(&self.revision.0)
             && (-1..=self.revision.0).contains(&self.compacted.0)
             && self.last.main <= self.revision;
@@ -107,7 +107,7 @@ impl Store {
     }
 
     pub(super) fn transfer_base(&self) -> TransferBase {
-        TransferBase { done: self.progress.done, reach: self.progress.reach, applied: self.applied() }
+        TransferBase { done: self.gc_progress.done, reach: self.gc_progress.reach, applied: self.applied() }
     }
 
     /// Lets GC advance to `cursor`, up to which the receiver has stored everything. The cursor never moves back.
@@ -122,7 +122,7 @@ impl Store {
 
     /// Reads the records after `after`, up to `bytes_max`. Returns at least one record if there is any.
     pub fn transfer_slice(&self, after: KeyRev, bytes_max: u64) -> Result<TransferSlice, StoreError> {
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let mut rows = self.view(&*snapshot).scan(Table::Revs, &format::rev_key(after.next()))?;
         let applied = self.applied();
         let mut slice = TransferSlice { after, records: Vec::new(), next: after, done: false, applied };
@@ -148,7 +148,7 @@ impl Store {
     /// Builds the tail. Call it right after reading the `done` slice, with no entry applied in between.
     pub fn transfer_tail(&self) -> Result<TransferTail, StoreError> {
         let state = self.state();
-        let snapshot = self.base()?;
+        let snapshot = self.db_snapshot()?;
         let end = format::rev_key(KeyRev::end_of(state.revision));
         let last = self.view(&*snapshot).seek_before(Table::Revs, &end)?;
         let last = last.map_or(Ok(KeyRev::default()), |(row, _)| format::decode_rev(row))?;

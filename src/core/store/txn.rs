@@ -5,81 +5,81 @@
 //! 3. The operations are executed. The transaction can no longer be rejected at this point.
 
 use solder_base::types::{
-    Bytes, Compare, CompareValue, DeleteRangeRequest, Error, KeyRev, PutRequest, RangeAt, RangeEnd,
-    RangeRequest, TxnOp, TxnOutcome, TxnPart, TxnRequest,
+    Bytes, Compare, CompareValue, DeleteRangeRequest, Error, KeyRev, OpOutcome, PutRequest, RangeAt,
+    RangeEnd, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
 };
 
-use super::{
-    StoreError,
-    apply::{Apply, Stop},
-    view::Found,
-    walk::{Bounds, Walk},
-};
+use super::apply::{Applier, ApplyError};
+use super::walk::{Bounds, KeyWalk};
+use super::{StoreError, view::KeyVersion};
 
 /// The branch that a transaction's compares have chosen, with nested transactions resolved too.
-struct Path<'r> {
+struct Branch<'r> {
     succeeded: bool,
-    steps: Vec<Step<'r>>,
+    steps: Vec<BranchStep<'r>>,
 }
 
-enum Step<'r> {
+enum BranchStep<'r> {
     Op(&'r TxnOp),
-    Txn(Path<'r>),
+    Txn(Branch<'r>),
 }
 
-impl<'r> Path<'r> {
-    fn ops(&self, see: &mut dyn FnMut(&'r TxnOp) -> Result<(), Stop>) -> Result<(), Stop> {
+impl<'r> Branch<'r> {
+    fn for_each_op(
+        &self,
+        visit: &mut dyn FnMut(&'r TxnOp) -> Result<(), ApplyError>,
+    ) -> Result<(), ApplyError> {
         self.steps.iter().try_for_each(|step| match step {
-            Step::Op(op) => see(op),
-            Step::Txn(path) => path.ops(see),
+            BranchStep::Op(op) => visit(op),
+            BranchStep::Txn(branch) => branch.for_each_op(visit),
         })
     }
 }
 
-impl Apply<'_> {
-    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<TxnOutcome, Stop> {
-        let path = self.decide(txn)?;
-        if !self.course.goes_on() {
-            let mut emptied = None;
-            path.ops(&mut |op| self.may_put(op, &mut emptied))?;
-            path.ops(&mut |op| self.may_range(op))?;
+impl Applier<'_> {
+    pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<TxnOutcome, ApplyError> {
+        let branch = self.choose_branch(txn)?;
+        if !self.execution.is_resuming() {
+            let mut deleted_from = None;
+            branch.for_each_op(&mut |op| self.check_put(op, &mut deleted_from))?;
+            branch.for_each_op(&mut |op| self.check_range(op))?;
         }
-        let parts = self.follow(&path)?;
-        Ok(TxnOutcome { revision: self.revision(), succeeded: path.succeeded, parts })
+        let parts = self.execute_branch(&branch)?;
+        Ok(TxnOutcome { revision: self.revision(), succeeded: branch.succeeded, parts })
     }
 
-    fn decide<'r>(&mut self, txn: &'r TxnRequest) -> Result<Path<'r>, StoreError> {
-        let succeeded = match self.course.path() {
+    fn choose_branch<'r>(&mut self, txn: &'r TxnRequest) -> Result<Branch<'r>, StoreError> {
+        let succeeded = match self.execution.saved_branch() {
             Some(known) => known,
             None => {
-                let holds = self.all_hold(&txn.compare)?;
-                self.course.decided(holds);
+                let holds = self.evaluate_all(&txn.compare)?;
+                self.execution.save_branch(holds);
                 holds
             }
         };
         let ops = if succeeded { &txn.success } else { &txn.failure };
         let steps = ops.iter().map(|op| match op {
-            TxnOp::Txn(inner) => self.decide(inner).map(Step::Txn),
-            op => Ok(Step::Op(op)),
+            TxnOp::Txn(inner) => self.choose_branch(inner).map(BranchStep::Txn),
+            op => Ok(BranchStep::Op(op)),
         });
-        Ok(Path { succeeded, steps: steps.collect::<Result<_, _>>()? })
+        Ok(Branch { succeeded, steps: steps.collect::<Result<_, _>>()? })
     }
 
-    fn all_hold(&self, compares: &[Compare]) -> Result<bool, StoreError> {
+    fn evaluate_all(&self, compares: &[Compare]) -> Result<bool, StoreError> {
         for compare in compares {
-            if !self.holds(compare)? {
+            if !self.evaluate(compare)? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn holds(&self, compare: &Compare) -> Result<bool, StoreError> {
-        let mut walk = Walk::new(self.view(), &Bounds::of(&compare.range), self.here())?;
+    fn evaluate(&self, compare: &Compare) -> Result<bool, StoreError> {
+        let mut walk = KeyWalk::new(self.view(), &Bounds::from_range(&compare.range), self.position())?;
         let Some(first) = walk.next()? else { return Ok(compare.holds_without_key()) };
         let mut next = Some(first);
         while let Some(found) = next {
-            if !self.holds_for(compare, &found)? {
+            if !self.evaluate_key(compare, &found)? {
                 return Ok(false);
             }
             next = walk.next()?;
@@ -87,39 +87,39 @@ impl Apply<'_> {
         Ok(true)
     }
 
-    fn holds_for(&self, compare: &Compare, found: &Found) -> Result<bool, StoreError> {
+    fn evaluate_key(&self, compare: &Compare, found: &KeyVersion) -> Result<bool, StoreError> {
         let version = &found.version;
         let order = match &compare.value {
-            CompareValue::Version(given) => version.version.cmp(given),
-            CompareValue::Create(given) => version.create.cmp(given),
-            CompareValue::Mod(given) => found.rev.main.cmp(given),
-            CompareValue::Lease(given) => version.lease.cmp(given),
-            CompareValue::Value(given) => self.view().record_of(found)?.value.cmp(&given[..]),
+            CompareValue::Version(expected) => version.version.cmp(expected),
+            CompareValue::Create(expected) => version.create.cmp(expected),
+            CompareValue::Mod(expected) => found.rev.main.cmp(expected),
+            CompareValue::Lease(expected) => version.lease.cmp(expected),
+            CompareValue::Value(expected) => self.view().record_of(found)?.value.cmp(&expected[..]),
         };
         Ok(compare.result.accepts(order))
     }
 
     /// Checks the preconditions of a put.
     ///
-    /// `emptied` is the lowest start key of the open-ended deletes so far. All keys from there on will be gone, and
+    /// `deleted_from` is the lowest start key of the open-ended deletes so far. All keys from there on will be gone, and
     /// etcd panics if a put then needs the previous value or lease. `check_txn` handles conflicts with other deletes.
-    fn may_put<'r>(&self, op: &'r TxnOp, emptied: &mut Option<&'r Bytes>) -> Result<(), Stop> {
+    fn check_put<'r>(&self, op: &'r TxnOp, deleted_from: &mut Option<&'r Bytes>) -> Result<(), ApplyError> {
         if let TxnOp::DeleteRange(DeleteRangeRequest { range, .. }) = op
             && range.end() == RangeEnd::Open
         {
-            *emptied = Some(emptied.map_or(&range.key, |from| from.min(&range.key)));
+            *deleted_from = Some(deleted_from.map_or(&range.key, |from| from.min(&range.key)));
         }
         let TxnOp::Put(PutRequest { key, lease, ignore_value, ignore_lease, .. }) = op else { return Ok(()) };
         if *ignore_value || *ignore_lease {
-            let is_gone = emptied.is_some_and(|from| key >= from);
-            if is_gone || self.view().live_at(key, self.here())?.is_none() {
+            let is_gone = deleted_from.is_some_and(|from| key >= from);
+            if is_gone || self.view().live_at(key, self.position())?.is_none() {
                 return Err(Error::KeyNotFound.into());
             }
         }
-        self.need_lease(*lease)
+        self.require_lease(*lease)
     }
 
-    fn may_range(&self, op: &TxnOp) -> Result<(), Stop> {
+    fn check_range(&self, op: &TxnOp) -> Result<(), ApplyError> {
         let TxnOp::Range(RangeRequest { revision, .. }) = op else { return Ok(()) };
         if *revision > self.state.revision {
             return Err(Error::FutureRevision.into());
@@ -131,27 +131,30 @@ impl Apply<'_> {
         Ok(())
     }
 
-    fn follow(&mut self, path: &Path<'_>) -> Result<Vec<TxnPart>, Stop> {
-        let mut parts = Vec::with_capacity(path.steps.len());
-        for step in &path.steps {
+    fn execute_branch(&mut self, branch: &Branch<'_>) -> Result<Vec<OpOutcome>, ApplyError> {
+        let mut parts = Vec::with_capacity(branch.steps.len());
+        for step in &branch.steps {
             parts.push(match step {
-                Step::Op(op) => self.step(op)?,
-                Step::Txn(inner) => TxnPart::Txn { succeeded: inner.succeeded, parts: self.follow(inner)? },
+                BranchStep::Op(op) => self.execute_op(op)?,
+                BranchStep::Txn(inner) => {
+                    OpOutcome::Txn { succeeded: inner.succeeded, parts: self.execute_branch(inner)? }
+                }
             });
         }
         Ok(parts)
     }
 
-    fn step(&mut self, op: &TxnOp) -> Result<TxnPart, Stop> {
-        self.breathe(None)?;
+    fn execute_op(&mut self, op: &TxnOp) -> Result<OpOutcome, ApplyError> {
+        self.maybe_pause(None)?;
         match op {
             TxnOp::Range(request) => {
-                let at = if request.revision.0 > 0 { KeyRev::end_of(request.revision) } else { self.here() };
+                let at =
+                    if request.revision.0 > 0 { KeyRev::end_of(request.revision) } else { self.position() };
                 let range = RangeAt { request: request.clone(), at };
-                Ok(TxnPart::Range { revision: self.revision(), range })
+                Ok(OpOutcome::Range { revision: self.revision(), range })
             }
-            TxnOp::Put(put) => Ok(TxnPart::Put(self.put(put)?)),
-            TxnOp::DeleteRange(delete) => self.delete_range(delete).map(TxnPart::Delete),
+            TxnOp::Put(put) => Ok(OpOutcome::Put(self.put(put)?)),
+            TxnOp::DeleteRange(delete) => self.delete_range(delete).map(OpOutcome::Delete),
             TxnOp::Txn(_) => unreachable!("a nested transaction is a step of its own"),
         }
     }

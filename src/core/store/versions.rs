@@ -22,27 +22,24 @@
 use serde::de::DeserializeOwned;
 use solder_base::types::{KeyRev, Revision};
 
-use super::{
-    StoreError, Table, Transaction,
-    format::{self, Version},
-    view::Found,
-};
+use super::format::{self, Version};
+use super::{StoreError, Table, Transaction, view::KeyVersion};
 
 /// The maximum size of the packed versions in one row. With the longest key, the row still fits into a 4 KiB page.
-const SEVERAL_BYTES_MAX: usize = 384;
+const ROW_BYTES_MAX: usize = 384;
 
 /// An iterator over the versions in a row, newest first.
 pub(super) struct Versions<'a> {
     /// The revision in the row's key.
     first: KeyRev,
-    last: Found,
+    last: KeyVersion,
     is_newest: bool,
     /// The versions before `last`.
     older: &'a [u8],
 }
 
 impl<'a> Versions<'a> {
-    pub(super) fn of(first: KeyRev, row: &'a [u8]) -> Result<Versions<'a>, StoreError> {
+    pub(super) fn parse(first: KeyRev, row: &'a [u8]) -> Result<Versions<'a>, StoreError> {
         let (version, rest) = take(row)?;
         let (mut rev, mut older) = (first, rest);
         if !rest.is_empty() {
@@ -50,23 +47,23 @@ impl<'a> Versions<'a> {
             let main = first.main.0.checked_add_unsigned(ahead).ok_or_else(bad_row)?;
             (rev, older) = (KeyRev { main: Revision(main), sub }, rest);
         }
-        let last = Found { rev, version };
+        let last = KeyVersion { rev, version };
         if rev < first { Err(bad_row()) } else { Ok(Versions { first, last, is_newest: true, older }) }
     }
 
-    pub(super) fn newest(&self) -> Found {
+    pub(super) fn newest(&self) -> KeyVersion {
         self.last
     }
 
     /// The newest version that is not newer than `at`.
-    pub(super) fn at(mut self, at: KeyRev) -> Result<Option<Found>, StoreError> {
+    pub(super) fn at(mut self, at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
         self.find(|found| found.as_ref().is_ok_and(|found| found.rev <= at) || found.is_err()).transpose()
     }
 
-    fn take_older(&mut self) -> Result<Found, StoreError> {
+    fn take_older(&mut self) -> Result<KeyVersion, StoreError> {
         let (code, mut rest) = take::<u64>(self.older)?;
         let main = Revision(self.last.rev.main.0.checked_sub_unsigned(code / 2).ok_or_else(bad_row)?);
-        let mut found = before(&self.last, main);
+        let mut found = predict_older(&self.last, main);
         if code % 2 == 1 {
             (found.rev.sub, found.version, rest) =
                 take::<(u32, Version)>(rest).map(|((sub, version), rest)| (sub, version, rest))?;
@@ -78,9 +75,9 @@ impl<'a> Versions<'a> {
 }
 
 impl Iterator for Versions<'_> {
-    type Item = Result<Found, StoreError>;
+    type Item = Result<KeyVersion, StoreError>;
 
-    fn next(&mut self) -> Option<Result<Found, StoreError>> {
+    fn next(&mut self) -> Option<Result<KeyVersion, StoreError>> {
         if !std::mem::take(&mut self.is_newest) {
             if self.older.is_empty() {
                 return None;
@@ -98,9 +95,9 @@ impl Iterator for Versions<'_> {
 }
 
 /// Predicts the predecessor of `newer` in the common case: the same fields, with the version number one lower.
-fn before(newer: &Found, main: Revision) -> Found {
+fn predict_older(newer: &KeyVersion, main: Revision) -> KeyVersion {
     let version = newer.version.version.saturating_sub(1);
-    Found { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
+    KeyVersion { rev: KeyRev { main, sub: 0 }, version: Version { version, ..newer.version } }
 }
 
 fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), StoreError> {
@@ -112,7 +109,7 @@ fn bad_row() -> StoreError {
 }
 
 /// Begins a row with its newest version.
-fn newest(first: KeyRev, found: &Found) -> Vec<u8> {
+fn newest(first: KeyRev, found: &KeyVersion) -> Vec<u8> {
     let mut bytes = format::encode_version(&found.version);
     if found.rev != first {
         push(&mut bytes, &((found.rev.main.0 - first.main.0) as u64, found.rev.sub));
@@ -120,9 +117,9 @@ fn newest(first: KeyRev, found: &Found) -> Vec<u8> {
     bytes
 }
 
-fn push_older(bytes: &mut Vec<u8>, newer: &Found, older: &Found) {
+fn encode_older(bytes: &mut Vec<u8>, newer: &KeyVersion, older: &KeyVersion) {
     let back = (newer.rev.main.0 - older.rev.main.0) as u64;
-    if *older == before(newer, older.rev.main) {
+    if *older == predict_older(newer, older.rev.main) {
         push(bytes, &(2 * back));
     } else {
         push(bytes, &(2 * back + 1, older.rev.sub, older.version));
@@ -135,19 +132,19 @@ fn push<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
 
 /// Adds versions to the database. The caller must pass them grouped by key, oldest first.
 #[derive(Default)]
-pub(super) struct Adding {
+pub(super) struct VersionWriter {
     /// The newest row of the current key. It is written when the next key starts.
-    row: Option<Row>,
+    row: Option<PackedRow>,
 }
 
-struct Row {
+struct PackedRow {
     key: Vec<u8>,
     first: KeyRev,
     versions: Vec<u8>,
     is_changed: bool,
 }
 
-impl Adding {
+impl VersionWriter {
     /// Adds a version. `key` and `version` are a row of a layer. Does nothing if the table already has the version,
     /// which happens when a flush is retried.
     pub(super) fn add(
@@ -158,21 +155,25 @@ impl Adding {
     ) -> Result<(), StoreError> {
         let (prefix, rev) = format::split_version_key(key)?;
         if !self.row.as_ref().is_some_and(|row| row.key.starts_with(prefix)) {
-            self.end(txn)?;
-            self.row = Row::newest_of(txn, prefix)?;
+            self.finish(txn)?;
+            self.row = PackedRow::load_newest(txn, prefix)?;
         }
-        let new = Found { rev, version: format::decode_version(version)? };
-        let has_room = self.row.as_mut().map_or(Ok(false), |row| row.add(&new))?;
-        if !has_room {
-            self.end(txn)?;
-            self.row =
-                Some(Row { key: key.to_vec(), first: rev, versions: version.to_vec(), is_changed: true });
+        let new = KeyVersion { rev, version: format::decode_version(version)? };
+        let fits = self.row.as_mut().map_or(Ok(false), |row| row.add(&new))?;
+        if !fits {
+            self.finish(txn)?;
+            self.row = Some(PackedRow {
+                key: key.to_vec(),
+                first: rev,
+                versions: version.to_vec(),
+                is_changed: true,
+            });
         }
         Ok(())
     }
 
     /// Writes the last row.
-    pub(super) fn end(&mut self, txn: &mut dyn Transaction) -> Result<(), StoreError> {
+    pub(super) fn finish(&mut self, txn: &mut dyn Transaction) -> Result<(), StoreError> {
         match self.row.take() {
             Some(row) if row.is_changed => txn.put(Table::Keys, &row.key, &row.versions),
             _ => Ok(()),
@@ -180,26 +181,26 @@ impl Adding {
     }
 }
 
-impl Row {
-    fn newest_of(txn: &dyn Transaction, prefix: &[u8]) -> Result<Option<Row>, StoreError> {
+impl PackedRow {
+    fn load_newest(txn: &dyn Transaction, prefix: &[u8]) -> Result<Option<PackedRow>, StoreError> {
         let row = txn.seek(Table::Keys, prefix)?.filter(|(key, _)| key.starts_with(prefix));
         row.map(|(key, versions)| {
             let first = format::decode_version_rev(key, prefix.len())?;
-            Ok(Row { key: key.to_vec(), first, versions: versions.to_vec(), is_changed: false })
+            Ok(PackedRow { key: key.to_vec(), first, versions: versions.to_vec(), is_changed: false })
         })
         .transpose()
     }
 
     /// Adds a version to the row. Returns false if it does not fit.
-    fn add(&mut self, new: &Found) -> Result<bool, StoreError> {
-        let Versions { last, older, .. } = Versions::of(self.first, &self.versions)?;
+    fn add(&mut self, new: &KeyVersion) -> Result<bool, StoreError> {
+        let Versions { last, older, .. } = Versions::parse(self.first, &self.versions)?;
         if last.rev >= new.rev {
             return Ok(true);
         }
         let mut versions = newest(self.first, new);
-        push_older(&mut versions, new, &last);
+        encode_older(&mut versions, new, &last);
         versions.extend_from_slice(older);
-        if versions.len() > SEVERAL_BYTES_MAX {
+        if versions.len() > ROW_BYTES_MAX {
             return Ok(false);
         }
         (self.versions, self.is_changed) = (versions, true);
@@ -232,8 +233,8 @@ pub(super) fn remove(
 
 /// Re-encodes a row without the versions in `revs`. Returns `None` if no versions are left.
 fn without(first: KeyRev, versions: &[u8], revs: &[KeyRev]) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut left: Option<(Vec<u8>, Found)> = None;
-    for found in Versions::of(first, versions)? {
+    let mut left: Option<(Vec<u8>, KeyVersion)> = None;
+    for found in Versions::parse(first, versions)? {
         let found = found?;
         if revs.contains(&found.rev) {
             continue;
@@ -241,7 +242,7 @@ fn without(first: KeyRev, versions: &[u8], revs: &[KeyRev]) -> Result<Option<Vec
         left = Some(match left {
             None => (newest(first, &found), found),
             Some((mut bytes, newer)) => {
-                push_older(&mut bytes, &newer, &found);
+                encode_older(&mut bytes, &newer, &found);
                 (bytes, found)
             }
         });
@@ -256,7 +257,7 @@ mod tests {
     use fastrand::Rng;
 
     use super::*;
-    use crate::store::{Backend, Twin};
+    use crate::store::{Backend, SimBackend};
     use solder_base::types::LeaseId;
 
     const KEYS: [&[u8]; 3] = [b"a", b"a\0", b"boards/kitchen/lamp"];
@@ -264,13 +265,13 @@ mod tests {
     /// All versions by key, from the oldest to the newest.
     #[derive(Default)]
     struct Model {
-        keys: BTreeMap<&'static [u8], Vec<Found>>,
+        keys: BTreeMap<&'static [u8], Vec<KeyVersion>>,
         main: i64,
     }
 
     impl Model {
         /// Changes keys in a few new revisions.
-        fn change(&mut self, rng: &mut Rng) -> Vec<(&'static [u8], Found)> {
+        fn change(&mut self, rng: &mut Rng) -> Vec<(&'static [u8], KeyVersion)> {
             let mut changes = Vec::new();
             for _ in 0..rng.u32(1..40) {
                 self.main += if rng.u8(..20) == 0 { rng.i64(1..1 << 40) } else { 1 };
@@ -279,8 +280,8 @@ mod tests {
                     let rev = KeyRev { main: Revision(self.main), sub };
                     let versions = self.keys.entry(key).or_default();
                     let version = next_version(rng, versions.last(), rev);
-                    versions.push(Found { rev, version });
-                    changes.push((key, Found { rev, version }));
+                    versions.push(KeyVersion { rev, version });
+                    changes.push((key, KeyVersion { rev, version }));
                 }
             }
             changes
@@ -292,7 +293,7 @@ mod tests {
             for (&key, versions) in &mut self.keys {
                 let newest = versions.iter().rev().find(|found| found.rev <= at).copied();
                 let Some(newest) = newest else { continue };
-                let stays = |found: &Found| {
+                let stays = |found: &KeyVersion| {
                     found.rev > newest.rev || (found.rev == newest.rev && !newest.version.tombstone)
                 };
                 let gone = versions.iter().rev().filter(|found| !stays(found)).map(|found| found.rev);
@@ -303,9 +304,9 @@ mod tests {
         }
     }
 
-    fn next_version(rng: &mut Rng, before: Option<&Found>, rev: KeyRev) -> Version {
-        let before = before.map(|found| found.version).filter(|version| !version.tombstone);
-        match (before, rng.u8(..12)) {
+    fn next_version(rng: &mut Rng, predict_older: Option<&KeyVersion>, rev: KeyRev) -> Version {
+        let predict_older = predict_older.map(|found| found.version).filter(|version| !version.tombstone);
+        match (predict_older, rng.u8(..12)) {
             (Some(_), 0) => Version::TOMBSTONE,
             (Some(version), 1) => {
                 Version { lease: LeaseId(rng.i64(..)), version: version.version + 1, ..version }
@@ -315,48 +316,48 @@ mod tests {
         }
     }
 
-    fn write(twin: &Twin, changes: &[(&'static [u8], Found)]) {
+    fn write(twin: &SimBackend, changes: &[(&'static [u8], KeyVersion)]) {
         let mut rows: Vec<(Vec<u8>, Vec<u8>)> = changes
             .iter()
             .map(|(key, found)| (format::version_key(key, found.rev), format::encode_version(&found.version)))
             .collect();
         rows.sort();
         let write = |txn: &mut dyn Transaction| {
-            let mut adding = Adding::default();
-            rows.iter().rev().try_for_each(|(key, version)| adding.add(txn, key, version))?;
-            adding.end(txn)
+            let mut writer = VersionWriter::default();
+            rows.iter().rev().try_for_each(|(key, version)| writer.add(txn, key, version))?;
+            writer.finish(txn)
         };
         twin.write(&mut |txn| write(txn)).expect("room");
     }
 
     /// The versions of a key in the database, from the oldest to the newest.
-    fn versions(twin: &Twin, key: &[u8]) -> Vec<Found> {
+    fn versions(twin: &SimBackend, key: &[u8]) -> Vec<KeyVersion> {
         let (snapshot, prefix) = (twin.read().expect("readable"), format::key_prefix(key));
         let mut found = Vec::new();
         for row in snapshot.scan(Table::Keys, &prefix).expect("readable") {
             let (row, versions) = row.expect("readable");
             let Some(rev) = row.strip_prefix(&prefix[..]) else { break };
-            assert!(versions.len() <= SEVERAL_BYTES_MAX && !rev.is_empty());
+            assert!(versions.len() <= ROW_BYTES_MAX && !rev.is_empty());
             let first = format::decode_version_rev(row, prefix.len()).expect("a revision");
-            let versions = Versions::of(first, versions).expect("whole");
+            let versions = Versions::parse(first, versions).expect("whole");
             found.extend(versions.map(|version| version.expect("whole")));
         }
         found.reverse();
         found
     }
 
-    fn newest_at(twin: &Twin, key: &[u8], at: KeyRev) -> Option<Found> {
+    fn newest_at(twin: &SimBackend, key: &[u8], at: KeyRev) -> Option<KeyVersion> {
         let (snapshot, prefix) = (twin.read().expect("readable"), format::key_prefix(key));
         let row = snapshot.seek(Table::Keys, &format::version_key(key, at)).expect("readable");
         let (row, versions) = row.filter(|(row, _)| row.starts_with(&prefix))?;
         let first = format::decode_version_rev(row, prefix.len()).expect("a revision");
-        Versions::of(first, versions).expect("whole").at(at).expect("whole")
+        Versions::parse(first, versions).expect("whole").at(at).expect("whole")
     }
 
     #[test]
     fn rows_hold_what_was_added_and_not_removed() {
         for seed in 0..300 {
-            let (twin, mut model, mut rng) = (Twin::new(), Model::default(), Rng::with_seed(seed));
+            let (twin, mut model, mut rng) = (SimBackend::new(), Model::default(), Rng::with_seed(seed));
             let mut compacted = KeyRev::default();
             for _ in 0..rng.u32(1..30) {
                 let changes = model.change(&mut rng);
@@ -385,11 +386,15 @@ mod tests {
     fn a_version_takes_few_bytes() {
         let version = |version| Version { tombstone: false, create: Revision(9), version, lease: LeaseId(7) };
         let first = KeyRev::new(1000, 0);
-        let mut row =
-            Row { key: Vec::new(), first, versions: format::encode_version(&version(1)), is_changed: false };
+        let mut row = PackedRow {
+            key: Vec::new(),
+            first,
+            versions: format::encode_version(&version(1)),
+            is_changed: false,
+        };
         let alone = row.versions.len();
         for number in 2..=60 {
-            let new = Found { rev: KeyRev::new(1000 * number, 0), version: version(number) };
+            let new = KeyVersion { rev: KeyRev::new(1000 * number, 0), version: version(number) };
             assert!(row.add(&new).expect("whole"), "{number}");
         }
         assert_eq!(row.versions.len(), alone + 4 + 59 * 2);
@@ -397,7 +402,7 @@ mod tests {
 
     #[test]
     fn damaged_rows_are_refused_or_read() {
-        let twin = Twin::new();
+        let twin = SimBackend::new();
         let (mut model, mut rng) = (Model::default(), Rng::with_seed(5));
         write(&twin, &model.change(&mut rng));
         let snapshot = twin.read().expect("readable");
@@ -407,7 +412,7 @@ mod tests {
             for bit in 0..versions.len() * 8 {
                 let mut damaged = versions.to_vec();
                 damaged[bit / 8] ^= 1 << (bit % 8);
-                let Ok(versions) = Versions::of(first, &damaged) else { continue };
+                let Ok(versions) = Versions::parse(first, &damaged) else { continue };
                 let revs: Vec<KeyRev> =
                     versions.map_while(|found| found.ok()).map(|found| found.rev).collect();
                 assert!(revs.iter().rev().is_sorted() && revs.iter().all(|rev| *rev >= first), "bit {bit}");

@@ -2,22 +2,19 @@
 
 use solder_base::types::{KeyRev, LeaseId};
 
-use super::{
-    Lease, Record, Row, Rows, Snapshot, StoreError, Table,
-    format::{self, Version},
-    layer::{Change, Layer, Pending},
-    versions::Versions,
-};
+use super::format::{self, Version};
+use super::layer::{Layer, LayerRow, PendingLayers};
+use super::{Lease, RecordRef, Row, Rows, Snapshot, StoreError, Table, versions::Versions};
 
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
-    pub(super) pending: &'a Pending,
+    pub(super) pending: &'a PendingLayers,
     pub(super) base: &'a dyn Snapshot,
 }
 
 /// A version of a key, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct KeyVersion {
     pub(super) rev: KeyRev,
     pub(super) version: Version,
 }
@@ -35,7 +32,7 @@ impl<'a> View<'a> {
         let mut before = key;
         loop {
             let base = self.base.seek_before(table, before)?.map(|(key, value)| (key, Some(value)));
-            let rows = self.pending.layers().map(|layer| layer.before(table, before)).chain([base]);
+            let rows = self.pending.layers().map(|layer| layer.row_before(table, before)).chain([base]);
             // `max_by_key` returns the last of equal rows. As the order is reversed, that is the newest layer's.
             match rows.flatten().collect::<Vec<_>>().into_iter().rev().max_by_key(|&(key, _)| key) {
                 Some((key, Some(value))) => return Ok(Some((key, value))),
@@ -50,7 +47,7 @@ impl<'a> View<'a> {
     pub(super) fn seek_version(&self, key: &[u8]) -> Result<Option<Row<'a>>, StoreError> {
         let mut first = self.base.seek(Table::Keys, key)?;
         for layer in self.pending.layers() {
-            if let Some((row, Some(value))) = layer.from(Table::Keys, key).next()
+            if let Some((row, Some(value))) = layer.rows_from(Table::Keys, key).next()
                 && first.is_none_or(|(first, _)| row < first)
             {
                 first = Some((row, value));
@@ -60,16 +57,16 @@ impl<'a> View<'a> {
     }
 
     /// All rows at or after `key`.
-    pub(super) fn scan(&self, table: Table, key: &[u8]) -> Result<Merged<'a>, StoreError> {
+    pub(super) fn scan(&self, table: Table, key: &[u8]) -> Result<MergedRows<'a>, StoreError> {
         let base = self.base.scan(table, key)?;
-        let layers = self.pending.layers().map(|layer| Source::of_layer(layer, table, key));
-        let mut sources: Vec<Source<'a>> = layers.filter(|source| source.head.is_some()).collect();
-        sources.push(Source::of_base(base)?);
-        Ok(Merged { sources })
+        let layers = self.pending.layers().map(|layer| MergeSource::from_layer(layer, table, key));
+        let mut sources: Vec<MergeSource<'a>> = layers.filter(|source| source.head.is_some()).collect();
+        sources.push(MergeSource::from_base(base)?);
+        Ok(MergedRows { sources })
     }
 
     /// The newest version of `key` at or before `at`. It may be a tombstone.
-    pub(super) fn newest_at(&self, key: &[u8], at: KeyRev) -> Result<Option<Found>, StoreError> {
+    pub(super) fn newest_at(&self, key: &[u8], at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
         let prefix = format::key_prefix(key);
         let prefix_len = prefix.len();
         self.newest_from(&format::with_rev(prefix, at), prefix_len, at)
@@ -81,11 +78,11 @@ impl<'a> View<'a> {
         from: &[u8],
         prefix_len: usize,
         at: KeyRev,
-    ) -> Result<Option<Found>, StoreError> {
+    ) -> Result<Option<KeyVersion>, StoreError> {
         let prefix = &from[..prefix_len];
         // A layer's versions are newer than those in older layers, so the first match is the newest version.
         for layer in self.pending.layers() {
-            if let Some((key, Some(value))) = layer.from(Table::Keys, from).next()
+            if let Some((key, Some(value))) = layer.rows_from(Table::Keys, from).next()
                 && key.starts_with(prefix)
             {
                 return self.newest_in(format::decode_version_rev(key, prefix_len)?, value, at);
@@ -105,25 +102,25 @@ impl<'a> View<'a> {
         first: KeyRev,
         versions: &[u8],
         at: KeyRev,
-    ) -> Result<Option<Found>, StoreError> {
+    ) -> Result<Option<KeyVersion>, StoreError> {
         // Pending versions are newer than the database's state. A row that starts at or before that state comes from
         // the database, and any versions in it after the state must be ignored.
         let state = self.base.state();
-        Versions::of(first, versions)?.at(if first <= state { at.min(state) } else { at })
+        Versions::parse(first, versions)?.at(if first <= state { at.min(state) } else { at })
     }
 
     /// The version of `key` at position `at`, or `None` if the key does not exist there.
-    pub(super) fn live_at(&self, key: &[u8], at: KeyRev) -> Result<Option<Found>, StoreError> {
+    pub(super) fn live_at(&self, key: &[u8], at: KeyRev) -> Result<Option<KeyVersion>, StoreError> {
         Ok(self.newest_at(key, at)?.filter(|found| !found.version.tombstone))
     }
 
-    pub(super) fn record(&self, rev: KeyRev) -> Result<Option<Record<'a>>, StoreError> {
+    pub(super) fn record(&self, rev: KeyRev) -> Result<Option<RecordRef<'a>>, StoreError> {
         let row = self.get(Table::Revs, &format::rev_key(rev))?;
         row.map(|bytes| format::decode_record(rev, bytes)).transpose()
     }
 
     /// The record that belongs to a row of `keys`.
-    pub(super) fn record_of(&self, found: &Found) -> Result<Record<'a>, StoreError> {
+    pub(super) fn record_of(&self, found: &KeyVersion) -> Result<RecordRef<'a>, StoreError> {
         self.record(found.rev)?.ok_or_else(|| StoreError::Corrupt {
             what: format!("table keys names revision {}, table revs has no such record", found.rev),
         })
@@ -142,7 +139,7 @@ impl<'a> View<'a> {
         rows: usize,
     ) -> Result<Vec<&'a [u8]>, StoreError> {
         let lease = format::lease_key(id);
-        let mut from = format::held_key(id, after.unwrap_or_default());
+        let mut from = format::lease_keys_row(id, after.unwrap_or_default());
         if after.is_some() {
             from.push(0);
         }
@@ -158,37 +155,37 @@ impl<'a> View<'a> {
     }
 }
 
-impl Found {
+impl KeyVersion {
     /// Extracts the version from a record.
-    pub(super) fn of(record: &Record<'_>) -> Found {
-        let Record { rev, create, version, lease, tombstone, .. } = *record;
-        Found { rev, version: Version { tombstone, create, version, lease } }
+    pub(super) fn from_record(record: &RecordRef<'_>) -> KeyVersion {
+        let RecordRef { rev, create, version, lease, tombstone, .. } = *record;
+        KeyVersion { rev, version: Version { tombstone, create, version, lease } }
     }
 
     /// Builds a record with an empty value from the fields that `keys` stores.
-    pub(super) fn without_value<'k>(&self, key: &'k [u8]) -> Record<'k> {
+    pub(super) fn without_value<'k>(&self, key: &'k [u8]) -> RecordRef<'k> {
         let Version { tombstone, create, version, lease } = self.version;
-        Record { rev: self.rev, key, value: &[], create, version, lease, tombstone }
+        RecordRef { rev: self.rev, key, value: &[], create, version, lease, tombstone }
     }
 }
 
 /// Merges the rows of all layers and the database, in key order.
-pub(super) struct Merged<'a> {
+pub(super) struct MergedRows<'a> {
     /// The newest layer comes first.
-    sources: Vec<Source<'a>>,
+    sources: Vec<MergeSource<'a>>,
 }
 
-struct Source<'a> {
-    head: Option<Change<'a>>,
-    rest: Rest<'a>,
+struct MergeSource<'a> {
+    head: Option<LayerRow<'a>>,
+    rest: SourceRows<'a>,
 }
 
-enum Rest<'a> {
-    Layer(Box<dyn Iterator<Item = Change<'a>> + 'a>),
+enum SourceRows<'a> {
+    Layer(Box<dyn Iterator<Item = LayerRow<'a>> + 'a>),
     Base(Rows<'a>),
 }
 
-impl<'a> Merged<'a> {
+impl<'a> MergedRows<'a> {
     pub(super) fn next(&mut self) -> Result<Option<Row<'a>>, StoreError> {
         if let [base] = &mut self.sources[..] {
             return base.take();
@@ -209,14 +206,14 @@ impl<'a> Merged<'a> {
     }
 }
 
-impl<'a> Source<'a> {
-    fn of_layer(layer: &'a Layer, table: Table, key: &[u8]) -> Source<'a> {
-        let mut rows = layer.from(table, key);
-        Source { head: rows.next(), rest: Rest::Layer(Box::new(rows)) }
+impl<'a> MergeSource<'a> {
+    fn from_layer(layer: &'a Layer, table: Table, key: &[u8]) -> MergeSource<'a> {
+        let mut rows = layer.rows_from(table, key);
+        MergeSource { head: rows.next(), rest: SourceRows::Layer(Box::new(rows)) }
     }
 
-    fn of_base(rows: Rows<'a>) -> Result<Source<'a>, StoreError> {
-        let mut source = Source { head: None, rest: Rest::Base(rows) };
+    fn from_base(rows: Rows<'a>) -> Result<MergeSource<'a>, StoreError> {
+        let mut source = MergeSource { head: None, rest: SourceRows::Base(rows) };
         source.advance()?;
         Ok(source)
     }
@@ -230,8 +227,8 @@ impl<'a> Source<'a> {
 
     fn advance(&mut self) -> Result<(), StoreError> {
         self.head = match &mut self.rest {
-            Rest::Layer(rows) => rows.next(),
-            Rest::Base(rows) => rows.next().transpose()?.map(|(key, value)| (key, Some(value))),
+            SourceRows::Layer(rows) => rows.next(),
+            SourceRows::Base(rows) => rows.next().transpose()?.map(|(key, value)| (key, Some(value))),
         };
         Ok(())
     }

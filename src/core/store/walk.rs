@@ -2,11 +2,8 @@
 
 use solder_base::types::{KeyRange, KeyRev, RangeEnd};
 
-use super::{
-    Row, StoreError, Table, format,
-    layer::FAR_APART,
-    view::{Found, Merged, View},
-};
+use super::view::{KeyVersion, MergedRows, View};
+use super::{Row, StoreError, Table, format, layer::PAGE_GAP_BYTES};
 
 /// The bounds of a walk, as prefixes of `keys`.
 #[derive(Clone, Debug, Default)]
@@ -18,10 +15,10 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    pub(super) fn of(range: &KeyRange) -> Bounds {
+    pub(super) fn from_range(range: &KeyRange) -> Bounds {
         let from = format::key_prefix(&range.key);
         let until = match range.end() {
-            RangeEnd::Single => format::behind(&from),
+            RangeEnd::Single => format::after_prefix(&from),
             RangeEnd::Open => format::END.to_vec(),
             RangeEnd::Before(end) => format::key_prefix(end),
         };
@@ -42,78 +39,88 @@ impl Bounds {
     }
 
     /// Continues an ascending walk after a key.
-    pub(super) fn after(&mut self, prefix: &[u8]) {
+    pub(super) fn start_after(&mut self, prefix: &[u8]) {
         self.from.clear();
         self.from.extend_from_slice(prefix);
-        self.from.extend(format::BEHIND);
+        self.from.extend(format::AFTER_REVISIONS);
     }
 
     /// Continues an ascending walk at a boundary.
-    pub(super) fn at_boundary(&mut self, boundary: &[u8]) {
+    pub(super) fn start_at(&mut self, boundary: &[u8]) {
         self.from.clear();
         self.from.extend_from_slice(boundary);
     }
 
     /// Continues a descending walk before a key.
-    pub(super) fn before(&mut self, prefix: &[u8]) {
+    pub(super) fn end_before(&mut self, prefix: &[u8]) {
         self.until = prefix.to_vec();
     }
 }
 
 /// An ascending walk. It steps from row to row while keys have few versions, and seeks from key to key if they have
 /// many.
-pub(super) struct Walk<'a> {
+pub(super) struct KeyWalk<'a> {
     view: View<'a>,
-    stepping: Option<Merged<'a>>,
+    stepping: Option<MergedRows<'a>>,
     /// The next row is at or after this one. Used only while seeking.
     from: Vec<u8>,
     until: Vec<u8>,
     at: KeyRev,
     /// The prefix of the last key handled. Its remaining rows are older versions and are skipped.
-    decided: Vec<u8>,
+    last_prefix: Vec<u8>,
     keys: u32,
     /// The number of rows that were stepped over without a result.
     wasted: u32,
-    /// The distance between the last two keys found. The method `apart_bytes` returns it.
-    apart_bytes: u64,
+    /// The distance between the last two keys found. The method `gap_bytes` returns it.
+    gap_bytes: u64,
 }
 
 /// The per-row overhead in a database page.
 const ROW_OVERHEAD_BYTES: u64 = 10;
 
 /// A seek costs about as much as this many steps, so seeking is faster once more steps are wasted per key.
-const STEPS_A_SEEK: u32 = 4;
+const STEPS_PER_SEEK: u32 = 4;
 
 /// After this many keys, a seeking walk tries stepping again.
-const KEYS_A_TRIAL: u32 = 128;
+const KEYS_PER_TRIAL: u32 = 128;
 
-impl<'a> Walk<'a> {
-    pub(super) fn new(view: View<'a>, bounds: &Bounds, at: KeyRev) -> Result<Walk<'a>, StoreError> {
+impl<'a> KeyWalk<'a> {
+    pub(super) fn new(view: View<'a>, bounds: &Bounds, at: KeyRev) -> Result<KeyWalk<'a>, StoreError> {
         let stepping = Some(view.scan(Table::Keys, &bounds.from)?);
         let (from, until) = (Vec::new(), bounds.until.clone());
-        Ok(Walk { view, stepping, from, until, at, decided: Vec::new(), keys: 0, wasted: 0, apart_bytes: 0 })
+        Ok(KeyWalk {
+            view,
+            stepping,
+            from,
+            until,
+            at,
+            last_prefix: Vec::new(),
+            keys: 0,
+            wasted: 0,
+            gap_bytes: 0,
+        })
     }
 
     /// The version of the next existing key. Its prefix is `self.prefix()`.
-    pub(super) fn next(&mut self) -> Result<Option<Found>, StoreError> {
+    pub(super) fn next(&mut self) -> Result<Option<KeyVersion>, StoreError> {
         // The first key has no known predecessor, so it counts as far apart.
-        self.apart_bytes = if self.decided.is_empty() { FAR_APART } else { 0 };
+        self.gap_bytes = if self.last_prefix.is_empty() { PAGE_GAP_BYTES } else { 0 };
         while let Some((row, value)) = self.next_row()? {
-            self.apart_bytes += (row.len() + value.len()) as u64 + ROW_OVERHEAD_BYTES;
+            self.gap_bytes += (row.len() + value.len()) as u64 + ROW_OVERHEAD_BYTES;
             if row >= &self.until[..] {
                 break;
             }
-            if !self.decided.is_empty() && row.starts_with(&self.decided) {
-                self.pass_over(&row[..self.decided.len()], None);
+            if !self.last_prefix.is_empty() && row.starts_with(&self.last_prefix) {
+                self.skip_row(&row[..self.last_prefix.len()], None);
                 continue;
             }
             let (prefix, first) = format::split_version_key(row)?;
             if first > self.at {
-                self.pass_over(prefix, Some(self.at));
+                self.skip_row(prefix, Some(self.at));
             } else {
-                self.decided.clear();
-                self.decided.extend_from_slice(prefix);
-                self.decide()?;
+                self.last_prefix.clear();
+                self.last_prefix.extend_from_slice(prefix);
+                self.count_key()?;
                 let found = self.view.newest_in(first, value, self.at)?;
                 if found.is_some_and(|found| !found.version.tombstone) {
                     return Ok(found);
@@ -125,12 +132,12 @@ impl<'a> Walk<'a> {
 
     /// The prefix of the last found key.
     pub(super) fn prefix(&self) -> &[u8] {
-        &self.decided
+        &self.last_prefix
     }
 
     /// The distance between the last found key and the one before it: the bytes of the rows between them.
-    pub(super) fn apart_bytes(&self) -> u64 {
-        if self.stepping.is_some() { self.apart_bytes } else { FAR_APART }
+    pub(super) fn gap_bytes(&self) -> u64 {
+        if self.stepping.is_some() { self.gap_bytes } else { PAGE_GAP_BYTES }
     }
 
     fn next_row(&mut self) -> Result<Option<Row<'a>>, StoreError> {
@@ -141,28 +148,28 @@ impl<'a> Walk<'a> {
     }
 
     /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such rows of this key.
-    fn pass_over(&mut self, prefix: &[u8], at: Option<KeyRev>) {
+    fn skip_row(&mut self, prefix: &[u8], at: Option<KeyRev>) {
         self.wasted += 1;
-        if self.stepping.is_some() && self.wasted <= STEPS_A_SEEK * (self.keys + 2) {
+        if self.stepping.is_some() && self.wasted <= STEPS_PER_SEEK * (self.keys + 2) {
             return;
         }
         self.stepping = None;
         self.from = match at {
-            None => format::behind(prefix),
+            None => format::after_prefix(prefix),
             Some(at) => format::with_rev(prefix.to_vec(), at),
         };
     }
 
-    /// Counts a key, and switches from seeking back to stepping after `KEYS_A_TRIAL` keys.
-    fn decide(&mut self) -> Result<(), StoreError> {
+    /// Counts a key, and switches from seeking back to stepping after `KEYS_PER_TRIAL` keys.
+    fn count_key(&mut self) -> Result<(), StoreError> {
         self.keys += 1;
         if self.stepping.is_some() {
             return Ok(());
         }
         self.from.clear();
-        self.from.extend_from_slice(&self.decided);
-        self.from.extend(format::BEHIND);
-        if self.keys >= KEYS_A_TRIAL {
+        self.from.extend_from_slice(&self.last_prefix);
+        self.from.extend(format::AFTER_REVISIONS);
+        if self.keys >= KEYS_PER_TRIAL {
             (self.keys, self.wasted) = (0, 0);
             self.stepping = Some(self.view.scan(Table::Keys, &self.from)?);
         }
@@ -170,11 +177,11 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Estimates the distance in bytes between the rows of key `earlier` and key `prefix`, for callers without a `Walk`.
-pub(super) fn apart_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Result<u64, StoreError> {
+/// Estimates the distance in bytes between the rows of key `earlier` and key `prefix`, for callers without a `KeyWalk`.
+pub(super) fn gap_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Result<u64, StoreError> {
     /// The maximum number of rows to examine.
     const ROWS_MAX: u32 = 8;
-    let mut rows = view.scan(Table::Keys, &format::behind(earlier))?;
+    let mut rows = view.scan(Table::Keys, &format::after_prefix(earlier))?;
     let mut bytes = 0;
     for _ in 0..ROWS_MAX {
         let Some((row, value)) = rows.next()? else { break };
@@ -183,18 +190,22 @@ pub(super) fn apart_bytes(view: &View<'_>, earlier: &[u8], prefix: &[u8]) -> Res
             return Ok(bytes);
         }
     }
-    Ok(FAR_APART)
+    Ok(PAGE_GAP_BYTES)
 }
 
 /// The last existing key in the bounds. Its prefix becomes the new `until`. Needs two seeks for each key that it looks
 /// at.
-pub(super) fn last(view: &View<'_>, bounds: &mut Bounds, at: KeyRev) -> Result<Option<Found>, StoreError> {
+pub(super) fn last_key(
+    view: &View<'_>,
+    bounds: &mut Bounds,
+    at: KeyRev,
+) -> Result<Option<KeyVersion>, StoreError> {
     while let Some((row, _)) = view.seek_before(Table::Keys, &bounds.until)? {
         if row < &bounds.from[..] {
             break;
         }
         let (prefix, _) = format::split_version_key(row)?;
-        bounds.before(prefix);
+        bounds.end_before(prefix);
         let from = format::with_rev(prefix.to_vec(), at);
         let found = view.newest_from(&from, prefix.len(), at)?.filter(|found| !found.version.tombstone);
         if found.is_some() {

@@ -32,7 +32,7 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    pub(super) fn of(sequence: u64, number: u64, records: u32, payload: &[u8], seed: u32) -> BatchHeader {
+    pub(super) fn new(sequence: u64, number: u64, records: u32, payload: &[u8], seed: u32) -> BatchHeader {
         let payload_bytes = u32::try_from(payload.len()).expect("a batch fits in a segment");
         BatchHeader { sequence, number, payload_bytes, records, payload_crc: crc(seed, &[payload]) }
     }
@@ -62,7 +62,7 @@ impl BatchHeader {
         })
     }
 
-    pub(super) fn covers(&self, payload: &[u8], seed: u32) -> bool {
+    pub(super) fn matches_payload(&self, payload: &[u8], seed: u32) -> bool {
         crc(seed, &[payload]) == self.payload_crc
     }
 }
@@ -70,7 +70,7 @@ impl BatchHeader {
 /// Returns whether `block` is the damaged start of the expected batch. It is enough for two of the three unseeded
 /// fields to match, since the third may be the damaged one. Stale data from an earlier use of the file has a different
 /// sequence and a different number.
-pub(super) fn is_remnant(block: &[u8], sequence: u64, number: u64) -> bool {
+pub(super) fn is_torn_batch(block: &[u8], sequence: u64, number: u64) -> bool {
     let fields = [&block[..8] == MAGIC, u64_at(block, 8) == sequence, u64_at(block, 16) == number];
     fields.into_iter().filter(|&same| same).count() >= 2
 }
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn every_bit_of_the_header_is_checked() {
-        let header = BatchHeader::of(3, 17, 1, b"payload", 0xfeed);
+        let header = BatchHeader::new(3, 17, 1, b"payload", 0xfeed);
         let mut good = Vec::new();
         header.encode(0xfeed, &mut good);
         assert_eq!(good.len(), BATCH_HEADER_BYTES);
@@ -97,7 +97,7 @@ mod tests {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(BatchHeader::decode(&bad, 0xfeed), None, "bit {bit}");
-            assert!(is_remnant(&bad, 3, 17), "bit {bit}");
+            assert!(is_torn_batch(&bad, 3, 17), "bit {bit}");
         }
     }
 }

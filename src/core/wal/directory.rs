@@ -8,19 +8,17 @@
 //! Only the owner can read the files, since values may be secrets. A file is renamed to `.seg` only after it has been
 //! filled with zeros and synced, so a `.seg` file that is too short must be damaged.
 
-use std::{
-    collections::btree_map::{BTreeMap, Entry},
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
-};
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
 
-use rustix::{
-    fs::{Advice, fadvise},
-    io::Errno,
+use rustix::fs::{Advice, fadvise};
+use rustix::io::Errno;
+use solder_base::system::{
+    disable_copy_on_write, is_copy_on_write, rename_durably, restrict_to_owner, sync_directory,
 };
-use solder_base::system::{is_copied_on_write, overwrite_in_place, owner_only, rename, sync_directory};
 
 use super::disk::{Disk, Slot};
 
@@ -29,34 +27,34 @@ const ZEROS_BYTES: usize = 64 << 10;
 
 /// A segment that is created in the background is synced in chunks of this size, so that the WAL's own writes do not
 /// wait long. One chunk takes about 20 ms on a slow SD card.
-const AHEAD_BYTES: u64 = 128 << 10;
+const SYNC_CHUNK_BYTES: u64 = 128 << 10;
 
 /// A WAL directory and its open segment files.
 #[derive(Debug)]
-pub struct Directory {
+pub struct WalDirectory {
     path: PathBuf,
     writable: bool,
     files: BTreeMap<Slot, File>,
 }
 
-impl Directory {
+impl WalDirectory {
     /// Opens the directory for writing, and creates it if it does not exist.
-    pub fn open(path: impl Into<PathBuf>) -> io::Result<Directory> {
+    pub fn open(path: impl Into<PathBuf>) -> io::Result<WalDirectory> {
         let path = path.into();
         if !path.is_dir() {
             DirBuilder::new().mode(0o700).create(&path)?;
             sync_directory(path.parent().unwrap_or(Path::new(".")))?;
         }
-        owner_only(&path);
-        overwrite_in_place(&path);
-        Ok(Directory { path, writable: true, files: BTreeMap::new() })
+        restrict_to_owner(&path);
+        disable_copy_on_write(&path);
+        Ok(WalDirectory { path, writable: true, files: BTreeMap::new() })
     }
 
     /// Opens the directory read-only. Another process may be writing the WAL at the same time.
-    pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<Directory> {
+    pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<WalDirectory> {
         let path = path.into();
         fs::read_dir(&path)?;
-        Ok(Directory { path, writable: false, files: BTreeMap::new() })
+        Ok(WalDirectory { path, writable: false, files: BTreeMap::new() })
     }
 
     /// The file of a slot.
@@ -74,8 +72,8 @@ impl Directory {
         })
     }
 
-    fn new_slot(&self, slot: Slot, bytes: u64) -> NewSlot {
-        NewSlot { new: self.path.join(format!("{slot}.new")), path: self.path(slot), bytes }
+    fn new_slot(&self, slot: Slot, bytes: u64) -> PendingSegment {
+        PendingSegment { temp_path: self.path.join(format!("{slot}.new")), path: self.path(slot), bytes }
     }
 
     /// The slot of a file name.
@@ -88,39 +86,41 @@ impl Directory {
 
 /// A segment file that has yet to be created, possibly by another thread.
 #[derive(Debug)]
-pub struct NewSlot {
-    new: PathBuf,
+pub struct PendingSegment {
+    temp_path: PathBuf,
     path: PathBuf,
     bytes: u64,
 }
 
-impl NewSlot {
-    /// Creates the file in small chunks. It calls `goes_on` between chunks, which may sleep, or return false to abort.
-    pub fn make(&self, goes_on: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        self.make_by(AHEAD_BYTES, goes_on)
+impl PendingSegment {
+    /// Creates the file in small chunks. It calls `proceed` between chunks, which may sleep, or return false to abort.
+    pub fn create(&self, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
+        self.create_in_chunks(SYNC_CHUNK_BYTES, proceed)
     }
 
-    fn make_by(&self, piece_bytes: u64, goes_on: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        if let Err(error) = self.fill(piece_bytes, goes_on).and_then(|()| rename(&self.new, &self.path)) {
+    fn create_in_chunks(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
+        if let Err(error) =
+            self.fill(chunk_bytes, proceed).and_then(|()| rename_durably(&self.temp_path, &self.path))
+        {
             // Delete the temporary file to free its space. If that fails too, `list` tries again.
-            let _ = fs::remove_file(&self.new);
+            let _ = fs::remove_file(&self.temp_path);
             return Err(error);
         }
         Ok(())
     }
 
-    fn fill(&self, piece_bytes: u64, goes_on: &mut dyn FnMut() -> bool) -> io::Result<()> {
+    fn fill(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
         let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.new)?;
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.temp_path)?;
         let zeros = [0; ZEROS_BYTES];
         let mut written = 0;
         while written < self.bytes {
             let bytes = (self.bytes - written).min(ZEROS_BYTES as u64);
             file.write_all(&zeros[..bytes as usize])?;
             written += bytes;
-            if written < self.bytes && written.is_multiple_of(piece_bytes) {
+            if written < self.bytes && written.is_multiple_of(chunk_bytes) {
                 file.sync_data()?;
-                if !goes_on() {
+                if !proceed() {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
             }
@@ -133,7 +133,7 @@ fn path_in(directory: &Path, slot: Slot) -> PathBuf {
     directory.join(format!("{slot}.seg"))
 }
 
-impl Disk for Directory {
+impl Disk for WalDirectory {
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
         if !self.writable {
             // The writer may have deleted a file and created another with the same name.
@@ -143,9 +143,9 @@ impl Disk for Directory {
         for file in fs::read_dir(&self.path)? {
             let file = file?;
             let path = file.path();
-            if let Some(slot) = Directory::slot_of(&path) {
+            if let Some(slot) = WalDirectory::slot_of(&path) {
                 if self.writable {
-                    owner_only(&path);
+                    restrict_to_owner(&path);
                 }
                 slots.push((slot, file.metadata()?.len()));
             } else if self.writable && path.extension().is_some_and(|extension| extension == "new") {
@@ -157,10 +157,10 @@ impl Disk for Directory {
     }
 
     fn allocate(&mut self, slot: Slot, bytes: u64) -> io::Result<()> {
-        self.new_slot(slot, bytes).make_by(bytes, &mut || true)
+        self.new_slot(slot, bytes).create_in_chunks(bytes, &mut || true)
     }
 
-    fn start(&mut self, slot: Slot, bytes: u64) -> Option<NewSlot> {
+    fn allocate_later(&mut self, slot: Slot, bytes: u64) -> Option<PendingSegment> {
         Some(self.new_slot(slot, bytes))
     }
 
@@ -177,7 +177,7 @@ impl Disk for Directory {
         self.open_file(slot)?.sync_data()
     }
 
-    fn settle(&mut self, slot: Slot) -> io::Result<()> {
+    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
         let file = self.open_file(slot)?;
         file.sync_data()?;
         match fadvise(file, 0, None, Advice::DontNeed) {
@@ -188,7 +188,7 @@ impl Disk for Directory {
     }
 
     fn is_overwritten_in_place(&self, slot: Slot) -> bool {
-        !is_copied_on_write(&self.path(slot))
+        !is_copy_on_write(&self.path(slot))
     }
 
     fn remove(&mut self, slot: Slot) -> io::Result<()> {

@@ -1,12 +1,12 @@
 //! The file system operations that the WAL needs.
 //!
 //! A `Disk` holds segments in numbered slots and does not interpret their bytes. All operations are blocking and are
-//! never retried. `Directory` is the real implementation. `SimDisk` in `tests/support` can lose writes, tear them and
+//! never retried. `WalDirectory` is the real implementation. `SimDisk` in `tests/support` can lose writes, tear them and
 //! fail on demand.
 
 use std::io;
 
-use super::directory::NewSlot;
+use super::directory::PendingSegment;
 
 /// The number of a segment file: `00.seg`, `01.seg`, ... A slot is reused for many segments over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
@@ -27,7 +27,7 @@ pub trait Disk {
 
     /// Like `allocate`, but returns the work for another thread to do, so that this thread can keep writing. Returns
     /// `None` if the disk only supports `allocate`.
-    fn start(&mut self, _: Slot, _bytes: u64) -> Option<NewSlot> {
+    fn allocate_later(&mut self, _: Slot, _bytes: u64) -> Option<PendingSegment> {
         None
     }
 
@@ -42,7 +42,7 @@ pub trait Disk {
 
     /// Syncs the slot and drops its cached pages, so that `read` returns what is really on the disk. An earlier process
     /// may have left unsynced writes, and after a failed write-back Linux keeps serving the page as if it were on disk.
-    fn settle(&mut self, slot: Slot) -> io::Result<()>;
+    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()>;
 
     /// Returns whether the slot can be overwritten on a full disk. If not, it is replaced once the WAL releases it.
     fn is_overwritten_in_place(&self, _: Slot) -> bool {

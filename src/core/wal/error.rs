@@ -4,10 +4,8 @@ use std::io;
 
 use solder_base::types::{ClusterId, Index, NodeId};
 
-use super::{
-    disk::{Disk, Slot},
-    format::VERSION,
-};
+use super::disk::{Disk, Slot};
+use super::format::VERSION;
 
 /// A WAL failure. Every variant except `Full` is fatal: the process must exit without acknowledging anything more.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,7 +63,7 @@ impl WalError {
     }
 
     /// Converts a write error. A full disk becomes the retryable `Full`, and anything else becomes the fatal `Io`.
-    pub(super) fn of_write<D: Disk>(disk: &D, slot: Slot, bytes: usize, error: &io::Error) -> WalError {
+    pub(super) fn from_write<D: Disk>(disk: &D, slot: Slot, bytes: usize, error: &io::Error) -> WalError {
         if !is_full(error) {
             return WalError::io("writing", disk.file(slot), error);
         }
@@ -74,7 +72,7 @@ impl WalError {
     }
 
     /// Turns `Full` into a fatal error. This is for a multi-batch write that has already written some of its batches.
-    pub(super) fn in_the_midst(self) -> WalError {
+    pub(super) fn into_fatal(self) -> WalError {
         match self {
             WalError::Full { directory, reason, .. } => {
                 WalError::Io { verb: "writing", file: directory, reason }

@@ -15,7 +15,7 @@ pub const VERSION: u32 = 2;
 pub(super) const VERSION_MIN: u32 = 1;
 
 /// The offset of a segment's first batch, after the two copies of the header.
-pub const BATCHES_AT: u64 = 2 * BLOCK;
+pub const BATCHES_START: u64 = 2 * BLOCK;
 
 /// The minimum size of a segment: both header copies and one batch.
 pub(super) const SEGMENT_BLOCKS_MIN: u64 = 3;

@@ -31,14 +31,14 @@ use solder_base::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term
 use super::format::{BLOCK, VERSION, VERSION_MIN, crc, u16_at, u32_at, u64_at};
 
 const MAGIC: &[u8; 8] = b"SolderWl";
-const IDS_AT: usize = 96;
+const IDS_OFFSET: usize = 96;
 /// The maximum number of member ids in a header, far more than any real cluster has. The stored counts are exact
 /// regardless, and show whether there is more than one voter.
 const IDS_MAX: usize = 400;
 
 /// The header of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Header {
+pub struct SegmentHeader {
     /// The format's version: see `VERSION`.
     pub version: u32,
     pub sequence: u64,
@@ -57,14 +57,14 @@ pub struct Header {
 /// One of the two copies of a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HeaderCopy {
-    Good(Header),
+    Valid(SegmentHeader),
     /// Intact, but in an unsupported format version.
-    Version(u32),
+    Unsupported(u32),
     /// Zeros, torn, damaged, or cut off.
-    Bad,
+    Invalid,
 }
 
-impl Header {
+impl SegmentHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
         let vote = self.hard_state.vote.unwrap_or_default();
         let mut out = Vec::with_capacity(BLOCK as usize);
@@ -83,7 +83,7 @@ impl Header {
             out.extend(u16::try_from(members.len()).unwrap_or(u16::MAX).to_le_bytes());
         }
         out.extend([0; 4]);
-        assert_eq!(out.len(), IDS_AT, "the drawing and the bytes differ");
+        assert_eq!(out.len(), IDS_OFFSET, "the drawing and the bytes differ");
         let ids = self.members.voters.iter().chain(&self.members.learners).take(IDS_MAX);
         ids.for_each(|id| out.extend(id.0.to_le_bytes()));
         out.resize(BLOCK as usize, 0);
@@ -94,24 +94,24 @@ impl Header {
 
     pub(super) fn decode(block: &[u8]) -> HeaderCopy {
         if block.len() != BLOCK as usize || &block[..8] != MAGIC {
-            return HeaderCopy::Bad;
+            return HeaderCopy::Invalid;
         }
         if crc(0, &[&block[..12], &block[16..]]) != u32_at(block, 12) {
-            return HeaderCopy::Bad;
+            return HeaderCopy::Invalid;
         }
         match u32_at(block, 8) {
-            VERSION_MIN..=VERSION => HeaderCopy::Good(Header::fields(block)),
-            version => HeaderCopy::Version(version),
+            VERSION_MIN..=VERSION => HeaderCopy::Valid(SegmentHeader::decode_fields(block)),
+            version => HeaderCopy::Unsupported(version),
         }
     }
 
-    fn fields(block: &[u8]) -> Header {
+    fn decode_fields(block: &[u8]) -> SegmentHeader {
         let vote = NodeId(u64_at(block, 72));
         let (voters, learners) = (u16_at(block, 88).into(), u16_at(block, 90).into());
-        let mut ids = block[IDS_AT..].chunks_exact(8).take(IDS_MAX).map(|id| NodeId(u64_at(id, 0)));
+        let mut ids = block[IDS_OFFSET..].chunks_exact(8).take(IDS_MAX).map(|id| NodeId(u64_at(id, 0)));
         let voters = ids.by_ref().take(voters).collect();
         let learners = ids.take(learners).collect();
-        Header {
+        SegmentHeader {
             version: u32_at(block, 8),
             sequence: u64_at(block, 16),
             first_batch: u64_at(block, 24),
@@ -133,8 +133,8 @@ impl Header {
 mod tests {
     use super::*;
 
-    fn header() -> Header {
-        Header {
+    fn header() -> SegmentHeader {
+        SegmentHeader {
             version: VERSION,
             sequence: 3,
             first_batch: 17,
@@ -155,8 +155,8 @@ mod tests {
     #[test]
     fn a_header_is_decoded_as_encoded() {
         for version in VERSION_MIN..=VERSION {
-            let header = Header { version, ..header() };
-            assert_eq!(Header::decode(&header.encode()), HeaderCopy::Good(header));
+            let header = SegmentHeader { version, ..header() };
+            assert_eq!(SegmentHeader::decode(&header.encode()), HeaderCopy::Valid(header));
         }
     }
 
@@ -166,20 +166,22 @@ mod tests {
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Header::decode(&bad), HeaderCopy::Bad, "bit {bit}");
+            assert_eq!(SegmentHeader::decode(&bad), HeaderCopy::Invalid, "bit {bit}");
         }
     }
 
     #[test]
     fn another_version_is_recognized() {
-        let newer = Header { version: VERSION + 1, ..header() };
-        assert_eq!(Header::decode(&newer.encode()), HeaderCopy::Version(VERSION + 1));
+        let newer = SegmentHeader { version: VERSION + 1, ..header() };
+        assert_eq!(SegmentHeader::decode(&newer.encode()), HeaderCopy::Unsupported(VERSION + 1));
     }
 
     #[test]
     fn ids_beyond_the_limit_are_left_out() {
-        let crowd = Membership::of_voters((1..=1000).map(NodeId));
-        let HeaderCopy::Good(read) = Header::decode(&Header { members: crowd, ..header() }.encode()) else {
+        let crowd = Membership::from_voters((1..=1000).map(NodeId));
+        let HeaderCopy::Valid(read) =
+            SegmentHeader::decode(&SegmentHeader { members: crowd, ..header() }.encode())
+        else {
             panic!("a good header");
         };
         assert_eq!(read.members.voters.len(), IDS_MAX);

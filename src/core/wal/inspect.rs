@@ -7,24 +7,18 @@
 
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
-use super::{
-    batch::BatchHeader,
-    disk::Disk,
-    error::WalError,
-    header::Header,
-    record::{Record, Records},
-    recovery::{TornTail, check_header},
-    replay::Replay,
-    scan::{Batch, Cursor, Next},
-    survey::{Segment, Survey},
-};
+use super::layout::{Segment, SegmentLayout};
+use super::record::{Record, RecordIter};
+use super::recovery::{TornTail, check_header};
+use super::scan::{Batch, NextBatch, SegmentCursor};
+use super::{batch::BatchHeader, disk::Disk, error::WalError, header::SegmentHeader, replay::Replay};
 
 /// An item that the inspector reports. Items are reported in WAL order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found<'a> {
+pub enum WalItem<'a> {
     Segment {
         file: String,
-        header: &'a Header,
+        header: &'a SegmentHeader,
     },
     /// One of the two copies of the segment's header is bad. Opening the WAL repairs it.
     HeaderCopy {
@@ -49,7 +43,7 @@ pub enum Found<'a> {
 
 /// A summary of a WAL's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct WalSummary {
     pub segments: u64,
     pub spares: u64,
     pub batches: u64,
@@ -67,7 +61,7 @@ pub struct Summary {
 
 /// Reads a WAL and reports its contents through callbacks.
 pub struct Inspector<'a> {
-    pub found: &'a mut dyn FnMut(Found<'_>),
+    pub on_item: &'a mut dyn FnMut(WalItem<'_>),
     /// Called before something is read again.
     pub pause: &'a mut dyn FnMut(),
 }
@@ -77,17 +71,17 @@ const SURVEYS_MAX: u32 = 3;
 
 impl Inspector<'_> {
     /// Reads the whole WAL. Fails if it is corrupt or the disk is unreadable.
-    pub fn inspect<D: Disk>(&mut self, disk: &mut D) -> Result<Summary, WalError> {
+    pub fn inspect<D: Disk>(&mut self, disk: &mut D) -> Result<WalSummary, WalError> {
         let survey = self.survey(disk)?;
-        let mut summary = Summary { spares: survey.spares.len() as u64, ..Summary::default() };
-        self.chain(disk, &survey.chain, &mut summary)?;
+        let mut summary = WalSummary { spares: survey.spares.len() as u64, ..WalSummary::default() };
+        self.read_chain(disk, &survey.chain, &mut summary)?;
         Ok(summary)
     }
 
-    fn survey<D: Disk>(&mut self, disk: &mut D) -> Result<Survey, WalError> {
+    fn survey<D: Disk>(&mut self, disk: &mut D) -> Result<SegmentLayout, WalError> {
         let mut tries = 1;
         loop {
-            match Survey::take(disk) {
+            match SegmentLayout::load(disk) {
                 Err(WalError::Damaged { .. } | WalError::Io { .. }) if tries < SURVEYS_MAX => {
                     tries += 1;
                     (self.pause)();
@@ -98,32 +92,32 @@ impl Inspector<'_> {
     }
 
     /// Reads the given segments. On an error, `summary` covers everything read up to that point.
-    pub(super) fn chain<D: Disk>(
+    pub(super) fn read_chain<D: Disk>(
         &mut self,
         disk: &mut D,
         chain: &[Segment],
-        summary: &mut Summary,
+        summary: &mut WalSummary,
     ) -> Result<(), WalError> {
         let mut replay = None;
         for (at, segment) in chain.iter().enumerate() {
             let header = &segment.header;
             let (file, next) = (disk.file(segment.slot), chain.get(at + 1));
-            summary.begin(header, replay.is_none());
-            let mut known = replay.take().unwrap_or_else(|| {
+            summary.add_segment(header, replay.is_none());
+            let mut state = replay.take().unwrap_or_else(|| {
                 // Every entry counts as applied, so none is kept in memory.
                 Replay::new(header.preceding, header.hard_state, Index(u64::MAX), Bugs::default())
             });
-            (self.found)(Found::Segment { file: file.clone(), header });
+            (self.on_item)(WalItem::Segment { file: file.clone(), header });
             if let Some(copy) = segment.stale_copy {
                 let offset = copy * super::format::BLOCK;
-                (self.found)(Found::HeaderCopy { file: file.clone(), offset });
+                (self.on_item)(WalItem::HeaderCopy { file: file.clone(), offset });
             }
-            let read = self.segment(disk, segment, next, &mut known, summary);
-            (summary.last, summary.hard_state) = (known.last, known.hard_state);
+            let read = self.read_segment(disk, segment, next, &mut state, summary);
+            (summary.last, summary.hard_state) = (state.last, state.hard_state);
             match read {
-                Ok(()) => replay = Some(known),
-                Err(WalError::Damaged { .. }) if self.reused(disk, segment) => {
-                    (self.found)(Found::Reused { file });
+                Ok(()) => replay = Some(state),
+                Err(WalError::Damaged { .. }) if self.is_reused(disk, segment) => {
+                    (self.on_item)(WalItem::Reused { file });
                 }
                 Err(error) => return Err(error),
             }
@@ -132,116 +126,116 @@ impl Inspector<'_> {
     }
 
     /// Returns whether the slot has been reused since it was listed.
-    fn reused<D: Disk>(&mut self, disk: &mut D, segment: &Segment) -> bool {
+    fn is_reused<D: Disk>(&mut self, disk: &mut D, segment: &Segment) -> bool {
         let same = |now: &Segment| now.slot == segment.slot && now.header == segment.header;
         self.survey(disk).is_ok_and(|survey| !survey.chain.iter().any(same))
     }
 
-    fn segment<D: Disk>(
+    fn read_segment<D: Disk>(
         &mut self,
         disk: &mut D,
         segment: &Segment,
         next: Option<&Segment>,
         replay: &mut Replay,
-        summary: &mut Summary,
+        summary: &mut WalSummary,
     ) -> Result<(), WalError> {
-        let mut cursor = Cursor::new(segment, Bugs::default());
+        let mut cursor = SegmentCursor::new(segment, Bugs::default());
         check_header(disk, &cursor, replay)?;
         let mut mark: Option<Batch> = None;
         loop {
-            let found = self.next(disk, &mut cursor, next);
+            let found = self.next_batch(disk, &mut cursor, next);
             // Version 0.1 wrote an unsynced commit mark where the next batch would go. If the real batch has since
             // overwritten the mark, discard what was read after it and read again from there.
             if let Some(mark) = mark.take() {
-                let mut again = cursor.clone();
-                again.seek(mark.offset, mark.header.number);
-                if again.clone().next(disk)? != Next::Batch(mark.clone()) {
-                    cursor = again;
+                let mut reread = cursor.clone();
+                reread.seek(mark.offset, mark.header.number);
+                if reread.clone().next(disk)? != NextBatch::Batch(mark.clone()) {
+                    cursor = reread;
                     continue;
                 }
-                self.batch(disk, &cursor, &mark, replay, summary)?;
+                self.read_batch(disk, &cursor, &mark, replay, summary)?;
             }
             let torn = match found? {
-                Next::Batch(batch) if batch.is_mark() => {
+                NextBatch::Batch(batch) if batch.is_mark() => {
                     mark = Some(batch);
                     continue;
                 }
-                Next::Batch(batch) => {
-                    self.batch(disk, &cursor, &batch, replay, summary)?;
+                NextBatch::Batch(batch) => {
+                    self.read_batch(disk, &cursor, &batch, replay, summary)?;
                     continue;
                 }
-                Next::Torn(torn) => Some(torn),
-                Next::Nothing => None,
+                NextBatch::Torn(torn) => Some(torn),
+                NextBatch::Absent => None,
             };
             if next.is_none() {
                 let (file, offset) = (disk.file(segment.slot), cursor.offset);
                 summary.torn = torn.map(|torn| TornTail::new(disk, &cursor, &torn));
-                (self.found)(summary.torn.clone().map_or(Found::End { file, offset }, Found::Torn));
+                (self.on_item)(summary.torn.clone().map_or(WalItem::End { file, offset }, WalItem::Torn));
             }
             return Ok(());
         }
     }
 
     /// Reads the next batch. Anything that looks torn or corrupt is read a second time before it is reported.
-    fn next<D: Disk>(
+    fn next_batch<D: Disk>(
         &mut self,
         disk: &mut D,
-        cursor: &mut Cursor<'_>,
+        cursor: &mut SegmentCursor<'_>,
         next: Option<&Segment>,
-    ) -> Result<Next, WalError> {
+    ) -> Result<NextBatch, WalError> {
         let first = cursor.next(disk)?;
         let suspicious = match first {
-            Next::Batch(_) => return Ok(first),
-            Next::Torn(_) => next.is_none() || cursor.judge_end(disk, next).is_err(),
-            Next::Nothing => cursor.judge_end(disk, next).is_err(),
+            NextBatch::Batch(_) => return Ok(first),
+            NextBatch::Torn(_) => next.is_none() || cursor.check_end(disk, next).is_err(),
+            NextBatch::Absent => cursor.check_end(disk, next).is_err(),
         };
         if !suspicious {
             return Ok(first);
         }
         (self.pause)();
         let second = cursor.next(disk)?;
-        if !matches!(second, Next::Batch(_)) {
-            cursor.judge_end(disk, next)?;
+        if !matches!(second, NextBatch::Batch(_)) {
+            cursor.check_end(disk, next)?;
         }
         Ok(second)
     }
 
-    fn batch<D: Disk>(
+    fn read_batch<D: Disk>(
         &mut self,
         disk: &D,
-        cursor: &Cursor<'_>,
+        cursor: &SegmentCursor<'_>,
         batch: &Batch,
         replay: &mut Replay,
-        summary: &mut Summary,
+        summary: &mut WalSummary,
     ) -> Result<(), WalError> {
         summary.batches += 1;
-        (self.found)(Found::Batch { offset: batch.offset, header: &batch.header });
-        for record in Records::new(&batch.payload) {
-            let record = record.map_err(|at| batch.no_record(disk, cursor, at))?;
-            summary.record(&record);
-            (self.found)(Found::Record(&record));
-            replay.push(record).map_err(|what| batch.damage(disk, cursor, &what))?;
+        (self.on_item)(WalItem::Batch { offset: batch.offset, header: &batch.header });
+        for record in RecordIter::new(&batch.payload) {
+            let record = record.map_err(|at| batch.invalid_record(disk, cursor, at))?;
+            summary.add_record(&record);
+            (self.on_item)(WalItem::Record(&record));
+            replay.push(record).map_err(|what| batch.corruption(disk, cursor, &what))?;
         }
         Ok(())
     }
 }
 
-impl Summary {
-    fn begin(&mut self, header: &Header, anew: bool) {
+impl WalSummary {
+    fn add_segment(&mut self, header: &SegmentHeader, is_first: bool) {
         self.segments += 1;
-        if anew {
+        if is_first {
             self.start = header.preceding;
         }
-        if !header.members.is_blank() {
+        if !header.members.is_unknown() {
             self.members = header.members.clone();
         }
     }
 
-    fn record(&mut self, record: &Record) {
+    fn add_record(&mut self, record: &Record) {
         self.records += 1;
         match record {
             Record::LogStart(id) => self.start = *id,
-            Record::Entry(entry) => self.members_after(&entry.payload),
+            Record::Entry(entry) => self.apply_membership(&entry.payload),
             Record::Committed(id) => self.committed = *id,
             Record::HardState(_) => {}
         }
@@ -249,9 +243,9 @@ impl Summary {
 
     /// Applies an entry's membership change, even if the entry was later replaced. This approximation is good enough to
     /// distinguish one voter from several.
-    pub(super) fn members_after(&mut self, payload: &Payload) {
+    pub(super) fn apply_membership(&mut self, payload: &Payload) {
         if let Payload::Membership { change, .. } = payload
-            && let Some(members) = self.members.with(*change)
+            && let Some(members) = self.members.with_change(*change)
         {
             self.members = members;
         }

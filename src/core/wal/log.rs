@@ -15,26 +15,24 @@
 
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
-use super::{
-    NewSlot,
-    batch::{BATCH_HEADER_BYTES, BatchHeader},
-    disk::{Disk, Slot},
-    error::WalError,
-    format::{BATCHES_AT, BLOCK, SEGMENT_BLOCKS_MIN, VERSION},
-    header::Header,
-    record::Record,
-    recovery::{self, Known, Recovered},
-    ring::{Live, Ring},
-    scan::step,
-    survey::read,
-};
+use super::PendingSegment;
+use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use super::disk::{Disk, Slot};
+use super::error::WalError;
+use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN, VERSION};
+use super::header::SegmentHeader;
+use super::layout::read;
+use super::record::Record;
+use super::recovery::{self, Recovered, StoreCheckpoint};
+use super::ring::{LiveSegment, SegmentRing};
+use super::scan::batch_alignment;
 
 /// The maximum size of a batch, which bounds the encoded copy in memory. A larger group of records is split into
 /// several batches, each synced before the next is written. A single larger record gets its own batch.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 
 /// Most records fit into this, so writing one allocates once.
-const RECORD_BYTES_USUAL: usize = 256;
+const TYPICAL_RECORD_BYTES: usize = 256;
 
 /// The settings of a WAL.
 #[derive(Clone, Debug)]
@@ -59,9 +57,9 @@ pub struct Wal<D> {
     disk: D,
     options: Options,
     rng: fastrand::Rng,
-    ring: Ring,
+    ring: SegmentRing,
     /// The header of the current segment.
-    header: Header,
+    header: SegmentHeader,
     /// Where the next batch begins.
     end: u64,
     next_batch: u64,
@@ -72,7 +70,7 @@ pub struct Wal<D> {
 }
 
 /// A batch that is ready to be written, and the WAL's state after it.
-struct Packed {
+struct PackedBatch {
     payload: Vec<u8>,
     records: u32,
     last: EntryId,
@@ -80,8 +78,8 @@ struct Packed {
 }
 
 /// The end of a WAL that was just created or recovered, where writing continues.
-pub(super) struct Position {
-    pub header: Header,
+pub(super) struct WalTail {
+    pub header: SegmentHeader,
     pub end: u64,
     pub next_batch: u64,
     pub last: EntryId,
@@ -96,7 +94,7 @@ impl<D: Disk> Wal<D> {
     pub fn open(
         disk: D,
         options: Options,
-        known: Known<'_>,
+        checkpoint: StoreCheckpoint<'_>,
         rng: fastrand::Rng,
     ) -> Result<(Wal<D>, Recovered), WalError> {
         let bytes = u64::from(options.segment_bytes);
@@ -104,23 +102,23 @@ impl<D: Disk> Wal<D> {
             bytes.is_multiple_of(BLOCK) && bytes >= SEGMENT_BLOCKS_MIN * BLOCK,
             "segments of {bytes} bytes are not whole blocks, or too small"
         );
-        let applied = known.applied;
-        let (mut wal, recovered) = recovery::recover(disk, options, known, rng)?;
+        let applied = checkpoint.applied;
+        let (mut wal, recovered) = recovery::recover(disk, options, checkpoint, rng)?;
         wal.release(applied);
-        match wal.secure_room() {
+        match wal.ensure_spare() {
             Ok(()) | Err(WalError::Full { .. }) => Ok((wal, recovered)),
             Err(error) => Err(error),
         }
     }
 
-    pub(super) fn at(
+    pub(super) fn resume(
         disk: D,
         options: Options,
         rng: fastrand::Rng,
-        ring: Ring,
-        position: Position,
+        ring: SegmentRing,
+        tail: WalTail,
     ) -> Wal<D> {
-        let Position { header, end, next_batch, last, hard_state } = position;
+        let WalTail { header, end, next_batch, last, hard_state } = tail;
         let (unsynced, failed) = (false, None);
         Wal { disk, options, rng, ring, header, end, next_batch, last, hard_state, unsynced, failed }
     }
@@ -131,14 +129,14 @@ impl<D: Disk> Wal<D> {
         options: Options,
         members: &Membership,
         rng: fastrand::Rng,
-        ring: Ring,
+        ring: SegmentRing,
     ) -> Result<Wal<D>, WalError> {
         // A placeholder for the segment before the first. `roll` writes the first real header.
-        let header = Header::default();
+        let header = SegmentHeader::default();
         let (last, hard_state) = (header.preceding, header.hard_state);
-        let position = Position { header, end: 0, next_batch: 1, last, hard_state };
-        let mut wal = Wal::at(disk, options, rng, ring, position);
-        if wal.ring.ready(wal.options.segment_bytes) == 0 {
+        let tail = WalTail { header, end: 0, next_batch: 1, last, hard_state };
+        let mut wal = Wal::resume(disk, options, rng, ring, tail);
+        if wal.ring.usable_spares(wal.options.segment_bytes) == 0 {
             wal.ring.allocate(&mut wal.disk, wal.options.segment_bytes)?;
         }
         wal.roll(members)?;
@@ -150,26 +148,26 @@ impl<D: Disk> Wal<D> {
     ///
     /// The previous write must have been synced. After `Full`, nothing was written and the call may be retried.
     pub fn write(&mut self, records: &[Record], members: &Membership) -> Result<(), WalError> {
-        self.alive()?;
+        self.check_not_failed()?;
         assert!(!self.unsynced, "batch {} is written before the one before is durable", self.next_batch);
         // A format 1 segment must not get commit marks, because the version that started it cannot read them. Start a
         // new segment early instead. If there is no spare segment, as on a full disk, write without marks.
         let is_old = self.header.version < VERSION;
-        let is_renewed = is_old && self.ring.ready(self.options.segment_bytes) > 0;
-        let batches = self.pack(records, !is_old || is_renewed);
+        let upgrades = is_old && self.ring.usable_spares(self.options.segment_bytes) > 0;
+        let batches = self.pack(records, !is_old || upgrades);
         if batches.is_empty() {
             return Ok(());
         }
-        let secured = self.secure(&batches, if is_renewed { 0 } else { self.left() });
-        self.keep(secured)?;
-        if is_renewed {
+        let reserved = self.reserve_segments(&batches, if upgrades { 0 } else { self.segment_remaining() });
+        self.latch_error(reserved)?;
+        if upgrades {
             let rolled = self.roll(members);
-            self.keep(rolled)?;
+            self.latch_error(rolled)?;
         }
-        for (place, batch) in batches.into_iter().enumerate() {
+        for (index, batch) in batches.into_iter().enumerate() {
             self.sync()?;
-            let written = self.put(batch, members);
-            self.keep(written.map_err(|error| if place == 0 { error } else { error.in_the_midst() }))?;
+            let written = self.write_batch(batch, members);
+            self.latch_error(written.map_err(|error| if index == 0 { error } else { error.into_fatal() }))?;
         }
         Ok(())
     }
@@ -177,31 +175,31 @@ impl<D: Disk> Wal<D> {
     /// Writes an unsynced commit mark where the next batch will go. Version 0.1 did this, and tests use it to check
     /// that its WALs are still readable.
     #[cfg(feature = "testing")]
-    pub fn note(&mut self, committed: EntryId) -> Result<(), WalError> {
-        self.alive()?;
+    pub fn write_unsynced_mark(&mut self, committed: EntryId) -> Result<(), WalError> {
+        self.check_not_failed()?;
         assert!(!self.unsynced, "a mark is written before batch {} is durable", self.next_batch);
-        if self.header.version < VERSION || self.left() < BLOCK {
+        if self.header.version < VERSION || self.segment_remaining() < BLOCK {
             return Ok(());
         }
-        let noted = self.pack(&[Record::Committed(committed)], true).iter().try_for_each(|mark| {
-            let (slot, start, bytes) = self.place(mark)?;
+        let written = self.pack(&[Record::Committed(committed)], true).iter().try_for_each(|mark| {
+            let (slot, start, bytes) = self.encode_batch(mark)?;
             self.disk
                 .write(slot, start, &bytes)
-                .map_err(|error| WalError::of_write(&self.disk, slot, bytes.len(), &error))
+                .map_err(|error| WalError::from_write(&self.disk, slot, bytes.len(), &error))
         });
-        match noted {
+        match written {
             // The mark is optional.
             Err(WalError::Full { .. }) => Ok(()),
-            noted => self.keep(noted),
+            written => self.latch_error(written),
         }
     }
 
     /// Makes all written batches durable. Does nothing if there are no new batches.
     pub fn sync(&mut self) -> Result<(), WalError> {
-        self.alive()?;
+        self.check_not_failed()?;
         if self.unsynced {
             let synced = self.sync_segment();
-            self.keep(synced)?;
+            self.latch_error(synced)?;
             self.unsynced = false;
         }
         Ok(())
@@ -215,31 +213,31 @@ impl<D: Disk> Wal<D> {
     }
 
     /// The bytes that can be written without allocating a segment. Note that each batch is rounded up to whole blocks.
-    pub fn room(&self) -> u64 {
-        let spare = u64::from(self.options.segment_bytes) - BATCHES_AT;
-        self.left() + self.ring.ready(self.options.segment_bytes) as u64 * spare
+    pub fn available_bytes(&self) -> u64 {
+        let spare = u64::from(self.options.segment_bytes) - BATCHES_START;
+        self.segment_remaining() + self.ring.usable_spares(self.options.segment_bytes) as u64 * spare
     }
 
     /// Ensures that there is a spare segment, and deletes surplus segments. On `Full`, retry later. This is free if
     /// there is nothing to do. Call it after `sync`, when no request is waiting.
-    pub fn secure_room(&mut self) -> Result<(), WalError> {
-        self.alive()?;
-        let secured = self.ring.tend(&mut self.disk, self.options.segment_bytes);
-        self.keep(secured)
+    pub fn ensure_spare(&mut self) -> Result<(), WalError> {
+        self.check_not_failed()?;
+        let reserved = self.ring.ensure_spare(&mut self.disk, self.options.segment_bytes);
+        self.latch_error(reserved)
     }
 
-    /// Like `secure_room`, but does not wait for a new segment. Create the returned slot on another thread, then call
-    /// `made`.
-    pub fn secure_room_ahead(&mut self) -> Result<Option<NewSlot>, WalError> {
-        self.alive()?;
-        let secured = self.ring.tend_ahead(&mut self.disk, self.options.segment_bytes);
-        self.keep(secured)
+    /// Like `ensure_spare`, but does not wait for a new segment. Create the returned slot on another thread, then call
+    /// `on_spare_created`.
+    pub fn prepare_spare(&mut self) -> Result<Option<PendingSegment>, WalError> {
+        self.check_not_failed()?;
+        let reserved = self.ring.prepare_spare(&mut self.disk, self.options.segment_bytes);
+        self.latch_error(reserved)
     }
 
-    /// Reports whether another thread has created the slot from `secure_room_ahead`. If it failed, `secure_room`
+    /// Reports whether another thread has created the slot from `prepare_spare`. If it failed, `ensure_spare`
     /// returns the reason.
-    pub fn made(&mut self, is_there: bool) {
-        self.ring.made(is_there, self.options.segment_bytes);
+    pub fn on_spare_created(&mut self, exists: bool) {
+        self.ring.on_spare_created(exists, self.options.segment_bytes);
     }
 
     /// The last entry that was written.
@@ -249,15 +247,15 @@ impl<D: Disk> Wal<D> {
 
     /// The numbers of segments in use, and of spare ones.
     pub fn segments(&self) -> (usize, usize) {
-        (self.ring.live(), self.ring.spare())
+        (self.ring.live(), self.ring.spare_count())
     }
 
-    fn alive(&self) -> Result<(), WalError> {
+    fn check_not_failed(&self) -> Result<(), WalError> {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
     /// Remembers a fatal error, so that all later calls fail too.
-    fn keep<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
+    fn latch_error<T>(&mut self, result: Result<T, WalError>) -> Result<T, WalError> {
         result.inspect_err(|error| {
             if !matches!(error, WalError::Full { .. }) {
                 self.failed = Some(error.clone());
@@ -265,26 +263,26 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    fn left(&self) -> u64 {
+    fn segment_remaining(&self) -> u64 {
         u64::from(self.header.segment_bytes) - self.end
     }
 
     fn disk_bytes(&self, payload: &[u8]) -> u64 {
-        ((BATCH_HEADER_BYTES + payload.len()) as u64).next_multiple_of(step(self.options.bugs))
+        ((BATCH_HEADER_BYTES + payload.len()) as u64).next_multiple_of(batch_alignment(self.options.bugs))
     }
 
-    fn pack(&self, records: &[Record], takes_marks: bool) -> Vec<Packed> {
-        let capacity = u64::from(self.options.segment_bytes) - BATCHES_AT - BATCH_HEADER_BYTES as u64;
-        let mut batches: Vec<Packed> = Vec::new();
+    fn pack(&self, records: &[Record], with_marks: bool) -> Vec<PackedBatch> {
+        let capacity = u64::from(self.options.segment_bytes) - BATCHES_START - BATCH_HEADER_BYTES as u64;
+        let mut batches: Vec<PackedBatch> = Vec::new();
         let (mut last, mut hard_state) = (self.last, self.hard_state);
         let mut bytes = Vec::new();
         for record in records {
             let is_mark = matches!(record, Record::Committed(_));
-            if is_mark && !takes_marks {
+            if is_mark && !with_marks {
                 continue;
             }
             bytes.clear();
-            bytes.reserve(RECORD_BYTES_USUAL);
+            bytes.reserve(TYPICAL_RECORD_BYTES);
             record.encode(&mut bytes);
             assert!(bytes.len() as u64 <= capacity, "{} bytes of a record in {capacity}", bytes.len());
             match record {
@@ -301,42 +299,45 @@ impl<D: Disk> Wal<D> {
             let bytes_max = if is_mark { capacity } else { BATCH_BYTES_MAX.min(capacity) };
             match batches.last_mut().filter(|batch| (batch.payload.len() + bytes.len()) as u64 <= bytes_max) {
                 Some(batch) => batch.add(&bytes, last, hard_state),
-                None => {
-                    batches.push(Packed { payload: std::mem::take(&mut bytes), records: 1, last, hard_state })
-                }
+                None => batches.push(PackedBatch {
+                    payload: std::mem::take(&mut bytes),
+                    records: 1,
+                    last,
+                    hard_state,
+                }),
             }
         }
         batches
     }
 
-    /// Allocates enough spare segments for these batches, given that `left` bytes are free in the current segment.
-    fn secure(&mut self, batches: &[Packed], mut left: u64) -> Result<(), WalError> {
+    /// Allocates enough spare segments for these batches, given that `remaining` bytes are free in the current segment.
+    fn reserve_segments(&mut self, batches: &[PackedBatch], mut remaining: u64) -> Result<(), WalError> {
         let mut segments = 0;
         for batch in batches {
             let bytes = self.disk_bytes(&batch.payload);
-            if bytes > left {
+            if bytes > remaining {
                 segments += 1;
-                left = u64::from(self.options.segment_bytes) - BATCHES_AT;
+                remaining = u64::from(self.options.segment_bytes) - BATCHES_START;
             }
-            left -= bytes;
+            remaining -= bytes;
         }
-        while self.ring.ready(self.options.segment_bytes) < segments {
+        while self.ring.usable_spares(self.options.segment_bytes) < segments {
             self.ring.allocate(&mut self.disk, self.options.segment_bytes)?;
         }
         Ok(())
     }
 
-    fn put(&mut self, batch: Packed, members: &Membership) -> Result<(), WalError> {
-        if self.disk_bytes(&batch.payload) > self.left() {
+    fn write_batch(&mut self, batch: PackedBatch, members: &Membership) -> Result<(), WalError> {
+        if self.disk_bytes(&batch.payload) > self.segment_remaining() {
             self.roll(members)?;
         }
-        let (slot, start, bytes) = self.place(&batch)?;
+        let (slot, start, bytes) = self.encode_batch(&batch)?;
         if let Err(error) = self.disk.write(slot, start, &bytes) {
-            if self.ring.ready(self.options.segment_bytes) > 0 {
+            if self.ring.usable_spares(self.options.segment_bytes) > 0 {
                 // If this segment accepts no more data, the next one may.
                 self.end = self.header.segment_bytes.into();
             }
-            return Err(WalError::of_write(&self.disk, slot, bytes.len(), &error));
+            return Err(WalError::from_write(&self.disk, slot, bytes.len(), &error));
         }
         self.end += self.disk_bytes(&batch.payload);
         self.next_batch += 1;
@@ -346,7 +347,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Encodes the next batch as whole blocks. Returns the slot, the offset and the bytes to write.
-    fn place(&mut self, batch: &Packed) -> Result<(Slot, u64, Vec<u8>), WalError> {
+    fn encode_batch(&mut self, batch: &PackedBatch) -> Result<(Slot, u64, Vec<u8>), WalError> {
         let slot = self.ring.current();
         let start = self.end / BLOCK * BLOCK;
         let mut bytes = Vec::with_capacity(BATCH_HEADER_BYTES + batch.payload.len() + BLOCK as usize);
@@ -354,7 +355,7 @@ impl<D: Disk> Wal<D> {
             bytes = read(&mut self.disk, slot, start, self.end - start)?;
         }
         let seed = self.header.crc_seed;
-        BatchHeader::of(self.header.sequence, self.next_batch, batch.records, &batch.payload, seed)
+        BatchHeader::new(self.header.sequence, self.next_batch, batch.records, &batch.payload, seed)
             .encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
         bytes.resize(bytes.len().next_multiple_of(BLOCK as usize), 0);
@@ -365,7 +366,7 @@ impl<D: Disk> Wal<D> {
     fn roll(&mut self, members: &Membership) -> Result<(), WalError> {
         assert!(!self.unsynced, "segment {} ends before it is durable", self.header.sequence);
         let slot = self.ring.take_spare(&mut self.disk, self.options.segment_bytes)?;
-        let header = Header {
+        let header = SegmentHeader {
             version: VERSION,
             sequence: self.header.sequence + 1,
             first_batch: self.next_batch,
@@ -382,12 +383,16 @@ impl<D: Disk> Wal<D> {
         if let Err(error) = self.disk.write(slot, 0, &copies) {
             // Part of the header may be on disk. It records where the current segment ends, so write no more there.
             self.end = self.header.segment_bytes.into();
-            self.ring.give_back(slot, self.options.segment_bytes);
-            return Err(WalError::of_write(&self.disk, slot, copies.len(), &error));
+            self.ring.return_spare(slot, self.options.segment_bytes);
+            return Err(WalError::from_write(&self.disk, slot, copies.len(), &error));
         }
         self.header = header;
-        self.ring.begin(Live { slot, preceding: self.last.index, bytes: self.options.segment_bytes.into() });
-        self.end = BATCHES_AT;
+        self.ring.push_live(LiveSegment {
+            slot,
+            preceding: self.last.index,
+            bytes: self.options.segment_bytes.into(),
+        });
+        self.end = BATCHES_START;
         self.sync_segment()
     }
 
@@ -397,7 +402,7 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-impl Packed {
+impl PackedBatch {
     fn add(&mut self, bytes: &[u8], last: EntryId, hard_state: HardState) {
         self.payload.extend(bytes);
         self.records += 1;
@@ -408,5 +413,5 @@ impl Packed {
 // An entry with the largest command, including ids and lengths, fits into the smallest segment that a board may have.
 const _: () = assert!(
     solder_base::types::limits::COMMAND_BYTES_MAX + 4096
-        < Options::SEGMENT_BYTES_MIN as usize - BATCHES_AT as usize
+        < Options::SEGMENT_BYTES_MIN as usize - BATCHES_START as usize
 );

@@ -18,7 +18,7 @@
 //!
 //! Rules:
 //! 1. A batch occupies whole blocks and is never rewritten once synced, so a torn block cannot damage earlier data.
-//!    (Version 0.1 wrote an unsynced commit mark where the next batch would go: see `Wal::note`.)
+//!    (Version 0.1 wrote an unsynced commit mark where the next batch would go: see `Wal::write_unsynced_mark`.)
 //! 2. Batch n+1 is only written after batch n is synced. Any batch after a damaged batch therefore proves that the
 //!    damaged batch was durable.
 //! 3. A segment's header is stored twice, and is durable before the segment's first batch is written.
@@ -45,6 +45,7 @@ mod error;
 mod format;
 mod header;
 mod inspect;
+mod layout;
 mod log;
 mod record;
 mod recovery;
@@ -52,19 +53,18 @@ mod replay;
 mod ring;
 mod salvage;
 mod scan;
-mod survey;
 mod text;
 
 pub use batch::BatchHeader;
-pub use directory::{Directory, NewSlot};
+pub use directory::{PendingSegment, WalDirectory};
 pub use disk::{Disk, Slot};
 pub use error::WalError;
 pub(crate) use format::crc;
-pub use format::{BATCHES_AT, BLOCK, VERSION};
-pub use header::Header;
-pub use inspect::{Found, Inspector, Summary};
+pub use format::{BATCHES_START, BLOCK, VERSION};
+pub use header::SegmentHeader;
+pub use inspect::{Inspector, WalItem, WalSummary};
 pub use log::{Options, Wal};
 pub use record::Record;
-pub use recovery::{Known, Recovered, RepairedHeader, TornTail, peek};
+pub use recovery::{Recovered, RepairedHeader, StoreCheckpoint, TornTail, peek};
 pub use ring::{SLOTS_MAX, SPARES_MAX};
-pub use salvage::Plan;
+pub use salvage::SalvagePlan;

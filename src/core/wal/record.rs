@@ -43,14 +43,14 @@ impl Record {
 }
 
 /// Iterates over the records in a batch's payload. An error holds the offset of bytes that cannot be decoded.
-pub(super) struct Records<'a> {
+pub(super) struct RecordIter<'a> {
     payload: &'a [u8],
     offset: usize,
 }
 
-impl<'a> Records<'a> {
-    pub(super) fn new(payload: &'a [u8]) -> Records<'a> {
-        Records { payload, offset: 0 }
+impl<'a> RecordIter<'a> {
+    pub(super) fn new(payload: &'a [u8]) -> RecordIter<'a> {
+        RecordIter { payload, offset: 0 }
     }
 
     fn decode(&self) -> Option<(Record, usize)> {
@@ -62,7 +62,7 @@ impl<'a> Records<'a> {
     }
 }
 
-impl Iterator for Records<'_> {
+impl Iterator for RecordIter<'_> {
     type Item = Result<Record, usize>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -93,7 +93,7 @@ mod tests {
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
         assert_eq!(bytes, [4, 0, 0, 0, 2, 2, 7, 0]);
-        assert_eq!(Records::new(&bytes).collect::<Vec<_>>(), [Ok(record)]);
+        assert_eq!(RecordIter::new(&bytes).collect::<Vec<_>>(), [Ok(record)]);
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
         assert_eq!(bytes, [3, 0, 0, 0, 3, 2, 7]);
-        assert_eq!(Records::new(&bytes).collect::<Vec<_>>(), [Ok(record)]);
+        assert_eq!(RecordIter::new(&bytes).collect::<Vec<_>>(), [Ok(record)]);
     }
 
     #[test]
@@ -113,7 +113,7 @@ mod tests {
         for bad in [&[1, 0, 0][..], &[9, 0, 0, 0, 2], &[1, 0, 0, 0, 9], &[5, 0, 0, 0, 2, 2, 7, 0, 0]] {
             bytes.truncate(whole);
             bytes.extend(bad);
-            let records: Vec<_> = Records::new(&bytes).collect();
+            let records: Vec<_> = RecordIter::new(&bytes).collect();
             assert_eq!(records, [Ok(Record::LogStart(EntryId::new(1, 1))), Err(whole)], "{bad:?}");
         }
     }

@@ -7,22 +7,17 @@ use std::fmt;
 
 use solder_base::types::{Bug, Bugs, Entry, EntryId, HardState, Index, Membership};
 
-use super::{
-    disk::{Disk, Slot},
-    error::{WalError, is_full},
-    format::BLOCK,
-    header::Header,
-    log::{Options, Position, Wal},
-    record::Records,
-    replay::Replay,
-    ring::{Live, Ring},
-    scan::{Batch, Cursor, Next, TornBatch},
-    survey::{Segment, Survey, read},
-};
+use super::disk::{Disk, Slot};
+use super::error::{WalError, is_full};
+use super::layout::{Segment, SegmentLayout, read};
+use super::log::{Options, Wal, WalTail};
+use super::ring::{LiveSegment, SegmentRing};
+use super::scan::{Batch, NextBatch, SegmentCursor, TornBatch};
+use super::{format::BLOCK, header::SegmentHeader, record::RecordIter, replay::Replay};
 
 /// The store's checkpoint, which tells recovery which entries are still needed.
 #[derive(Clone, Copy, Debug)]
-pub struct Known<'a> {
+pub struct StoreCheckpoint<'a> {
     /// The last entry that is durable in the store. Earlier ones are not needed.
     pub applied: Index,
     /// The store is being copied from a peer, so it may end before the WAL starts.
@@ -35,7 +30,7 @@ pub struct Known<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     pub hard_state: HardState,
-    /// The entry before `entries`. Normally this is the entry at `Known::applied`, with the term that it has in the
+    /// The entry before `entries`. Normally this is the entry at `StoreCheckpoint::applied`, with the term that it has in the
     /// WAL. It is earlier if the WAL ends before that index, and later only while catching up.
     pub start: EntryId,
     /// The entries that the store does not have, without gaps.
@@ -74,7 +69,7 @@ pub struct RepairedHeader {
 }
 
 impl TornTail {
-    pub(super) fn new<D: Disk>(disk: &D, cursor: &Cursor<'_>, torn: &TornBatch) -> TornTail {
+    pub(super) fn new<D: Disk>(disk: &D, cursor: &SegmentCursor<'_>, torn: &TornBatch) -> TornTail {
         let TornBatch { payload_bytes, records } = *torn;
         let (file, offset, batch) = (disk.file(cursor.segment.slot), cursor.offset, cursor.number);
         TornTail { file, offset, batch, payload_bytes, records }
@@ -94,42 +89,45 @@ impl fmt::Display for TornTail {
 pub(super) fn recover<D: Disk>(
     mut disk: D,
     options: Options,
-    known: Known<'_>,
+    checkpoint: StoreCheckpoint<'_>,
     rng: fastrand::Rng,
 ) -> Result<(Wal<D>, Recovered), WalError> {
-    settle(&mut disk)?;
-    let survey = Survey::take(&mut disk)?;
+    sync_all_slots(&mut disk)?;
+    let survey = SegmentLayout::load(&mut disk)?;
     check_owner(&disk, &options, &survey)?;
     // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.
-    let bytes_if_fit = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
+    let usable_bytes = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
     let spares =
-        survey.spares.iter().map(|spare| (spare.slot, bytes_if_fit(spare.slot, spare.bytes))).collect();
-    let live = survey.chain.iter().map(Live::from);
-    let live = live.map(|live| Live { bytes: bytes_if_fit(live.slot, live.bytes), ..live }).collect();
+        survey.spares.iter().map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes))).collect();
+    let live = survey.chain.iter().map(LiveSegment::from);
+    let live = live.map(|live| LiveSegment { bytes: usable_bytes(live.slot, live.bytes), ..live }).collect();
     if survey.chain.is_empty() {
-        return create(disk, options, known, rng, Ring::new(Vec::new(), spares));
+        return create(disk, options, checkpoint, rng, SegmentRing::new(Vec::new(), spares));
     }
-    check_begin(&disk, &known, &survey)?;
-    let (replay, mut position, warning) = read_chain(&mut disk, &options, known.applied, &survey.chain)?;
-    let repaired = repair(&mut disk, &survey.chain, &mut position, warning.is_some())?;
+    check_no_gap(&disk, &checkpoint, &survey)?;
+    let (replay, mut tail, warning) = read_chain(&mut disk, &options, checkpoint.applied, &survey.chain)?;
+    let repaired = repair(&mut disk, &survey.chain, &mut tail, warning.is_some())?;
     if !survey.chain.last().is_some_and(|last| disk.is_overwritten_in_place(last.slot)) {
         // The next batch goes into a new segment.
-        position.end = position.header.segment_bytes.into();
+        tail.end = tail.header.segment_bytes.into();
     }
-    let wal = Wal::at(disk, options, rng, Ring::new(live, spares), position);
+    let wal = Wal::resume(disk, options, rng, SegmentRing::new(live, spares), tail);
     Ok((wal, recovered(replay, warning, repaired)))
 }
 
 /// Reads a WAL that no process has open, without modifying it. Returns the newest header and what `Wal::open` would
 /// recover, or `None` if there is no WAL. A torn tail is skipped but left in place.
-pub fn peek<D: Disk>(disk: &mut D, known: Known<'_>) -> Result<Option<(Header, Recovered)>, WalError> {
-    let survey = Survey::take(disk)?;
+pub fn peek<D: Disk>(
+    disk: &mut D,
+    checkpoint: StoreCheckpoint<'_>,
+) -> Result<Option<(SegmentHeader, Recovered)>, WalError> {
+    let survey = SegmentLayout::load(disk)?;
     let Some(newest) = survey.chain.last() else { return Ok(None) };
-    let Header { segment_bytes, cluster, member, .. } = newest.header;
-    check_begin(disk, &known, &survey)?;
+    let SegmentHeader { segment_bytes, cluster, member, .. } = newest.header;
+    check_no_gap(disk, &checkpoint, &survey)?;
     let options = Options { segment_bytes, cluster, member, bugs: Bugs::default() };
-    let (replay, position, warning) = read_chain(disk, &options, known.applied, &survey.chain)?;
-    Ok(Some((position.header, recovered(replay, warning, Vec::new()))))
+    let (replay, tail, warning) = read_chain(disk, &options, checkpoint.applied, &survey.chain)?;
+    Ok(Some((tail.header, recovered(replay, warning, Vec::new()))))
 }
 
 fn recovered(replay: Replay, warning: Option<TornTail>, repaired: Vec<RepairedHeader>) -> Recovered {
@@ -139,15 +137,15 @@ fn recovered(replay: Replay, warning: Option<TornTail>, repaired: Vec<RepairedHe
 }
 
 /// Syncs all slots, so that recovery does not rely on data that an earlier process left in the page cache.
-fn settle<D: Disk>(disk: &mut D) -> Result<(), WalError> {
+fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
     let slots = disk.list().map_err(|error| WalError::io("listing", disk.directory(), &error))?;
     for (slot, _) in slots {
-        disk.settle(slot).map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
+        disk.sync_and_drop_cache(slot).map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
     }
     Ok(())
 }
 
-fn check_owner<D: Disk>(disk: &D, options: &Options, survey: &Survey) -> Result<(), WalError> {
+fn check_owner<D: Disk>(disk: &D, options: &Options, survey: &SegmentLayout) -> Result<(), WalError> {
     match survey.owner() {
         Some((cluster, member)) if (cluster, member) != (options.cluster, options.member) => {
             Err(WalError::Foreign { file: disk.directory(), cluster, member })
@@ -159,11 +157,15 @@ fn check_owner<D: Disk>(disk: &D, options: &Options, survey: &Survey) -> Result<
 /// Checks that there is no gap between the store and the WAL: some segment must start at or before the store's last
 /// entry. That need not be the oldest segment. A released segment that is not yet reused may start later than its
 /// successor, if entries were replaced in between.
-fn check_begin<D: Disk>(disk: &D, known: &Known<'_>, survey: &Survey) -> Result<(), WalError> {
+fn check_no_gap<D: Disk>(
+    disk: &D,
+    checkpoint: &StoreCheckpoint<'_>,
+    survey: &SegmentLayout,
+) -> Result<(), WalError> {
     let begins = survey.chain.iter().map(|segment| segment.header.preceding.index);
     match begins.min() {
-        Some(begins_after) if begins_after > known.applied && !known.catching_up => {
-            Err(WalError::Gap { directory: disk.directory(), begins_after, applied: known.applied })
+        Some(begins_after) if begins_after > checkpoint.applied && !checkpoint.catching_up => {
+            Err(WalError::Gap { directory: disk.directory(), begins_after, applied: checkpoint.applied })
         }
         _ => Ok(()),
     }
@@ -172,48 +174,52 @@ fn check_begin<D: Disk>(disk: &D, known: &Known<'_>, survey: &Survey) -> Result<
 fn create<D: Disk>(
     disk: D,
     options: Options,
-    known: Known<'_>,
+    checkpoint: StoreCheckpoint<'_>,
     rng: fastrand::Rng,
-    ring: Ring,
+    ring: SegmentRing,
 ) -> Result<(Wal<D>, Recovered), WalError> {
-    if known.applied > Index(0) {
-        return Err(WalError::Missing { directory: disk.directory(), applied: known.applied });
+    if checkpoint.applied > Index(0) {
+        return Err(WalError::Missing { directory: disk.directory(), applied: checkpoint.applied });
     }
-    let wal = Wal::create(disk, options, known.members, rng, ring)?;
-    let replay = Replay::new(EntryId::default(), HardState::default(), known.applied, Bugs::default());
+    let wal = Wal::create(disk, options, checkpoint.members, rng, ring)?;
+    let replay = Replay::new(EntryId::default(), HardState::default(), checkpoint.applied, Bugs::default());
     Ok((wal, recovered(replay, None, Vec::new())))
 }
 
-type Read = (Replay, Position, Option<TornTail>);
+type ChainContents = (Replay, WalTail, Option<TornTail>);
 
 fn read_chain<D: Disk>(
     disk: &mut D,
     options: &Options,
     applied: Index,
     chain: &[Segment],
-) -> Result<Read, WalError> {
+) -> Result<ChainContents, WalError> {
     let first = &chain.first().expect("a log has a segment").header;
     let mut replay = Replay::new(first.preceding, first.hard_state, applied, options.bugs);
     let mut nexts = chain.iter().skip(1);
     for segment in chain {
         let next = nexts.next();
-        let mut cursor = Cursor::new(segment, options.bugs);
+        let mut cursor = SegmentCursor::new(segment, options.bugs);
         check_header(disk, &cursor, &replay)?;
         if segment.header.preceding.index <= applied {
-            replay.forget();
+            replay.drop_entries();
         }
         let warning = read_segment(disk, &mut cursor, &mut replay, next, options)?;
         if next.is_none() {
             let (last, hard_state) = (replay.last, replay.hard_state);
             let (header, end, next_batch) = (segment.header.clone(), cursor.offset, cursor.number);
-            return Ok((replay, Position { header, end, next_batch, last, hard_state }, warning));
+            return Ok((replay, WalTail { header, end, next_batch, last, hard_state }, warning));
         }
     }
     unreachable!("the last segment has no next")
 }
 
 /// Checks that a header's preceding entry and hard state match the end of the earlier segments.
-pub(super) fn check_header<D: Disk>(disk: &D, cursor: &Cursor<'_>, replay: &Replay) -> Result<(), WalError> {
+pub(super) fn check_header<D: Disk>(
+    disk: &D,
+    cursor: &SegmentCursor<'_>,
+    replay: &Replay,
+) -> Result<(), WalError> {
     let header = &cursor.segment.header;
     if (header.preceding, header.hard_state) == (replay.last, replay.hard_state) {
         return Ok(());
@@ -222,26 +228,26 @@ pub(super) fn check_header<D: Disk>(disk: &D, cursor: &Cursor<'_>, replay: &Repl
         "segment {} follows entry {} and {:?}, but the segments before it end with entry {} and {:?}",
         header.sequence, header.preceding, header.hard_state, replay.last, replay.hard_state
     );
-    Err(cursor.damage(disk, what))
+    Err(cursor.corruption(disk, what))
 }
 
 fn read_segment<D: Disk>(
     disk: &mut D,
-    cursor: &mut Cursor<'_>,
+    cursor: &mut SegmentCursor<'_>,
     replay: &mut Replay,
     next: Option<&Segment>,
     options: &Options,
 ) -> Result<Option<TornTail>, WalError> {
     loop {
         let torn = match cursor.next(disk)? {
-            Next::Batch(batch) => {
+            NextBatch::Batch(batch) => {
                 read_batch(disk, cursor, &batch, replay, options)?;
                 continue;
             }
-            Next::Torn(torn) => Some(torn),
-            Next::Nothing => None,
+            NextBatch::Torn(torn) => Some(torn),
+            NextBatch::Absent => None,
         };
-        cursor.judge_end(disk, next)?;
+        cursor.check_end(disk, next)?;
         // Only the last segment can have a torn tail. In other segments, such bytes are stale data.
         return Ok(torn.filter(|_| next.is_none()).map(|torn| TornTail::new(disk, cursor, &torn)));
     }
@@ -249,15 +255,15 @@ fn read_segment<D: Disk>(
 
 fn read_batch<D: Disk>(
     disk: &D,
-    cursor: &Cursor<'_>,
+    cursor: &SegmentCursor<'_>,
     batch: &Batch,
     replay: &mut Replay,
     options: &Options,
 ) -> Result<(), WalError> {
-    for record in Records::new(&batch.payload) {
+    for record in RecordIter::new(&batch.payload) {
         let pushed = match record {
-            Ok(record) => replay.push(record).map_err(|what| batch.damage(disk, cursor, &what)),
-            Err(at) => Err(batch.no_record(disk, cursor, at)),
+            Ok(record) => replay.push(record).map_err(|what| batch.corruption(disk, cursor, &what)),
+            Err(at) => Err(batch.invalid_record(disk, cursor, at)),
         };
         match pushed {
             Err(_) if options.bugs.has(Bug::TornBatchAccepted) => break,
@@ -272,7 +278,7 @@ fn read_batch<D: Disk>(
 fn repair<D: Disk>(
     disk: &mut D,
     chain: &[Segment],
-    position: &mut Position,
+    tail: &mut WalTail,
     torn: bool,
 ) -> Result<Vec<RepairedHeader>, WalError> {
     let mut repaired = Vec::new();
@@ -285,11 +291,11 @@ fn repair<D: Disk>(
         }
     }
     if let Some(last) = chain.last().filter(|_| torn) {
-        let start = position.end / BLOCK * BLOCK;
+        let start = tail.end / BLOCK * BLOCK;
         let mut block = read(disk, last.slot, start, BLOCK)?;
-        block[(position.end - start) as usize..].fill(0);
+        block[(tail.end - start) as usize..].fill(0);
         if !overwrite(disk, last.slot, start, &block)? {
-            position.end = last.header.segment_bytes.into();
+            tail.end = last.header.segment_bytes.into();
         }
     }
     Ok(repaired)
@@ -305,9 +311,9 @@ fn overwrite<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: &[u8]) -> Re
     Ok(true)
 }
 
-impl From<&Segment> for Live {
-    fn from(segment: &Segment) -> Live {
+impl From<&Segment> for LiveSegment {
+    fn from(segment: &Segment) -> LiveSegment {
         let Segment { slot, header, .. } = segment;
-        Live { slot: *slot, preceding: header.preceding.index, bytes: header.segment_bytes.into() }
+        LiveSegment { slot: *slot, preceding: header.preceding.index, bytes: header.segment_bytes.into() }
     }
 }

@@ -33,8 +33,8 @@ impl Replay {
         match record {
             Record::HardState(state) => self.hard_state = state,
             Record::LogStart(id) => self.restart(id),
-            Record::Entry(entry) => self.entry(entry)?,
-            Record::Committed(id) => self.mark(id),
+            Record::Entry(entry) => self.push_entry(entry)?,
+            Record::Committed(id) => self.push_mark(id),
         }
         Ok(())
     }
@@ -47,24 +47,24 @@ impl Replay {
         if self.bugs.has(Bug::MarksIgnored) {
             return None;
         }
-        self.marks.iter().copied().filter(|mark| self.holds(*mark)).max_by_key(|mark| mark.index)
+        self.marks.iter().copied().filter(|mark| self.contains(*mark)).max_by_key(|mark| mark.index)
     }
 
-    fn holds(&self, id: EntryId) -> bool {
-        let place = id.index.0.checked_sub(self.start.index.0 + 1);
-        let entry = place.and_then(|place| self.entries.get(usize::try_from(place).ok()?));
+    fn contains(&self, id: EntryId) -> bool {
+        let offset = id.index.0.checked_sub(self.start.index.0 + 1);
+        let entry = offset.and_then(|offset| self.entries.get(usize::try_from(offset).ok()?));
         entry.is_some_and(|entry| entry.id == id)
     }
 
     /// Records a commit mark, unless it is a repeat or the store has its entry. A batch contributes at most one mark.
-    fn mark(&mut self, id: EntryId) {
+    fn push_mark(&mut self, id: EntryId) {
         if id.index > self.applied && self.marks.last() != Some(&id) {
             self.marks.push(id);
         }
     }
 
     /// Drops all entries so far. Call it when the store already has all of them.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn drop_entries(&mut self) {
         self.restart(self.last);
     }
 
@@ -74,7 +74,7 @@ impl Replay {
         self.last = id;
     }
 
-    fn entry(&mut self, entry: Entry) -> Result<(), String> {
+    fn push_entry(&mut self, entry: Entry) -> Result<(), String> {
         let id = entry.id;
         if id.index > self.last.index.next() || id.index == Index(0) {
             return Err(format!("entry {id} follows entry {}", self.last));

@@ -9,18 +9,14 @@
 //! Spare slots still hold their old segments. They are reused or deleted oldest first, so that a crash always leaves a
 //! chain of segments without gaps.
 
-use std::{
-    collections::VecDeque,
-    io::{Error, ErrorKind},
-};
+use std::collections::VecDeque;
+use std::io::{Error, ErrorKind};
 
 use solder_base::types::Index;
 
-use super::{
-    NewSlot,
-    disk::{Disk, Slot},
-    error::{WalError, is_full},
-};
+use super::PendingSegment;
+use super::disk::{Disk, Slot};
+use super::error::{WalError, is_full};
 
 /// The number of spare segments that are never deleted as surplus. One is for the next segment switch. The other keeps
 /// a slightly lagging store from forcing an allocation at every second switch.
@@ -36,7 +32,7 @@ pub const SLOTS_MAX: u16 = 256;
 
 /// A segment that is in use.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Live {
+pub(super) struct LiveSegment {
     pub slot: Slot,
     /// The last entry before this segment.
     pub preceding: Index,
@@ -45,19 +41,19 @@ pub(super) struct Live {
 
 /// The live and spare slots of a WAL.
 #[derive(Debug, Default)]
-pub(super) struct Ring {
-    live: VecDeque<Live>,
+pub(super) struct SegmentRing {
+    live: VecDeque<LiveSegment>,
     /// The spare slots and their sizes. A size can differ from that of new segments after a settings change.
     spares: VecDeque<(Slot, u64)>,
     /// How many spare segments are kept.
-    kept: usize,
+    spares_target: usize,
     /// A slot that another thread is creating.
     creating: Option<Slot>,
 }
 
-impl Ring {
-    pub(super) fn new(live: Vec<Live>, spares: Vec<(Slot, u64)>) -> Ring {
-        Ring { live: live.into(), spares: spares.into(), kept: SPARES_MIN, creating: None }
+impl SegmentRing {
+    pub(super) fn new(live: Vec<LiveSegment>, spares: Vec<(Slot, u64)>) -> SegmentRing {
+        SegmentRing { live: live.into(), spares: spares.into(), spares_target: SPARES_MIN, creating: None }
     }
 
     /// The slot of the current segment.
@@ -69,16 +65,16 @@ impl Ring {
         self.live.len()
     }
 
-    pub(super) fn spare(&self) -> usize {
+    pub(super) fn spare_count(&self) -> usize {
         self.spares.len()
     }
 
     /// The number of spares that have the right size.
-    pub(super) fn ready(&self, segment_bytes: u32) -> usize {
+    pub(super) fn usable_spares(&self, segment_bytes: u32) -> usize {
         self.spares.iter().filter(|(_, bytes)| *bytes == u64::from(segment_bytes)).count()
     }
 
-    pub(super) fn begin(&mut self, live: Live) {
+    pub(super) fn push_live(&mut self, live: LiveSegment) {
         self.live.push_back(live);
     }
 
@@ -87,7 +83,7 @@ impl Ring {
     pub(super) fn release(&mut self, applied: Index) {
         let keep = self.live.iter().rposition(|live| live.preceding <= applied).unwrap_or(0);
         if keep > 0 {
-            self.kept = keep.clamp(SPARES_MIN, SPARES_MAX);
+            self.spares_target = keep.clamp(SPARES_MIN, SPARES_MAX);
         }
         self.spares.extend(self.live.drain(..keep).map(|live| (live.slot, live.bytes)));
     }
@@ -105,31 +101,31 @@ impl Ring {
     }
 
     /// Returns a slot whose segment could not be started, so that it is tried first next time.
-    pub(super) fn give_back(&mut self, slot: Slot, segment_bytes: u32) {
+    pub(super) fn return_spare(&mut self, slot: Slot, segment_bytes: u32) {
         self.spares.push_front((slot, segment_bytes.into()));
     }
 
     /// Keeps at least one spare segment, and no more than are likely to be needed, all of the right size.
-    pub(super) fn tend<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<(), WalError> {
+    pub(super) fn ensure_spare<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<(), WalError> {
         self.remove_surplus(disk, segment_bytes)?;
-        if self.ready(segment_bytes) == 0 {
+        if self.usable_spares(segment_bytes) == 0 {
             self.allocate(disk, segment_bytes)?;
         }
         Ok(())
     }
 
-    /// Like `tend`, but leaves creating the spare segment to another thread if the disk supports that.
-    pub(super) fn tend_ahead<D: Disk>(
+    /// Like `ensure_spare`, but leaves creating the spare segment to another thread if the disk supports that.
+    pub(super) fn prepare_spare<D: Disk>(
         &mut self,
         disk: &mut D,
         segment_bytes: u32,
-    ) -> Result<Option<NewSlot>, WalError> {
+    ) -> Result<Option<PendingSegment>, WalError> {
         self.remove_surplus(disk, segment_bytes)?;
-        if self.creating.is_some() || self.ready(segment_bytes) > 0 {
+        if self.creating.is_some() || self.usable_spares(segment_bytes) > 0 {
             return Ok(None);
         }
         self.creating = self.free_slot();
-        let started = self.creating.and_then(|slot| disk.start(slot, segment_bytes.into()));
+        let started = self.creating.and_then(|slot| disk.allocate_later(slot, segment_bytes.into()));
         if started.is_none() {
             self.creating = None;
             self.allocate(disk, segment_bytes)?;
@@ -138,17 +134,17 @@ impl Ring {
     }
 
     /// Records whether the other thread has created the slot.
-    pub(super) fn made(&mut self, is_there: bool, segment_bytes: u32) {
+    pub(super) fn on_spare_created(&mut self, exists: bool, segment_bytes: u32) {
         if let Some(slot) = self.creating.take()
-            && is_there
+            && exists
         {
             self.spares.push_front((slot, segment_bytes.into()));
         }
     }
 
     fn remove_surplus<D: Disk>(&mut self, disk: &mut D, segment_bytes: u32) -> Result<(), WalError> {
-        let odd = |&(_, bytes): &(Slot, u64)| bytes != u64::from(segment_bytes);
-        while self.spares.len() > self.kept || self.spares.front().is_some_and(odd) {
+        let has_wrong_size = |&(_, bytes): &(Slot, u64)| bytes != u64::from(segment_bytes);
+        while self.spares.len() > self.spares_target || self.spares.front().is_some_and(has_wrong_size) {
             self.remove_oldest(disk)?;
         }
         Ok(())
@@ -174,10 +170,10 @@ impl Ring {
     }
 
     fn free_slot(&self) -> Option<Slot> {
-        (0..SLOTS_MAX).map(Slot).find(|&slot| !self.holds(slot))
+        (0..SLOTS_MAX).map(Slot).find(|&slot| !self.contains(slot))
     }
 
-    fn holds(&self, slot: Slot) -> bool {
+    fn contains(&self, slot: Slot) -> bool {
         let is_live = self.live.iter().any(|live| live.slot == slot);
         is_live || self.spares.iter().any(|spare| spare.0 == slot) || self.creating == Some(slot)
     }

@@ -16,63 +16,65 @@ use std::io;
 
 use solder_base::types::Bugs;
 
-use super::{
-    disk::{Disk, Slot},
-    error::WalError,
-    format::{BATCHES_AT, BLOCK},
-    header::{Header, HeaderCopy},
-    inspect::{Found, Inspector, Summary},
-    record::{Record, Records},
-    scan::{Cursor, Next},
-    survey::{READ_BYTES, Readable, Segment, read, wrong_size},
-};
+use super::disk::{Disk, Slot};
+use super::error::WalError;
+use super::format::{BATCHES_START, BLOCK};
+use super::header::{HeaderCopy, SegmentHeader};
+use super::inspect::{Inspector, WalItem, WalSummary};
+use super::layout::{READ_BYTES, ReadableSegments, Segment, read, wrong_size};
+use super::record::{Record, RecordIter};
+use super::scan::{NextBatch, SegmentCursor};
 
 /// The changes that would salvage a damaged WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
+pub struct SalvagePlan {
     pub damage: WalError,
     /// A summary of the WAL after salvaging. Its members come from the whole WAL, as far as that is readable.
-    pub kept: Summary,
+    pub kept: WalSummary,
     /// The parts to fill with zeros: the end of the last segment that is kept, and the missing ends of truncated files.
-    zeros: Vec<Zeros>,
+    zeros: Vec<ZeroRange>,
     /// The segments after the damage, newest first.
     remove: Vec<Slot>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Zeros {
+struct ZeroRange {
     slot: Slot,
     from: u64,
     to: u64,
 }
 
-impl Plan {
+impl SalvagePlan {
     /// Checks the WAL, and returns `None` if it is undamaged. Passes everything readable that would be discarded to
-    /// `given_up`.
-    pub fn make<D: Disk>(
+    /// `on_discard`.
+    pub fn build<D: Disk>(
         disk: &mut D,
-        given_up: &mut dyn FnMut(Found<'_>),
-    ) -> Result<Option<Plan>, WalError> {
-        let mut disk = Padded(disk);
-        let Readable { chain, rest, headless, damage } = Readable::take(&mut disk)?;
-        let (mut zeros, short) = missing(&mut disk, &chain)?;
-        let mut kept = Summary::default();
-        let (end, found) = keep(&mut disk, &chain, &mut kept)?;
+        on_discard: &mut dyn FnMut(WalItem<'_>),
+    ) -> Result<Option<SalvagePlan>, WalError> {
+        let mut disk = PaddedDisk(disk);
+        let ReadableSegments { chain, rest, headerless, damage } = ReadableSegments::load(&mut disk)?;
+        let (mut zeros, short) = truncated_ranges(&mut disk, &chain)?;
+        let mut kept = WalSummary::default();
+        let (end, found) = find_readable_end(&mut disk, &chain, &mut kept)?;
         let Some(damage) = found.or(damage).or(short) else { return Ok(None) };
         let Some(at) = chain.iter().position(|segment| disk.file(segment.slot) == end.0) else {
             return Err(damage);
         };
-        let behind: Vec<&Segment> = chain[at + 1..].iter().chain(&rest).collect();
-        tell(&mut disk, &chain[at], end.1, &mut kept, given_up)?;
-        for segment in &behind {
-            given_up(Found::Segment { file: disk.file(segment.slot), header: &segment.header });
-            tell(&mut disk, segment, BATCHES_AT, &mut kept, given_up)?;
+        let later: Vec<&Segment> = chain[at + 1..].iter().chain(&rest).collect();
+        report_discarded(&mut disk, &chain[at], end.1, &mut kept, on_discard)?;
+        for segment in &later {
+            on_discard(WalItem::Segment { file: disk.file(segment.slot), header: &segment.header });
+            report_discarded(&mut disk, segment, BATCHES_START, &mut kept, on_discard)?;
         }
         let remove: Vec<Slot> =
-            headless.into_iter().chain(behind.iter().rev().map(|segment| segment.slot)).collect();
+            headerless.into_iter().chain(later.iter().rev().map(|segment| segment.slot)).collect();
         zeros.retain(|zeros| !remove.contains(&zeros.slot));
-        zeros.push(Zeros { slot: chain[at].slot, from: end.1, to: chain[at].header.segment_bytes.into() });
-        Ok(Some(Plan { damage, kept, zeros, remove }))
+        zeros.push(ZeroRange {
+            slot: chain[at].slot,
+            from: end.1,
+            to: chain[at].header.segment_bytes.into(),
+        });
+        Ok(Some(SalvagePlan { damage, kept, zeros, remove }))
     }
 
     /// The slots that will be changed or removed.
@@ -85,8 +87,8 @@ impl Plan {
     }
 
     /// Carries out the plan.
-    pub fn carry_out<D: Disk>(&self, disk: &mut D) -> Result<(), WalError> {
-        let mut disk = Padded(disk);
+    pub fn execute<D: Disk>(&self, disk: &mut D) -> Result<(), WalError> {
+        let mut disk = PaddedDisk(disk);
         for &slot in &self.remove {
             disk.remove(slot).map_err(|error| WalError::io("removing", disk.file(slot), &error))?;
         }
@@ -97,9 +99,9 @@ impl Plan {
     }
 }
 
-impl Zeros {
+impl ZeroRange {
     /// Writes from the end backwards, so that the damage disappears last.
-    fn write<D: Disk>(&self, disk: &mut Padded<'_, D>) -> Result<(), WalError> {
+    fn write<D: Disk>(&self, disk: &mut PaddedDisk<'_, D>) -> Result<(), WalError> {
         let failed = |verb, file, error| WalError::io(verb, file, &error);
         let mut end = self.to;
         while end > self.from {
@@ -115,10 +117,10 @@ impl Zeros {
 }
 
 /// The missing ends of truncated files in the chain, and an error for the first of them.
-fn missing<D: Disk>(
-    disk: &mut Padded<'_, D>,
+fn truncated_ranges<D: Disk>(
+    disk: &mut PaddedDisk<'_, D>,
     chain: &[Segment],
-) -> Result<(Vec<Zeros>, Option<WalError>), WalError> {
+) -> Result<(Vec<ZeroRange>, Option<WalError>), WalError> {
     let (mut zeros, mut error) = (Vec::new(), None);
     for Segment { slot, header, .. } in chain {
         let to = u64::from(header.segment_bytes);
@@ -126,24 +128,28 @@ fn missing<D: Disk>(
             disk.real_size(*slot).map_err(|error| WalError::io("listing", disk.directory(), &error))?;
         if from < to {
             error.get_or_insert(wrong_size(disk, *slot, from, to));
-            zeros.push(Zeros { slot: *slot, from, to });
+            zeros.push(ZeroRange { slot: *slot, from, to });
         }
     }
     Ok((zeros, error))
 }
 
 /// The file and offset where the readable part ends, and the damage there, if there is any.
-type End = ((String, u64), Option<WalError>);
+type ReadableEnd = ((String, u64), Option<WalError>);
 
-fn keep<D: Disk>(disk: &mut D, chain: &[Segment], kept: &mut Summary) -> Result<End, WalError> {
-    let mut end = (String::new(), BATCHES_AT);
-    let mut find_end = |found: Found<'_>| match found {
-        Found::End { file, offset } => end = (file, offset),
-        Found::Torn(torn) => end = (torn.file, torn.offset),
+fn find_readable_end<D: Disk>(
+    disk: &mut D,
+    chain: &[Segment],
+    kept: &mut WalSummary,
+) -> Result<ReadableEnd, WalError> {
+    let mut end = (String::new(), BATCHES_START);
+    let mut find_end = |found: WalItem<'_>| match found {
+        WalItem::End { file, offset } => end = (file, offset),
+        WalItem::Torn(torn) => end = (torn.file, torn.offset),
         _ => {}
     };
-    let mut inspector = Inspector { found: &mut find_end, pause: &mut || {} };
-    match inspector.chain(disk, chain, kept) {
+    let mut inspector = Inspector { on_item: &mut find_end, pause: &mut || {} };
+    match inspector.read_chain(disk, chain, kept) {
         Ok(()) => Ok((end, None)),
         Err(WalError::Damaged { file, offset, what }) => {
             Ok(((file.clone(), offset), Some(WalError::Damaged { file, offset, what })))
@@ -153,27 +159,27 @@ fn keep<D: Disk>(disk: &mut D, chain: &[Segment], kept: &mut Summary) -> Result<
 }
 
 /// Reports every readable batch from `offset` on.
-fn tell<D: Disk>(
+fn report_discarded<D: Disk>(
     disk: &mut D,
     segment: &Segment,
     offset: u64,
-    summary: &mut Summary,
-    given_up: &mut dyn FnMut(Found<'_>),
+    summary: &mut WalSummary,
+    on_discard: &mut dyn FnMut(WalItem<'_>),
 ) -> Result<(), WalError> {
-    let mut cursor = Cursor::new(segment, Bugs::default());
+    let mut cursor = SegmentCursor::new(segment, Bugs::default());
     cursor.seek(offset, 0);
     while let Some((offset, number)) = cursor.later_batch(disk)? {
         cursor.seek(offset, number);
-        let Next::Batch(batch) = cursor.next(disk)? else {
+        let NextBatch::Batch(batch) = cursor.next(disk)? else {
             cursor.seek(offset + BLOCK, 0);
             continue;
         };
-        given_up(Found::Batch { offset, header: &batch.header });
-        for record in Records::new(&batch.payload).filter_map(Result::ok) {
+        on_discard(WalItem::Batch { offset, header: &batch.header });
+        for record in RecordIter::new(&batch.payload).filter_map(Result::ok) {
             if let Record::Entry(entry) = &record {
-                summary.members_after(&entry.payload);
+                summary.apply_membership(&entry.payload);
             }
-            given_up(Found::Record(&record));
+            on_discard(WalItem::Record(&record));
         }
         cursor.seek(cursor.offset, 0);
     }
@@ -181,15 +187,15 @@ fn tell<D: Disk>(
 }
 
 /// A disk on which truncated files appear complete, with zeros for the missing parts.
-struct Padded<'a, D>(&'a mut D);
+struct PaddedDisk<'a, D>(&'a mut D);
 
-impl<D: Disk> Padded<'_, D> {
+impl<D: Disk> PaddedDisk<'_, D> {
     /// The segment's size according to its header, or `bytes` if that is larger or there is no valid header.
     fn size(&mut self, slot: Slot, bytes: u64) -> io::Result<u64> {
-        for copy in 0..bytes.min(BATCHES_AT) / BLOCK {
+        for copy in 0..bytes.min(BATCHES_START) / BLOCK {
             let mut block = [0; BLOCK as usize];
             self.0.read(slot, copy * BLOCK, &mut block)?;
-            if let HeaderCopy::Good(header) = Header::decode(&block) {
+            if let HeaderCopy::Valid(header) = SegmentHeader::decode(&block) {
                 return Ok(bytes.max(header.segment_bytes.into()));
             }
         }
@@ -202,18 +208,18 @@ impl<D: Disk> Padded<'_, D> {
     }
 }
 
-impl<D: Disk> Disk for Padded<'_, D> {
+impl<D: Disk> Disk for PaddedDisk<'_, D> {
     fn list(&mut self) -> io::Result<Vec<(Slot, u64)>> {
         let slots = self.0.list()?;
         slots.into_iter().map(|(slot, bytes)| Ok((slot, self.size(slot, bytes)?))).collect()
     }
 
     fn read(&mut self, slot: Slot, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let there = self.real_size(slot)?.saturating_sub(offset).min(buffer.len() as u64) as usize;
-        buffer[there..].fill(0);
-        match there {
+        let present = self.real_size(slot)?.saturating_sub(offset).min(buffer.len() as u64) as usize;
+        buffer[present..].fill(0);
+        match present {
             0 => Ok(()),
-            there => self.0.read(slot, offset, &mut buffer[..there]),
+            present => self.0.read(slot, offset, &mut buffer[..present]),
         }
     }
 
@@ -229,8 +235,8 @@ impl<D: Disk> Disk for Padded<'_, D> {
         self.0.sync(slot)
     }
 
-    fn settle(&mut self, slot: Slot) -> io::Result<()> {
-        self.0.settle(slot)
+    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
+        self.0.sync_and_drop_cache(slot)
     }
 
     fn remove(&mut self, slot: Slot) -> io::Result<()> {

@@ -14,25 +14,22 @@
 
 use solder_base::types::{Bug, Bugs};
 
-use super::{
-    batch::{BATCH_HEADER_BYTES, BatchHeader, is_remnant},
-    disk::Disk,
-    error::WalError,
-    format::{BATCHES_AT, BLOCK},
-    record::{Record, Records},
-    survey::{READ_BYTES, Segment, read},
-};
+use super::batch::{BATCH_HEADER_BYTES, BatchHeader, is_torn_batch};
+use super::format::{BATCHES_START, BLOCK};
+use super::layout::{READ_BYTES, Segment, read};
+use super::record::{Record, RecordIter};
+use super::{disk::Disk, error::WalError};
 
 /// A position in a segment.
 #[derive(Clone, Debug)]
-pub(super) struct Cursor<'a> {
+pub(super) struct SegmentCursor<'a> {
     pub segment: &'a Segment,
     /// Where the next batch begins.
     pub offset: u64,
     /// The number of the next batch.
     pub number: u64,
     /// The previous batch holds only a commit mark.
-    is_behind_mark: bool,
+    follows_mark: bool,
     bugs: Bugs,
 }
 
@@ -46,12 +43,12 @@ pub(super) struct Batch {
 
 /// What the cursor finds where the next batch should start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum NextBatch {
     Batch(Batch),
     /// An incomplete batch with the expected number.
     Torn(TornBatch),
     /// There is no trace of the expected batch.
-    Nothing,
+    Absent,
 }
 
 /// An incomplete batch. The fields are `None` if its header is lost, too.
@@ -63,66 +60,72 @@ pub(super) struct TornBatch {
 
 impl Batch {
     /// Builds the error for a batch with a valid checksum but invalid content. Its writer had a bug or was newer.
-    pub(super) fn damage<D: Disk>(&self, disk: &D, cursor: &Cursor<'_>, what: &str) -> WalError {
+    pub(super) fn corruption<D: Disk>(&self, disk: &D, cursor: &SegmentCursor<'_>, what: &str) -> WalError {
         let (file, offset) = (disk.file(cursor.segment.slot), self.offset);
         WalError::Damaged { file, offset, what: format!("batch {} is whole, but {what}", self.header.number) }
     }
 
     /// Returns whether the batch holds only a commit mark.
     pub(super) fn is_mark(&self) -> bool {
-        let only = Records::new(&self.payload).next().filter(|_| self.header.records == 1);
+        let only = RecordIter::new(&self.payload).next().filter(|_| self.header.records == 1);
         matches!(only, Some(Ok(Record::Committed(_))))
     }
 
-    pub(super) fn no_record<D: Disk>(&self, disk: &D, cursor: &Cursor<'_>, at: usize) -> WalError {
-        self.damage(disk, cursor, &format!("what stands at byte {at} of its payload is no record"))
+    pub(super) fn invalid_record<D: Disk>(
+        &self,
+        disk: &D,
+        cursor: &SegmentCursor<'_>,
+        at: usize,
+    ) -> WalError {
+        self.corruption(disk, cursor, &format!("what stands at byte {at} of its payload is no record"))
     }
 }
 
 /// Batches begin at multiples of this.
-pub(super) fn step(bugs: Bugs) -> u64 {
+pub(super) fn batch_alignment(bugs: Bugs) -> u64 {
     if bugs.has(Bug::BatchesShareBlock) { 64 } else { BLOCK }
 }
 
-impl<'a> Cursor<'a> {
-    pub(super) fn new(segment: &'a Segment, bugs: Bugs) -> Cursor<'a> {
-        let (offset, number) = (BATCHES_AT, segment.header.first_batch);
-        Cursor { segment, offset, number, is_behind_mark: false, bugs }
+impl<'a> SegmentCursor<'a> {
+    pub(super) fn new(segment: &'a Segment, bugs: Bugs) -> SegmentCursor<'a> {
+        let (offset, number) = (BATCHES_START, segment.header.first_batch);
+        SegmentCursor { segment, offset, number, follows_mark: false, bugs }
     }
 
     /// Moves to `offset` and expects batch `number` there. Pass number 0 to search for any batch with `later_batch`.
     pub(super) fn seek(&mut self, offset: u64, number: u64) {
-        (self.offset, self.number, self.is_behind_mark) = (offset, number, false);
+        (self.offset, self.number, self.follows_mark) = (offset, number, false);
     }
 
     /// Reads the next batch. The cursor moves on if it is complete.
-    pub(super) fn next<D: Disk>(&mut self, disk: &mut D) -> Result<Next, WalError> {
+    pub(super) fn next<D: Disk>(&mut self, disk: &mut D) -> Result<NextBatch, WalError> {
         let (seed, size) = (self.segment.header.crc_seed, u64::from(self.segment.header.segment_bytes));
-        let room = size - self.offset;
-        if room < BATCH_HEADER_BYTES as u64 {
-            return Ok(Next::Nothing);
+        let remaining = size - self.offset;
+        if remaining < BATCH_HEADER_BYTES as u64 {
+            return Ok(NextBatch::Absent);
         }
-        let begin = read(disk, self.segment.slot, self.offset, BATCH_HEADER_BYTES as u64)?;
-        let Some(header) = BatchHeader::decode(&begin, seed).filter(|header| self.expects(header)) else {
-            let remnant = is_remnant(&begin, self.segment.header.sequence, self.number);
+        let header_bytes = read(disk, self.segment.slot, self.offset, BATCH_HEADER_BYTES as u64)?;
+        let Some(header) = BatchHeader::decode(&header_bytes, seed).filter(|header| self.expects(header))
+        else {
+            let is_torn = is_torn_batch(&header_bytes, self.segment.header.sequence, self.number);
             let torn = TornBatch { payload_bytes: None, records: None };
-            return Ok(if remnant { Next::Torn(torn) } else { Next::Nothing });
+            return Ok(if is_torn { NextBatch::Torn(torn) } else { NextBatch::Absent });
         };
         let torn = TornBatch { payload_bytes: Some(header.payload_bytes), records: Some(header.records) };
         let bytes = BATCH_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
-        if bytes > room {
-            return Ok(Next::Torn(torn));
+        if bytes > remaining {
+            return Ok(NextBatch::Torn(torn));
         }
         let payload_at = self.offset + BATCH_HEADER_BYTES as u64;
         let payload = read(disk, self.segment.slot, payload_at, header.payload_bytes.into())?;
-        if !header.covers(&payload, seed) && !self.bugs.has(Bug::TornBatchAccepted) {
-            return Ok(Next::Torn(torn));
+        if !header.matches_payload(&payload, seed) && !self.bugs.has(Bug::TornBatchAccepted) {
+            return Ok(NextBatch::Torn(torn));
         }
         let batch = Batch { offset: self.offset, header, payload };
-        self.offset = (self.offset + bytes).next_multiple_of(step(self.bugs));
+        self.offset = (self.offset + bytes).next_multiple_of(batch_alignment(self.bugs));
         self.number += 1;
-        self.is_behind_mark = batch.is_mark();
-        Ok(Next::Batch(batch))
+        self.follows_mark = batch.is_mark();
+        Ok(NextBatch::Batch(batch))
     }
 
     fn expects(&self, header: &BatchHeader) -> bool {
@@ -131,13 +134,13 @@ impl<'a> Cursor<'a> {
 
     /// Searches for the first batch header with a higher number than expected. Returns its `(offset, number)`.
     pub(super) fn later_batch<D: Disk>(&self, disk: &mut D) -> Result<Option<(u64, u64)>, WalError> {
-        let (size, step) = (u64::from(self.segment.header.segment_bytes), step(self.bugs));
+        let (size, alignment) = (u64::from(self.segment.header.segment_bytes), batch_alignment(self.bugs));
         let mut offset = self.offset;
         while offset < size {
             let chunk = read(disk, self.segment.slot, offset, READ_BYTES.min(size - offset))?;
-            for (at, bytes) in (offset..).step_by(step as usize).zip(chunk.chunks(step as usize)) {
+            for (at, bytes) in (offset..).step_by(alignment as usize).zip(chunk.chunks(alignment as usize)) {
                 let header = BatchHeader::decode(bytes, self.segment.header.crc_seed);
-                if let Some(header) = header.filter(|header| self.is_behind(header)) {
+                if let Some(header) = header.filter(|header| self.is_later(header)) {
                     return Ok(Some((at, header.number)));
                 }
             }
@@ -146,22 +149,22 @@ impl<'a> Cursor<'a> {
         Ok(None)
     }
 
-    fn is_behind(&self, header: &BatchHeader) -> bool {
+    fn is_later(&self, header: &BatchHeader) -> bool {
         header.sequence == self.segment.header.sequence && header.number > self.number
     }
 
     /// Checks that the segment may end at the cursor. `next` is the following segment, or `None` for the last one.
-    pub(super) fn judge_end<D: Disk>(&self, disk: &mut D, next: Option<&Segment>) -> Result<(), WalError> {
+    pub(super) fn check_end<D: Disk>(&self, disk: &mut D, next: Option<&Segment>) -> Result<(), WalError> {
         let later = match next {
             Some(next) if next.header.first_batch == self.number => return Ok(()),
             // Version 0.1's unsynced commit mark shares its number with the next batch, which went to the next
             // segment.
             Some(next)
-                if self.is_behind_mark && next.header.first_batch.checked_add(1) == Some(self.number) =>
+                if self.follows_mark && next.header.first_batch.checked_add(1) == Some(self.number) =>
             {
                 return Ok(());
             }
-            Some(next) => Some((disk.file(next.slot), BATCHES_AT, next.header.first_batch)),
+            Some(next) => Some((disk.file(next.slot), BATCHES_START, next.header.first_batch)),
             None => self.later_batch(disk)?.map(|(at, number)| (disk.file(self.segment.slot), at, number)),
         };
         let Some((file, at, number)) = later else { return Ok(()) };
@@ -169,11 +172,11 @@ impl<'a> Cursor<'a> {
             "batch {} is unreadable, but had been synced: batch {number} follows in {file} at offset {at}",
             self.number
         );
-        Err(self.damage(disk, what))
+        Err(self.corruption(disk, what))
     }
 
     /// An error about the cursor's position.
-    pub(super) fn damage<D: Disk>(&self, disk: &D, what: String) -> WalError {
+    pub(super) fn corruption<D: Disk>(&self, disk: &D, what: String) -> WalError {
         WalError::Damaged { file: disk.file(self.segment.slot), offset: self.offset, what }
     }
 }

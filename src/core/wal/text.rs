@@ -17,14 +17,14 @@ use solder_base::types::{
     LeaseId, Membership, MembershipChange, NodeId, Payload, Permission, PutRequest, TxnOp, TxnRequest, hex,
 };
 
-use super::{inspect::Found, record::Record};
+use super::{inspect::WalItem, record::Record};
 
 /// The maximum number of bytes shown of a key or value.
 const TEXT_BYTES_MAX: usize = 48;
 /// The maximum number of operations shown of a transaction's branch.
 const OPS_MAX: usize = 8;
 
-impl fmt::Display for Found<'_> {
+impl fmt::Display for WalItem<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Segment { file, header } => write!(
@@ -32,8 +32,8 @@ impl fmt::Display for Found<'_> {
                 "# segment {} in {file}: after {}, {}, {}; batches from {}",
                 header.sequence,
                 header.preceding,
-                State(header.hard_state),
-                Members(&header.members),
+                DisplayHardState(header.hard_state),
+                DisplayMembers(&header.members),
                 header.first_batch
             ),
             Self::HeaderCopy { file, offset } => {
@@ -74,13 +74,13 @@ fn payload(f: &mut fmt::Formatter<'_>, entry: &Entry) -> fmt::Result {
         Payload::Empty => f.write_str("empty"),
         Payload::Command { id, data } => {
             write!(f, "id={id} ")?;
-            match Command::decode_allowed(data) {
-                Ok((asked, None | Some(0))) => command(f, &asked),
-                Ok((asked, Some(revision))) => {
-                    command(f, &asked)?;
+            match Command::decode_authorized(data) {
+                Ok((decoded, None | Some(0))) => command(f, &decoded),
+                Ok((decoded, Some(revision))) => {
+                    command(f, &decoded)?;
                     write!(f, " auth_revision={revision}")
                 }
-                Err(error) => write!(f, "({} bytes: {error}) {}", data.len(), Text(data)),
+                Err(error) => write!(f, "({} bytes: {error}) {}", data.len(), Escaped(data)),
             }
         }
         Payload::Membership { id, change, info } => {
@@ -91,7 +91,7 @@ fn payload(f: &mut fmt::Formatter<'_>, entry: &Entry) -> fmt::Result {
                 MembershipChange::Remove(node) => ("remove", node),
                 MembershipChange::Demote(node) => ("demote", node),
             };
-            write!(f, "id={id} {what} {node} {}", Text(info))
+            write!(f, "id={id} {what} {node} {}", Escaped(info))
         }
     }
 }
@@ -148,10 +148,10 @@ fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
         AuthChange::DeleteRole { name } => write!(f, "role-delete {name:?}"),
         AuthChange::GrantPermission { role, permission: Permission { range, reads, writes } } => {
             let (reads, writes) = (if *reads { "read" } else { "" }, if *writes { "write" } else { "" });
-            write!(f, "role-grant-permission {role:?} {reads}{writes} {}", Range(range))
+            write!(f, "role-grant-permission {role:?} {reads}{writes} {}", DisplayRange(range))
         }
         AuthChange::RevokePermission { role, range } => {
-            write!(f, "role-revoke-permission {role:?} {}", Range(range))
+            write!(f, "role-revoke-permission {role:?} {}", DisplayRange(range))
         }
     }
 }
@@ -184,11 +184,11 @@ fn amend(
 }
 
 fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
-    write!(f, "put {}", Text(&request.key))?;
+    write!(f, "put {}", Escaped(&request.key))?;
     if request.ignore_value {
         f.write_str(" ignore_value")?;
     } else {
-        write!(f, " = {}", Text(&request.value))?;
+        write!(f, " = {}", Escaped(&request.value))?;
     }
     if request.ignore_lease {
         f.write_str(" ignore_lease")?;
@@ -199,7 +199,7 @@ fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
 }
 
 fn delete(f: &mut fmt::Formatter<'_>, request: &DeleteRangeRequest) -> fmt::Result {
-    write!(f, "delete {}{}", Range(&request.range), if request.prev_kv { " prev_kv" } else { "" })
+    write!(f, "delete {}{}", DisplayRange(&request.range), if request.prev_kv { " prev_kv" } else { "" })
 }
 
 fn txn(f: &mut fmt::Formatter<'_>, request: &TxnRequest) -> fmt::Result {
@@ -214,7 +214,7 @@ fn branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
     for (at, op) in ops.iter().take(OPS_MAX).enumerate() {
         f.write_str(if at == 0 { "" } else { ", " })?;
         match op {
-            TxnOp::Range(request) => write!(f, "range {}", Range(&request.range))?,
+            TxnOp::Range(request) => write!(f, "range {}", DisplayRange(&request.range))?,
             TxnOp::Put(request) => put(f, request)?,
             TxnOp::DeleteRange(request) => delete(f, request)?,
             TxnOp::Txn(request) => write!(f, "txn of {}", request.success.len() + request.failure.len())?,
@@ -227,9 +227,9 @@ fn branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
 }
 
 /// Escaped text. If it is long, it is shortened and its length added.
-struct Text<'a>(&'a Bytes);
+struct Escaped<'a>(&'a Bytes);
 
-impl fmt::Display for Text<'_> {
+impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.get(..TEXT_BYTES_MAX) {
             Some(begin) if self.0.len() > TEXT_BYTES_MAX => {
@@ -240,20 +240,20 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-struct Range<'a>(&'a KeyRange);
+struct DisplayRange<'a>(&'a KeyRange);
 
-impl fmt::Display for Range<'_> {
+impl fmt::Display for DisplayRange<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.is_single() {
-            true => Text(&self.0.key).fmt(f),
-            false => write!(f, "[{}, {})", Text(&self.0.key), Text(&self.0.range_end)),
+            true => Escaped(&self.0.key).fmt(f),
+            false => write!(f, "[{}, {})", Escaped(&self.0.key), Escaped(&self.0.range_end)),
         }
     }
 }
 
-struct State(HardState);
+struct DisplayHardState(HardState);
 
-impl fmt::Display for State {
+impl fmt::Display for DisplayHardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.vote {
             Some(vote) => write!(f, "term {}, vote {vote}", self.0.term),
@@ -262,13 +262,13 @@ impl fmt::Display for State {
     }
 }
 
-struct Members<'a>(&'a Membership);
+struct DisplayMembers<'a>(&'a Membership);
 
-impl fmt::Display for Members<'_> {
+impl fmt::Display for DisplayMembers<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list =
             |ids: &mut dyn Iterator<Item = &NodeId>| ids.map(NodeId::to_string).collect::<Vec<_>>().join(",");
-        if self.0.is_blank() {
+        if self.0.is_unknown() {
             return f.write_str("voters unknown");
         }
         write!(f, "voters {}", list(&mut self.0.voters.iter()))?;
@@ -279,7 +279,7 @@ impl fmt::Display for Members<'_> {
     }
 }
 
-impl fmt::Display for super::inspect::Summary {
+impl fmt::Display for super::inspect::WalSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -294,7 +294,7 @@ impl fmt::Display for super::inspect::Summary {
             true => writeln!(f, ", known to be committed up to {}", self.committed)?,
             false => writeln!(f)?,
         }
-        write!(f, "{}; {}", State(self.hard_state), Members(&self.members))
+        write!(f, "{}; {}", DisplayHardState(self.hard_state), DisplayMembers(&self.members))
     }
 }
 
@@ -362,7 +362,7 @@ mod tests {
             "(3 bytes: a command of format 99, this build knows up to 2: install the newer build) \"chi\""
         );
         assert_eq!(
-            Text(&Bytes::from(vec![b'x'; TEXT_BYTES_MAX])).to_string().len(),
+            Escaped(&Bytes::from(vec![b'x'; TEXT_BYTES_MAX])).to_string().len(),
             TEXT_BYTES_MAX + 2,
             "not cut"
         );

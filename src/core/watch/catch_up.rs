@@ -14,38 +14,34 @@ use std::{collections::BTreeSet, time::Duration};
 
 use solder_base::types::{KeyRange, KeyRev, Revision};
 
-use super::{
-    Event, Hub, Interest, Message, News,
-    hub::beginning,
-    index::{Group, Number},
-    watcher::State,
-    window::{Taken, collect},
-};
+use super::index::{GroupSlot, WatcherSlot};
+use super::window::{EventBatch, collect_batch};
+use super::{Hub, HubEvent, HubMessage, HubPayload, KeyInterest, hub::start_of, watcher::WatcherState};
 
 /// A request to the store: read one slice of the changes that `read` covers, starting at `from`. From then on, the store also
 /// passes on newly applied changes that `interest` covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
     pub from: KeyRev,
-    pub read: Interest,
-    pub interest: Interest,
+    pub read: KeyInterest,
+    pub interest: KeyInterest,
     /// The newest compaction that the hub knows of. After a compaction, the store keeps the old history readable until
-    /// a scan acknowledges that compaction here. `owed` starts the pinned history: from that revision on, changes and
+    /// a scan acknowledges that compaction here. `pinned_from` starts the pinned history: from that revision on, changes and
     /// their previous values stay readable although they are compacted.
-    pub heard: Revision,
-    pub owed: Option<Revision>,
+    pub compacted: Revision,
+    pub pinned_from: Option<Revision>,
 }
 
 impl Scan {
     /// Tells whether the scan reads compacted history, too.
-    pub fn is_kept(&self) -> bool {
-        self.owed.is_some_and(|owed| self.from.main >= owed)
+    pub fn reads_pinned(&self) -> bool {
+        self.pinned_from.is_some_and(|pinned_from| self.from.main >= pinned_from)
     }
 }
 
 /// What the store has read for a scan.
 #[derive(Debug)]
-pub struct Slice<E> {
+pub struct ScanSlice<E> {
     pub events: Vec<E>,
     /// The slice holds all requested events between `Scan::from` and this position. It is either the start of a
     /// revision (at most the one after the newest), or inside a revision that has more events.
@@ -54,107 +50,112 @@ pub struct Slice<E> {
 
 pub(super) struct CatchUp<E> {
     /// Streams that wait, each with the lowest cursor of its watchers that are behind.
-    asking: BTreeSet<(KeyRev, u32)>,
-    under_way: Option<Scan>,
-    held: Option<Held<E>>,
+    waiting_streams: BTreeSet<(KeyRev, u32)>,
+    in_flight: Option<Scan>,
+    slice: Option<ActiveSlice<E>>,
     /// The interest that the store has confirmed by answering a scan.
-    interest: Interest,
+    interest: KeyInterest,
 }
 
 /// A slice that still has events for some watchers.
-struct Held<E> {
-    slice: Slice<E>,
-    takers: u32,
+struct ActiveSlice<E> {
+    slice: ScanSlice<E>,
+    readers: u32,
     /// When the slice arrived, or a watcher last took its part.
-    touched: Duration,
+    last_read: Duration,
 }
 
 impl<E> Default for CatchUp<E> {
     fn default() -> CatchUp<E> {
-        CatchUp { asking: BTreeSet::new(), under_way: None, held: None, interest: Interest::default() }
+        CatchUp {
+            waiting_streams: BTreeSet::new(),
+            in_flight: None,
+            slice: None,
+            interest: KeyInterest::default(),
+        }
     }
 }
 
-impl<E: Event> CatchUp<E> {
+impl<E: HubEvent> CatchUp<E> {
     pub(super) fn held_bytes(&self) -> u64 {
-        let held = self.held.iter().flat_map(|held| &held.slice.events);
-        held.map(Event::weight_bytes).sum()
+        let active = self.slice.iter().flat_map(|active| &active.slice.events);
+        active.map(HubEvent::weight_bytes).sum()
     }
 
     pub(super) fn held_events(&self) -> usize {
-        self.held.as_ref().map_or(0, |held| held.slice.events.len())
+        self.slice.as_ref().map_or(0, |active| active.slice.events.len())
     }
 
     /// Returns whether the store will publish all future changes in this range.
-    pub(super) fn store_tells_of(&self, range: &KeyRange, prev_kv: bool) -> bool {
-        let to_come = self.under_way.as_ref().map_or(&self.interest, |scan| &scan.interest);
-        self.interest.covers(range, prev_kv) && to_come.covers(range, prev_kv)
+    pub(super) fn is_published(&self, range: &KeyRange, prev_kv: bool) -> bool {
+        let upcoming = self.in_flight.as_ref().map_or(&self.interest, |scan| &scan.interest);
+        self.interest.covers(range, prev_kv) && upcoming.covers(range, prev_kv)
     }
 }
 
-impl<E: Event> Hub<E> {
+impl<E: HubEvent> Hub<E> {
     /// Updates the cursor with which a stream waits for a scan.
-    pub(super) fn register(&mut self, name: u32) {
-        let stream = &mut self.streams[name];
-        let lowest = stream.askers().next().map(|(cursor, _)| cursor);
-        if lowest == stream.asks {
+    pub(super) fn update_scan_cursor(&mut self, stream_id: u32) {
+        let stream = &mut self.streams[stream_id];
+        let lowest = stream.lagging_watchers().next().map(|(cursor, _)| cursor);
+        if lowest == stream.scan_cursor {
             return;
         }
-        let asking = &mut self.catch_up.asking;
-        if let Some(before) = stream.asks {
-            asking.remove(&(before, name));
+        let waiting_streams = &mut self.catch_up.waiting_streams;
+        if let Some(before) = stream.scan_cursor {
+            waiting_streams.remove(&(before, stream_id));
         }
-        asking.extend(lowest.map(|cursor| (cursor, name)));
-        stream.asks = lowest;
+        waiting_streams.extend(lowest.map(|cursor| (cursor, stream_id)));
+        stream.scan_cursor = lowest;
     }
 
     /// Tells whether `scan` would return something.
     pub fn has_scan(&self) -> bool {
-        let CatchUp { asking, under_way, held, .. } = &self.catch_up;
-        let has_news = self.less_interest || self.owed_changed;
-        (!asking.is_empty() || has_news) && under_way.is_none() && held.is_none()
+        let CatchUp { waiting_streams, in_flight, slice: active, .. } = &self.catch_up;
+        let has_updates = self.interest_shrank || self.pin_changed;
+        (!waiting_streams.is_empty() || has_updates) && in_flight.is_none() && active.is_none()
     }
 
-    /// Returns the next scan for the store, if any. No other scan starts until `scanned` delivers the result.
+    /// Returns the next scan for the store, if any. No other scan starts until `on_scan_result` delivers the result.
     pub fn scan(&mut self) -> Option<Scan> {
         if !self.has_scan() {
             return None;
         }
-        let lowest = self.catch_up.asking.first().map(|&(cursor, _)| cursor);
-        let mut read = Interest::default();
-        for (_, number) in self.askers() {
-            let watcher = &self.watchers[number];
+        let lowest = self.catch_up.waiting_streams.first().map(|&(cursor, _)| cursor);
+        let mut read = KeyInterest::default();
+        for (_, slot) in self.lagging_watchers() {
+            let watcher = &self.watchers[slot];
             read.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
-        let from = lowest.unwrap_or(beginning(self.revision.next()));
-        let (heard, owed) = (self.compacted, self.owed_from());
-        let scan = Scan { from, read, interest: self.interest.clone(), heard, owed };
-        (self.less_interest, self.owed_changed) = (false, false);
-        self.store_keeps = owed.is_some();
-        self.catch_up.under_way = Some(scan.clone());
+        let from = lowest.unwrap_or(start_of(self.revision.next()));
+        let (compacted, pinned_from) = (self.compacted, self.pinned_from());
+        let scan = Scan { from, read, interest: self.interest.clone(), compacted, pinned_from };
+        (self.interest_shrank, self.pin_changed) = (false, false);
+        self.store_has_pin = pinned_from.is_some();
+        self.catch_up.in_flight = Some(scan.clone());
         Some(scan)
     }
 
     /// The watchers that are behind and wait, with their cursors.
-    fn askers(&self) -> Vec<(KeyRev, Number)> {
-        let streams = self.catch_up.asking.iter();
-        streams.flat_map(|&(_, name)| self.streams[name].askers()).collect()
+    fn lagging_watchers(&self) -> Vec<(KeyRev, WatcherSlot)> {
+        let streams = self.catch_up.waiting_streams.iter();
+        streams.flat_map(|&(_, stream_id)| self.streams[stream_id].lagging_watchers()).collect()
     }
 
     /// Takes the result of the scan. The error is the compacted revision: history below it could not be read.
-    pub fn scanned(&mut self, slice: Result<Slice<E>, Revision>) {
-        let scan = self.catch_up.under_way.take().expect("the store answers to a scan");
+    pub fn on_scan_result(&mut self, slice: Result<ScanSlice<E>, Revision>) {
+        let scan = self.catch_up.in_flight.take().expect("the store answers to a scan");
         match slice {
             Ok(slice) => {
                 self.catch_up.interest = scan.interest.clone();
-                self.hand_out(&scan, slice);
+                self.distribute_slice(&scan, slice);
             }
             Err(compacted) => {
                 assert!(compacted > scan.from.main, "{} is not compacted at {compacted}", scan.from);
-                let was_kept = scan.is_kept();
+                let was_pinned = scan.reads_pinned();
                 self.catch_up.interest = scan.interest;
-                if was_kept {
-                    self.lose(compacted);
+                if was_pinned {
+                    self.on_history_lost(compacted);
                 } else {
                     self.compact(compacted);
                 }
@@ -162,49 +163,49 @@ impl<E: Event> Hub<E> {
         }
     }
 
-    fn hand_out(&mut self, scan: &Scan, slice: Slice<E>) {
+    fn distribute_slice(&mut self, scan: &Scan, slice: ScanSlice<E>) {
         let next = slice.next;
         assert!(
-            next <= beginning(self.revision.next()),
+            next <= start_of(self.revision.next()),
             "read to {next} before it was told of what is after {}",
             self.revision
         );
-        let first = self.first_of_groups(&slice.events);
-        let mut takers = 0;
-        for (cursor, number) in self.askers() {
-            let watcher = &self.watchers[number];
+        let first = self.first_event_by_group(&slice.events);
+        let mut readers = 0;
+        for (cursor, slot) in self.lagging_watchers() {
+            let watcher = &self.watchers[slot];
             let (range, filter) = (self.index.range(watcher.group), watcher.filter);
             // A watcher that was added after the scan began may not be covered by it.
             if cursor < scan.from || !scan.read.covers(range, filter.prev_kv) {
                 continue;
             }
-            let place = first.binary_search_by_key(&watcher.group, |&(group, _)| group);
-            let rest = place.map_or(&[][..], |place| &slice.events[first[place].1..]);
+            let position = first.binary_search_by_key(&watcher.group, |&(group, _)| group);
+            let rest = position.map_or(&[][..], |position| &slice.events[first[position].1..]);
             let wants =
-                |event: &&E| event.rev() >= cursor && range.contains(event.key()) && filter.passes(*event);
-            let found = rest.iter().find(wants).map(Event::rev);
+                |event: &&E| event.rev() >= cursor && range.contains(event.key()) && filter.accepts(*event);
+            let found = rest.iter().find(wants).map(HubEvent::rev);
             // A watcher with an incomplete message must end it, with or without another event, before its stream sends anything
             // else.
-            let is_open = self.streams[watcher.stream].speaker == Some(number);
-            let here = if is_open && next.main > cursor.main { Some(cursor) } else { found };
-            match here {
-                Some(place) => {
-                    self.wait_in_slice(number, place);
-                    takers += 1;
+            let is_partial = self.streams[watcher.stream].partial_sender == Some(slot);
+            let resume_at = if is_partial && next.main > cursor.main { Some(cursor) } else { found };
+            match resume_at {
+                Some(position) => {
+                    self.wait_in_slice(slot, position);
+                    readers += 1;
                 }
-                None => self.go_on(number, cursor.max(next)),
+                None => self.skip_to(slot, cursor.max(next)),
             }
         }
-        if takers > 0 {
-            self.catch_up.held = Some(Held { slice, takers, touched: self.now });
+        if readers > 0 {
+            self.catch_up.slice = Some(ActiveSlice { slice, readers, last_read: self.now });
         }
     }
 
     /// The position of the first event for each group that has one, ordered by group.
-    fn first_of_groups(&self, events: &[E]) -> Vec<(Group, usize)> {
+    fn first_event_by_group(&self, events: &[E]) -> Vec<(GroupSlot, usize)> {
         let mut first = Vec::new();
-        for (place, event) in events.iter().enumerate() {
-            self.index.groups_of(event.key(), &mut |group| first.push((group, place)));
+        for (position, event) in events.iter().enumerate() {
+            self.index.groups_of(event.key(), &mut |group| first.push((group, position)));
         }
         first.sort_unstable();
         first.dedup_by_key(|&mut (group, _)| group);
@@ -212,97 +213,97 @@ impl<E: Event> Hub<E> {
     }
 
     /// Makes a watcher wait for its turn to send its events from the slice.
-    fn wait_in_slice(&mut self, number: Number, cursor: KeyRev) {
-        self.move_to(number, cursor);
-        self.watchers[number].state = State::InSlice;
-        self.enqueue(number);
+    fn wait_in_slice(&mut self, slot: WatcherSlot, cursor: KeyRev) {
+        self.set_cursor(slot, cursor);
+        self.watchers[slot].state = WatcherState::InSlice;
+        self.enqueue(slot);
     }
 
     /// Advances a watcher that has sent everything before `cursor`.
-    fn go_on(&mut self, number: Number, cursor: KeyRev) {
-        self.move_to(number, cursor);
-        self.settle(number);
+    fn skip_to(&mut self, slot: WatcherSlot, cursor: KeyRev) {
+        self.set_cursor(slot, cursor);
+        self.update_state(slot);
     }
 
     /// Takes a watcher off the list of those that are behind.
-    fn move_to(&mut self, number: Number, cursor: KeyRev) {
-        let watcher = &mut self.watchers[number];
-        let (before, name) = (std::mem::replace(&mut watcher.cursor, cursor), watcher.stream);
-        watcher.state = State::Live;
-        self.streams[name].leave_behind(before, number);
-        self.register(name);
+    fn set_cursor(&mut self, slot: WatcherSlot, cursor: KeyRev) {
+        let watcher = &mut self.watchers[slot];
+        let (before, stream_id) = (std::mem::replace(&mut watcher.cursor, cursor), watcher.stream);
+        watcher.state = WatcherState::Live;
+        self.streams[stream_id].remove_lagging(before, slot);
+        self.update_scan_cursor(stream_id);
     }
 
     /// Builds a watcher's next message from the slice. Returns `None` if the rest of the slice has no events for it and
     /// it has no message to finish.
-    pub(super) fn say_slice(&mut self, number: Number) -> Option<Message<E>> {
-        let watcher = &self.watchers[number];
-        let (watch, cursor, name) = (watcher.id, watcher.cursor, watcher.stream);
-        let was_open = self.streams[name].speaker == Some(number);
-        let Taken { events, rest } = self.part_of_slice(number, was_open);
-        let end = self.catch_up.held.as_ref().expect("somebody waits in the slice").slice.next;
+    pub(super) fn slice_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
+        let watcher = &self.watchers[slot];
+        let (watch, cursor, stream_id) = (watcher.id, watcher.cursor, watcher.stream);
+        let was_partial = self.streams[stream_id].partial_sender == Some(slot);
+        let EventBatch { events, remainder } = self.batch_from_slice(slot, was_partial);
+        let end = self.catch_up.slice.as_ref().expect("somebody waits in the slice").slice.next;
         // A continued message ends with its revision.
-        let ends_here = was_open && end.main > cursor.main;
-        let rest = rest.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
-        let next = rest.map_or(end, beginning);
-        let is_open = events.last().map(|event| event.rev().main).or(was_open.then_some(cursor.main))
+        let ends_here = was_partial && end.main > cursor.main;
+        let remainder = remainder.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
+        let next = remainder.map_or(end, start_of);
+        let is_partial = events.last().map(|event| event.rev().main).or(was_partial.then_some(cursor.main))
             == Some(next.main);
-        self.watchers[number].cursor = next;
-        match (was_open, is_open) {
-            (_, true) => self.speak_on(number),
-            (true, false) => self.fall_silent(name),
+        self.watchers[slot].cursor = next;
+        match (was_partial, is_partial) {
+            (_, true) => self.reserve_stream(slot),
+            (true, false) => self.release_stream(stream_id),
             (false, false) => {}
         }
-        match rest {
-            Some(_) => self.enqueue(number),
-            None => self.settle(number),
+        match remainder {
+            Some(_) => self.enqueue(slot),
+            None => self.update_state(slot),
         }
-        if events.is_empty() && !was_open {
+        if events.is_empty() && !was_partial {
             return None;
         }
-        self.watchers[number].spoke();
-        let told = Revision(next.main.0 - 1);
-        Some(match is_open {
-            true => Message { watch, revision: next.main, what: News::Part(events) },
-            false => Message { watch, revision: told, what: News::Events(events) },
+        self.watchers[slot].record_send();
+        let complete_to = Revision(next.main.0 - 1);
+        Some(match is_partial {
+            true => HubMessage { watch, revision: next.main, payload: HubPayload::Fragment(events) },
+            false => HubMessage { watch, revision: complete_to, payload: HubPayload::Events(events) },
         })
     }
 
     /// The watcher's events in the slice, up to the size of a message. A continued message gets only those of its revision.
-    pub(super) fn part_of_slice(&mut self, number: Number, goes_on: bool) -> Taken<E> {
+    pub(super) fn batch_from_slice(&mut self, slot: WatcherSlot, continues: bool) -> EventBatch<E> {
         let limits = self.message_limits();
-        let watcher = &self.watchers[number];
+        let watcher = &self.watchers[slot];
         let (range, filter, cursor) = (self.index.range(watcher.group), watcher.filter, watcher.cursor);
-        let wants = |event: &E| range.contains(event.key()) && filter.passes(event);
-        let held = self.catch_up.held.as_mut().expect("somebody waits in the slice");
-        held.touched = self.now;
-        let events = &held.slice.events;
+        let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
+        let active = self.catch_up.slice.as_mut().expect("somebody waits in the slice");
+        active.last_read = self.now;
+        let events = &active.slice.events;
         let start = events.partition_point(|event| event.rev() < cursor);
         let until = KeyRev::end_of(cursor.main);
-        let end = if goes_on { events.partition_point(|event| event.rev() <= until) } else { events.len() };
-        collect(events[start..end].iter(), wants, usize::MAX, limits)
+        let end = if continues { events.partition_point(|event| event.rev() <= until) } else { events.len() };
+        collect_batch(events[start..end].iter(), wants, usize::MAX, limits)
     }
 
     /// Records that a watcher is done with the slice. Drops the slice after the last watcher.
     pub(super) fn leave_slice(&mut self) {
-        let held = self.catch_up.held.as_mut().expect("somebody was in the slice");
-        held.takers -= 1;
-        if held.takers == 0 {
-            self.catch_up.held = None;
+        let active = self.catch_up.slice.as_mut().expect("somebody was in the slice");
+        active.readers -= 1;
+        if active.readers == 0 {
+            self.catch_up.slice = None;
         }
     }
 
     pub(super) fn slice_deadline(&self) -> Option<Duration> {
-        self.catch_up.held.as_ref().map(|held| held.touched + self.options.slice_patience)
+        self.catch_up.slice.as_ref().map(|active| active.last_read + self.options.slice_timeout)
     }
 
     /// Takes the slice from watchers that are too slow.
-    pub(super) fn hurry_slice(&mut self) {
+    pub(super) fn expire_slice(&mut self) {
         if self.slice_deadline().is_none_or(|deadline| deadline > self.now) {
             return;
         }
-        for number in self.select(|watcher| watcher.state == State::InSlice) {
-            self.settle(number);
+        for slot in self.select(|watcher| watcher.state == WatcherState::InSlice) {
+            self.update_state(slot);
         }
     }
 }

@@ -4,15 +4,13 @@ use std::{collections::BTreeSet, time::Duration};
 
 use solder_base::types::{KeyRev, Revision};
 
-use super::{
-    Event, Interest, StreamId, WatchId, WatchRequest,
-    catch_up::CatchUp,
-    index::{Index, Number},
-    slab::Slab,
-    stream::Stream,
-    watcher::{Filter, Notify, State, Watcher},
-    window::{MessageLimits, Window},
-};
+use super::catch_up::CatchUp;
+use super::index::{WatcherIndex, WatcherSlot};
+use super::slab::Slab;
+use super::stream::Stream;
+use super::watcher::{Filter, ProgressTimer, Watcher, WatcherState};
+use super::window::{MessageLimits, Window};
+use super::{HubEvent, KeyInterest, StreamId, WatchId, WatchRequest};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
@@ -24,7 +22,7 @@ pub struct Options {
     pub message_events_max: usize,
     pub message_bytes_max: u64,
     /// A slice of history is kept as long as some watcher takes its part within this time.
-    pub slice_patience: Duration,
+    pub slice_timeout: Duration,
 }
 
 impl Default for Options {
@@ -33,7 +31,7 @@ impl Default for Options {
             window_bytes_max: 1 << 20,
             message_events_max: 1000,
             message_bytes_max: 128 << 10,
-            slice_patience: Duration::from_millis(100),
+            slice_timeout: Duration::from_millis(100),
         }
     }
 }
@@ -46,29 +44,29 @@ pub struct Hub<E> {
     pub(super) now: Duration,
     pub(super) streams: Slab<Stream>,
     pub(super) watchers: Slab<Watcher>,
-    pub(super) index: Index,
+    pub(super) index: WatcherIndex,
     pub(super) window: Window<E>,
     /// The watchers that are `InWindow`, by cursor: the window reaches back to the first.
-    pub(super) in_window: BTreeSet<(Revision, Number)>,
+    pub(super) in_window: BTreeSet<(Revision, WatcherSlot)>,
     pub(super) catch_up: CatchUp<E>,
     /// Covers all watchers, and perhaps some that have been removed.
-    pub(super) interest: Interest,
+    pub(super) interest: KeyInterest,
     /// The number of removed watchers that `interest` may still cover.
-    gone: usize,
+    removed_watchers: usize,
     /// `interest` has shrunk, and the store has not been told.
-    pub(super) less_interest: bool,
+    pub(super) interest_shrank: bool,
     /// How many watchers that are behind have pinned history.
-    pub(super) creditors: usize,
+    pub(super) pinned_watchers: usize,
     /// The store has been told to keep some compacted history.
-    pub(super) store_keeps: bool,
+    pub(super) store_has_pin: bool,
     /// The compacted revision or the pinned history has changed, and the store has not been told.
-    pub(super) owed_changed: bool,
+    pub(super) pin_changed: bool,
     /// When to look at the watchers that want progress notifications.
-    timers: BTreeSet<(Duration, Number)>,
+    timers: BTreeSet<(Duration, WatcherSlot)>,
     pub(super) woken: Vec<StreamId>,
 }
 
-impl<E: Event> Hub<E> {
+impl<E: HubEvent> Hub<E> {
     pub fn new(options: Options, revision: Revision, compacted: Revision) -> Hub<E> {
         Hub {
             options,
@@ -77,16 +75,16 @@ impl<E: Event> Hub<E> {
             now: Duration::ZERO,
             streams: Slab::default(),
             watchers: Slab::default(),
-            index: Index::default(),
+            index: WatcherIndex::default(),
             window: Window::default(),
             in_window: BTreeSet::new(),
             catch_up: CatchUp::default(),
-            interest: Interest::default(),
-            gone: 0,
-            less_interest: false,
-            creditors: 0,
-            store_keeps: false,
-            owed_changed: false,
+            interest: KeyInterest::default(),
+            removed_watchers: 0,
+            interest_shrank: false,
+            pinned_watchers: 0,
+            store_has_pin: false,
+            pin_changed: false,
             timers: BTreeSet::new(),
             woken: Vec::new(),
         }
@@ -112,8 +110,9 @@ impl<E: Event> Hub<E> {
 
     /// The number of watchers that have events to send which have already happened.
     pub fn slow_watchers(&self) -> usize {
-        let late = |watcher: &Watcher| watcher.state != State::Live && watcher.cursor.main <= self.revision;
-        self.watchers.iter().filter(|(_, watcher)| late(watcher)).count()
+        let is_late =
+            |watcher: &Watcher| watcher.state != WatcherState::Live && watcher.cursor.main <= self.revision;
+        self.watchers.iter().filter(|(_, watcher)| is_late(watcher)).count()
     }
 
     /// The size of all events that are held for watchers which have yet to take them.
@@ -126,169 +125,171 @@ impl<E: Event> Hub<E> {
         self.window.len() + self.catch_up.held_events()
     }
 
-    pub fn open(&mut self) -> StreamId {
+    pub fn open_stream(&mut self) -> StreamId {
         StreamId(self.streams.insert(Stream::default()))
     }
 
-    pub fn close(&mut self, stream: StreamId) {
-        self.rest(stream);
-        for number in self.streams[stream.0].numbers() {
-            self.remove(number);
+    pub fn close_stream(&mut self, stream: StreamId) {
+        self.stop_waiting(stream);
+        for slot in self.streams[stream.0].watcher_slots() {
+            self.remove(slot);
         }
         self.streams.remove(stream.0);
     }
 
     /// The watchers that match. They are collected, so that the caller can change the hub while it goes through them.
-    pub(super) fn select(&self, matches: impl Fn(&Watcher) -> bool) -> Vec<Number> {
-        self.watchers.iter().filter(|(_, watcher)| matches(watcher)).map(|(number, _)| number).collect()
+    pub(super) fn select(&self, matches: impl Fn(&Watcher) -> bool) -> Vec<WatcherSlot> {
+        self.watchers.iter().filter(|(_, watcher)| matches(watcher)).map(|(slot, _)| slot).collect()
     }
 
     /// Adds a watch. Its id must not be in use on this stream. A `start` of 0 means the next revision.
     pub fn create(&mut self, stream: StreamId, id: WatchId, request: WatchRequest) {
         let WatchRequest { range, start, prev_kv, no_put, no_delete, progress_notify } = request;
         let notify = progress_notify
-            .map(|interval| Box::new(Notify { interval, due: self.now + interval, spoke: false }));
+            .map(|interval| Box::new(ProgressTimer { interval, due: self.now + interval, has_sent: false }));
         let due = notify.as_ref().map(|notify| notify.due);
-        let number = self.watchers.insert(Watcher {
+        let slot = self.watchers.insert(Watcher {
             id,
             stream: stream.0,
             group: 0,
-            cursor: beginning(if start.0 == 0 { self.revision.next() } else { start.max(Revision(1)) }),
-            state: State::Live,
+            cursor: start_of(if start.0 == 0 { self.revision.next() } else { start.max(Revision(1)) }),
+            state: WatcherState::Live,
             filter: Filter { prev_kv, no_put, no_delete },
-            waiting: 0,
-            first: 0,
+            pending_events: 0,
+            first_pending: 0,
             queued: false,
-            owes_progress: false,
-            owed: false,
+            progress_due: false,
+            is_pinned: false,
             notify,
         });
-        self.watchers[number].group = self.index.add(&range, number);
-        self.streams[stream.0].add(id, number);
-        self.timers.extend(due.map(|due| (due, number)));
+        self.watchers[slot].group = self.index.add(&range, slot);
+        self.streams[stream.0].add(id, slot);
+        self.timers.extend(due.map(|due| (due, slot)));
         self.interest.add(&range, prev_kv);
-        self.settle(number);
+        self.update_state(slot);
     }
 
     /// Returns whether there was such a watch.
     pub fn cancel(&mut self, stream: StreamId, id: WatchId) -> bool {
-        let number = self.streams[stream.0].get(id);
-        number.inspect(|&number| self.remove(number)).is_some()
+        let slot = self.streams[stream.0].get(id);
+        slot.inspect(|&slot| self.remove(slot)).is_some()
     }
 
-    pub(super) fn remove(&mut self, number: Number) {
-        self.leave(number);
-        self.forgive(number);
-        let watcher = self.watchers.remove(number);
-        if watcher.state != State::Doomed {
-            self.index.remove(watcher.group, number);
-            self.forget_interest();
+    pub(super) fn remove(&mut self, slot: WatcherSlot) {
+        self.leave_state(slot);
+        self.unpin_history(slot);
+        let watcher = self.watchers.remove(slot);
+        if watcher.state != WatcherState::Compacted {
+            self.index.remove(watcher.group, slot);
+            self.shrink_interest();
         }
         if let Some(notify) = watcher.notify {
-            self.timers.remove(&(notify.due, number));
+            self.timers.remove(&(notify.due, slot));
         }
         let stream = &mut self.streams[watcher.stream];
         stream.remove(watcher.id);
         if watcher.queued {
-            stream.ready.retain(|&other| other != number);
+            stream.ready.retain(|&other| other != slot);
         }
-        if stream.speaker == Some(number) {
-            self.fall_silent(watcher.stream);
+        if stream.partial_sender == Some(slot) {
+            self.release_stream(watcher.stream);
         }
     }
 
     /// Counts a removed watcher. Recomputes the interest once the removed watchers outnumber the remaining ones.
-    fn forget_interest(&mut self) {
-        self.gone += 1;
-        if self.gone <= self.watchers.len() {
+    fn shrink_interest(&mut self) {
+        self.removed_watchers += 1;
+        if self.removed_watchers <= self.watchers.len() {
             return;
         }
-        self.gone = 0;
-        self.less_interest = true;
-        self.interest = Interest::default();
-        for (_, watcher) in self.watchers.iter().filter(|(_, watcher)| watcher.state != State::Doomed) {
+        self.removed_watchers = 0;
+        self.interest_shrank = true;
+        self.interest = KeyInterest::default();
+        for (_, watcher) in
+            self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted)
+        {
             self.interest.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
     }
 
     /// Takes a watcher out of the list that belongs to its state.
-    fn leave(&mut self, number: Number) {
-        let Watcher { cursor, state, stream, .. } = self.watchers[number];
+    fn leave_state(&mut self, slot: WatcherSlot) {
+        let Watcher { cursor, state, stream, .. } = self.watchers[slot];
         match state {
-            State::Live => {}
-            State::Doomed => return,
-            State::InWindow => {
-                self.in_window.remove(&(cursor.main, number));
+            WatcherState::Live => {}
+            WatcherState::Compacted => return,
+            WatcherState::InWindow => {
+                self.in_window.remove(&(cursor.main, slot));
                 self.trim_window();
             }
-            State::Behind => {
-                self.streams[stream].leave_behind(cursor, number);
-                self.register(stream);
+            WatcherState::Behind => {
+                self.streams[stream].remove_lagging(cursor, slot);
+                self.update_scan_cursor(stream);
             }
-            State::InSlice => self.leave_slice(),
+            WatcherState::InSlice => self.leave_slice(),
         }
-        self.watchers[number].state = State::Live;
+        self.watchers[slot].state = WatcherState::Live;
     }
 
     /// Puts a watcher into the state that its cursor calls for.
-    pub(super) fn settle(&mut self, number: Number) {
-        self.leave(number);
-        let watcher = &mut self.watchers[number];
-        if watcher.cursor.main < self.compacted && !watcher.owed {
-            return self.doom(number);
+    pub(super) fn update_state(&mut self, slot: WatcherSlot) {
+        self.leave_state(slot);
+        let watcher = &mut self.watchers[slot];
+        if watcher.cursor.main < self.compacted && !watcher.is_pinned {
+            return self.set_compacted(slot);
         }
         let range = self.index.range(watcher.group);
-        let (is_new, name) = (watcher.cursor.main > self.revision, watcher.stream);
-        let is_live = is_new && self.catch_up.store_tells_of(range, watcher.filter.prev_kv);
-        if is_new && self.streams[name].progress.is_some() {
-            self.wake(name);
+        let (is_current, stream_id) = (watcher.cursor.main > self.revision, watcher.stream);
+        let is_live = is_current && self.catch_up.is_published(range, watcher.filter.prev_kv);
+        if is_current && self.streams[stream_id].progress.is_some() {
+            self.wake(stream_id);
         }
         if is_live {
-            return self.forgive(number);
+            return self.unpin_history(slot);
         }
-        if is_new {
+        if is_current {
             // The watcher only waits until the store passes on its events.
-            self.owe(number);
+            self.pin_history(slot);
         }
-        let watcher = &mut self.watchers[number];
-        watcher.state = State::Behind;
+        let watcher = &mut self.watchers[slot];
+        watcher.state = WatcherState::Behind;
         let Watcher { cursor, stream, .. } = *watcher;
-        self.streams[stream].behind.insert((cursor, number));
-        self.register(stream);
+        self.streams[stream].behind.insert((cursor, slot));
+        self.update_scan_cursor(stream);
     }
 
-    fn doom(&mut self, number: Number) {
-        let watcher = &mut self.watchers[number];
-        watcher.state = State::Doomed;
-        self.index.remove(watcher.group, number);
-        self.forget_interest();
-        self.enqueue(number);
+    fn set_compacted(&mut self, slot: WatcherSlot) {
+        let watcher = &mut self.watchers[slot];
+        watcher.state = WatcherState::Compacted;
+        self.index.remove(watcher.group, slot);
+        self.shrink_interest();
+        self.enqueue(slot);
     }
 
     /// Queues a watcher that has something to send on its stream.
-    pub(super) fn enqueue(&mut self, number: Number) {
-        let watcher = &mut self.watchers[number];
+    pub(super) fn enqueue(&mut self, slot: WatcherSlot) {
+        let watcher = &mut self.watchers[slot];
         if watcher.queued {
             return;
         }
         watcher.queued = true;
-        let name = watcher.stream;
-        let stream = &mut self.streams[name];
-        match stream.speaker {
-            Some(speaker) if speaker == number => stream.ready.push_front(number),
+        let stream_id = watcher.stream;
+        let stream = &mut self.streams[stream_id];
+        match stream.partial_sender {
+            Some(speaker) if speaker == slot => stream.ready.push_front(slot),
             // It has to wait until the other watcher's message is complete.
-            Some(_) => return stream.ready.push_back(number),
-            None => stream.ready.push_back(number),
+            Some(_) => return stream.ready.push_back(slot),
+            None => stream.ready.push_back(slot),
         }
-        self.wake(name);
+        self.wake(stream_id);
     }
 
-    pub(super) fn wake(&mut self, name: u32) {
-        let stream = &mut self.streams[name];
+    pub(super) fn wake(&mut self, stream_id: u32) {
+        let stream = &mut self.streams[stream_id];
         if stream.waiting {
             stream.waiting = false;
-            self.woken.push(StreamId(name));
-            self.register(name);
+            self.woken.push(StreamId(stream_id));
+            self.update_scan_cursor(stream_id);
         }
     }
 
@@ -297,87 +298,87 @@ impl<E: Event> Hub<E> {
         std::mem::take(&mut self.woken)
     }
 
-    /// Reports that the store has applied everything up to `revision`. `events` are the changes up to `told` that the
-    /// interest covers. `told` is below `revision` if the events were too large. Calls to `publish` and `scanned` must
+    /// Reports that the store has applied everything up to `revision`. `events` are the changes up to `published` that the
+    /// interest covers. `published` is below `revision` if the events were too large. Calls to `publish` and `scanned` must
     /// be made in the store's order.
-    pub fn publish(&mut self, events: Vec<E>, told: Revision, revision: Revision) {
+    pub fn publish(&mut self, events: Vec<E>, published: Revision, revision: Revision) {
         assert!(
-            self.revision <= revision && told <= revision,
-            "told up to {told} of {revision} after {}",
+            self.revision <= revision && published <= revision,
+            "told up to {published} of {revision} after {}",
             self.revision
         );
         for event in events {
             assert!(event.rev().main > self.revision, "{} after {}", event.rev(), self.revision);
-            if self.mark(&event) {
+            if self.notify_live_watchers(&event) {
                 self.window.push(event);
             }
         }
         self.revision = revision;
-        if told < revision {
-            self.cut(told);
+        if published < revision {
+            self.fall_behind_all(published);
         }
         while self.window.bytes > self.options.window_bytes_max
             && let Some(oldest) = self.window.oldest()
         {
-            self.fall_behind(oldest);
+            self.evict_oldest(oldest);
         }
     }
 
     /// Marks the live watchers that want the event. Returns whether there are any.
-    fn mark(&mut self, event: &E) -> bool {
+    fn notify_live_watchers(&mut self, event: &E) -> bool {
         let main = event.rev().main;
-        let (mut found, mut fresh) = (false, Vec::new());
+        let (mut found, mut newly_waiting) = (false, Vec::new());
         let Hub { index, watchers, .. } = self;
         index.groups_of(event.key(), &mut |group| {
-            for number in index.members(group) {
-                let watcher = &mut watchers[number];
-                if watcher.cursor.main > main || !watcher.filter.passes(event) {
+            for slot in index.members(group) {
+                let watcher = &mut watchers[slot];
+                if watcher.cursor.main > main || !watcher.filter.accepts(event) {
                     continue;
                 }
                 match watcher.state {
-                    State::InWindow => watcher.waiting += 1,
-                    State::Live => fresh.push(number),
-                    State::Behind | State::InSlice | State::Doomed => continue,
+                    WatcherState::InWindow => watcher.pending_events += 1,
+                    WatcherState::Live => newly_waiting.push(slot),
+                    WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => continue,
                 }
                 found = true;
             }
         });
-        for number in fresh {
-            self.wait_in_window(number, main);
+        for slot in newly_waiting {
+            self.wait_in_window(slot, main);
         }
         found
     }
 
     /// Makes a live watcher wait in the window, starting at the event that is pushed next.
-    fn wait_in_window(&mut self, number: Number, cursor: Revision) {
-        let watcher = &mut self.watchers[number];
-        (watcher.state, watcher.cursor) = (State::InWindow, beginning(cursor));
-        (watcher.waiting, watcher.first) = (1, self.window.end());
-        self.in_window.insert((cursor, number));
-        self.enqueue(number);
+    fn wait_in_window(&mut self, slot: WatcherSlot, cursor: Revision) {
+        let watcher = &mut self.watchers[slot];
+        (watcher.state, watcher.cursor) = (WatcherState::InWindow, start_of(cursor));
+        (watcher.pending_events, watcher.first_pending) = (1, self.window.end());
+        self.in_window.insert((cursor, slot));
+        self.enqueue(slot);
     }
 
-    /// Makes all live watchers fall behind, because the changes after `told` can only be read from history.
-    fn cut(&mut self, told: Revision) {
-        for number in self.select(|_| true) {
-            let watcher = &mut self.watchers[number];
+    /// Makes all live watchers fall behind, because the changes after `published` can only be read from history.
+    fn fall_behind_all(&mut self, published: Revision) {
+        for slot in self.select(|_| true) {
+            let watcher = &mut self.watchers[slot];
             match watcher.state {
-                State::Live => watcher.cursor = watcher.cursor.max(beginning(told.next())),
-                State::InWindow => {}
-                State::Behind | State::InSlice | State::Doomed => continue,
+                WatcherState::Live => watcher.cursor = watcher.cursor.max(start_of(published.next())),
+                WatcherState::InWindow => {}
+                WatcherState::Behind | WatcherState::InSlice | WatcherState::Compacted => continue,
             }
-            self.owe(number);
-            self.settle(number);
+            self.pin_history(slot);
+            self.update_state(slot);
         }
     }
 
     /// The window is full: watchers that have yet to take `oldest` fall behind.
-    fn fall_behind(&mut self, oldest: Revision) {
-        while let Some(&(cursor, number)) = self.in_window.first()
+    fn evict_oldest(&mut self, oldest: Revision) {
+        while let Some(&(cursor, slot)) = self.in_window.first()
             && cursor <= oldest
         {
-            self.owe(number);
-            self.settle(number);
+            self.pin_history(slot);
+            self.update_state(slot);
         }
         self.window.drop_before(oldest.next());
     }
@@ -392,12 +393,14 @@ impl<E: Event> Hub<E> {
     /// History before `compacted` can no longer be read, except what is pinned.
     pub fn compact(&mut self, compacted: Revision) {
         self.compacted = self.compacted.max(compacted);
-        self.owed_changed = true;
-        let late = |watcher: &Watcher| {
-            watcher.state == State::Behind && watcher.cursor.main < self.compacted && !watcher.owed
+        self.pin_changed = true;
+        let is_late = |watcher: &Watcher| {
+            watcher.state == WatcherState::Behind
+                && watcher.cursor.main < self.compacted
+                && !watcher.is_pinned
         };
-        for number in self.select(late) {
-            self.settle(number);
+        for slot in self.select(is_late) {
+            self.update_state(slot);
         }
     }
 
@@ -409,29 +412,31 @@ impl<E: Event> Hub<E> {
     /// Runs the timers. `now` is a monotonic time with any origin.
     pub fn advance(&mut self, now: Duration) {
         self.now = now;
-        self.hurry_slice();
-        while let Some(&(due, number)) = self.timers.first()
+        self.expire_slice();
+        while let Some(&(due, slot)) = self.timers.first()
             && due <= now
         {
-            self.timers.remove(&(due, number));
-            self.notify(number);
+            self.timers.remove(&(due, slot));
+            self.request_notification(slot);
         }
     }
 
     /// As in etcd, a watcher is notified only if it was sent nothing else within the last interval.
-    fn notify(&mut self, number: Number) {
-        let watcher = &mut self.watchers[number];
-        let (idle, doomed) =
-            (watcher.state == State::Live && !watcher.queued, watcher.state == State::Doomed);
+    fn request_notification(&mut self, slot: WatcherSlot) {
+        let watcher = &mut self.watchers[slot];
+        let (idle, is_compacted) = (
+            watcher.state == WatcherState::Live && !watcher.queued,
+            watcher.state == WatcherState::Compacted,
+        );
         let notify = watcher.notify.as_mut().expect("who has a timer wants to be notified");
-        let quiet = !std::mem::take(&mut notify.spoke);
+        let quiet = !std::mem::take(&mut notify.has_sent);
         notify.due = self.now + notify.interval;
-        if !doomed {
-            self.timers.insert((notify.due, number));
+        if !is_compacted {
+            self.timers.insert((notify.due, slot));
         }
         if idle && quiet {
-            watcher.owes_progress = true;
-            self.enqueue(number);
+            watcher.progress_due = true;
+            self.enqueue(slot);
         }
     }
 
@@ -443,14 +448,14 @@ impl<E: Event> Hub<E> {
 }
 
 /// The first position in a revision.
-pub(super) fn beginning(revision: Revision) -> KeyRev {
+pub(super) fn start_of(revision: Revision) -> KeyRev {
     KeyRev { main: revision, sub: 0 }
 }
 
 impl Watcher {
-    pub(super) fn spoke(&mut self) {
+    pub(super) fn record_send(&mut self) {
         if let Some(notify) = &mut self.notify {
-            notify.spoke = true;
+            notify.has_sent = true;
         }
     }
 }

@@ -6,18 +6,18 @@ use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
 /// The smallest range that holds all watched keys, and the smallest that holds all keys watched with previous values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Interest {
+pub struct KeyInterest {
     /// `None`: there are no watches.
     pub events: Option<KeyRange>,
     /// `None`: no watch wants previous values.
     pub prev: Option<KeyRange>,
 }
 
-impl Interest {
+impl KeyInterest {
     pub(super) fn add(&mut self, range: &KeyRange, prev_kv: bool) {
-        grow(&mut self.events, range);
+        extend(&mut self.events, range);
         if prev_kv {
-            grow(&mut self.prev, range);
+            extend(&mut self.prev, range);
         }
     }
 
@@ -35,11 +35,11 @@ impl Interest {
     }
 }
 
-fn grow(hull: &mut Option<KeyRange>, range: &KeyRange) {
-    match hull {
-        None => *hull = Some(range.clone()),
+fn extend(enclosing_range: &mut Option<KeyRange>, range: &KeyRange) {
+    match enclosing_range {
+        None => *enclosing_range = Some(range.clone()),
         Some(old) if covers(old, range) => {}
-        Some(old) => *old = both(old, range),
+        Some(old) => *old = enclosing(old, range),
     }
 }
 
@@ -55,7 +55,7 @@ fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
 }
 
 /// The smallest range that holds both.
-fn both(a: &KeyRange, b: &KeyRange) -> KeyRange {
+fn enclosing(a: &KeyRange, b: &KeyRange) -> KeyRange {
     let key = cmp::min(&a.key, &b.key).clone();
     let range_end = match (a.end(), b.end()) {
         (RangeEnd::Open, _) | (_, RangeEnd::Open) => Bytes::from(b"\0"),
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn interest_is_the_smallest_enclosing_range() {
-        let mut interest = Interest::default();
+        let mut interest = KeyInterest::default();
         assert!(!interest.wants(b"b") && !interest.covers(&KeyRange::single(b"b"), false));
         interest.add(&KeyRange::single(b"b"), false);
         assert_eq!(interest.events, Some(KeyRange::single(b"b")));

@@ -19,7 +19,7 @@
 //! - Live watchers do not lose events to compactions. When such a watcher falls behind, the events it has yet to send
 //!   become *pinned* history. So does the rest of a partly sent message. After a compaction the store keeps the old
 //!   history until the hub has learned of the compaction and reports the first revision that it still needs.
-//! - The store publishes only changes to watched keys (the `Interest`). A watcher becomes live only after the store has
+//! - The store publishes only changes to watched keys (the `KeyInterest`). A watcher becomes live only after the store has
 //!   answered a scan with an interest that covers it.
 //!
 //! This module does no I/O. The caller owns the sockets, LMDB, threads and clocks.
@@ -29,8 +29,8 @@ mod hub;
 mod index;
 mod interest;
 mod messages;
-mod owed;
-mod ranges;
+mod pinned;
+mod range_tree;
 mod slab;
 mod stream;
 mod watcher;
@@ -38,15 +38,15 @@ mod window;
 
 use std::time::Duration;
 
-pub use catch_up::{Scan, Slice};
+pub use catch_up::{Scan, ScanSlice};
 pub use hub::{Hub, Options};
-pub use interest::Interest;
+pub use interest::KeyInterest;
 pub use stream::StreamId;
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
 
 /// One change of a key, as the hub sees it. Cloning it must be cheap: a clone is another handle to the same event.
-pub trait Event: Clone {
+pub trait HubEvent: Clone {
     fn rev(&self) -> KeyRev;
     fn key(&self) -> &Bytes;
     fn is_delete(&self) -> bool;
@@ -72,21 +72,21 @@ pub struct WatchRequest {
 
 /// The next message of a stream of watches.
 #[derive(Debug)]
-pub struct Message<E> {
+pub struct HubMessage<E> {
     pub watch: WatchId,
     /// With this message, the watch has been sent all its changes up to and including this revision.
     pub revision: Revision,
-    pub what: News<E>,
+    pub payload: HubPayload<E>,
 }
 
 /// The payload of a watch message.
 #[derive(Debug)]
-pub enum News<E> {
+pub enum HubPayload<E> {
     /// Filtered events in order, up to the end of their last revision. Empty only if they end a message that was sent in parts.
     Events(Vec<E>),
     /// Like `Events`, but the last revision may have more events. The message continues before the stream sends
-    /// anything else. `Message::revision` is that last revision.
-    Part(Vec<E>),
+    /// anything else. `HubMessage::revision` is that last revision.
+    Fragment(Vec<E>),
     Progress,
     /// The watch ended because its next revision is compacted. Holds the compacted revision.
     Compacted(Revision),

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use solder_base::types::KeyRev;
 
-use super::{WatchId, index::Number};
+use super::{WatchId, index::WatcherSlot};
 
 /// Identifies an open stream. Numbers are small, and used again once their stream is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,36 +13,36 @@ pub struct StreamId(pub u32);
 #[derive(Default)]
 pub(super) struct Stream {
     /// In order of the ids.
-    watches: Vec<(WatchId, Number)>,
+    watches: Vec<(WatchId, WatcherSlot)>,
     /// Watchers that have something to send, each listed once. A watcher that no longer has anything is skipped.
-    pub(super) ready: VecDeque<Number>,
+    pub(super) ready: VecDeque<WatcherSlot>,
     /// Watchers that are behind and wait for a slice.
-    pub(super) behind: BTreeSet<(KeyRev, Number)>,
+    pub(super) behind: BTreeSet<(KeyRev, WatcherSlot)>,
     /// The watcher with an incomplete message: no other may send.
-    pub(super) speaker: Option<Number>,
+    pub(super) partial_sender: Option<WatcherSlot>,
     /// A progress message is to be sent under this id once all watches are up to date.
     pub(super) progress: Option<WatchId>,
     /// The client waits for the stream's next message.
     pub(super) waiting: bool,
     /// The cursor with which the stream is registered for the next scan.
-    pub(super) asks: Option<KeyRev>,
+    pub(super) scan_cursor: Option<KeyRev>,
 }
 
 impl Stream {
-    pub(super) fn get(&self, id: WatchId) -> Option<Number> {
-        let place = self.watches.binary_search_by_key(&id, |&(id, _)| id).ok()?;
-        Some(self.watches[place].1)
+    pub(super) fn get(&self, id: WatchId) -> Option<WatcherSlot> {
+        let position = self.watches.binary_search_by_key(&id, |&(id, _)| id).ok()?;
+        Some(self.watches[position].1)
     }
 
-    pub(super) fn add(&mut self, id: WatchId, watcher: Number) {
+    pub(super) fn add(&mut self, id: WatchId, watcher: WatcherSlot) {
         match self.watches.binary_search_by_key(&id, |&(id, _)| id) {
             Ok(_) => panic!("{id:?} is in use on its stream"),
-            Err(place) => {
+            Err(position) => {
                 // Most streams have one watch.
                 if self.watches.is_empty() {
                     self.watches.reserve_exact(1);
                 }
-                self.watches.insert(place, (id, watcher));
+                self.watches.insert(position, (id, watcher));
             }
         }
     }
@@ -51,12 +51,12 @@ impl Stream {
         self.watches.retain(|&(other, _)| other != id);
     }
 
-    pub(super) fn numbers(&self) -> Vec<Number> {
+    pub(super) fn watcher_slots(&self) -> Vec<WatcherSlot> {
         self.watches.iter().map(|&(_, watcher)| watcher).collect()
     }
 
     /// Removes a watcher that has caught up or is gone.
-    pub(super) fn leave_behind(&mut self, cursor: KeyRev, watcher: Number) {
+    pub(super) fn remove_lagging(&mut self, cursor: KeyRev, watcher: WatcherSlot) {
         self.behind.remove(&(cursor, watcher));
         if self.behind.is_empty() {
             // An empty set would keep its memory.
@@ -65,9 +65,9 @@ impl Stream {
     }
 
     /// The watchers that are behind and may send, by cursor. Empty if the client does not wait for a message.
-    pub(super) fn askers(&self) -> impl Iterator<Item = (KeyRev, Number)> + '_ {
-        let may_speak = |number| self.speaker.is_none_or(|speaker| speaker == number);
+    pub(super) fn lagging_watchers(&self) -> impl Iterator<Item = (KeyRev, WatcherSlot)> + '_ {
+        let may_send = |slot| self.partial_sender.is_none_or(|partial_sender| partial_sender == slot);
         let behind = self.behind.iter().copied().filter(|_| self.waiting);
-        behind.filter(move |&(_, number)| may_speak(number))
+        behind.filter(move |&(_, slot)| may_send(slot))
     }
 }

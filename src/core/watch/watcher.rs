@@ -14,31 +14,31 @@ use std::time::Duration;
 
 use solder_base::types::KeyRev;
 
-use super::{Event, WatchId, index::Group};
+use super::{HubEvent, WatchId, index::GroupSlot};
 
 pub(super) struct Watcher {
     pub(super) id: WatchId,
     pub(super) stream: u32,
-    pub(super) group: Group,
+    pub(super) group: GroupSlot,
     /// The next position in history that may hold an event for the watcher. If the watcher is live, everything before
     /// it has been sent. It points inside a revision only while the watcher is behind.
     pub(super) cursor: KeyRev,
-    pub(super) state: State,
+    pub(super) state: WatcherState,
     pub(super) filter: Filter,
-    /// How many events in the window are for this watcher. `first` is the position of the first.
-    pub(super) waiting: u32,
-    pub(super) first: u64,
+    /// How many events in the window are for this watcher. `first_pending` is the position of the first.
+    pub(super) pending_events: u32,
+    pub(super) first_pending: u64,
     /// The watcher is in its stream's queue `ready`.
     pub(super) queued: bool,
-    pub(super) owes_progress: bool,
+    pub(super) progress_due: bool,
     /// The watcher is behind, and the store keeps what it has yet to send, compacted or not.
-    pub(super) owed: bool,
+    pub(super) is_pinned: bool,
     /// Boxed because few watchers use it.
-    pub(super) notify: Option<Box<Notify>>,
+    pub(super) notify: Option<Box<ProgressTimer>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum WatcherState {
     /// All events up to the hub's revision have been sent.
     Live,
     /// Live, with events waiting in the window, the first at its cursor.
@@ -47,7 +47,7 @@ pub(super) enum State {
     /// Behind, with events waiting in the slice, the first at its cursor.
     InSlice,
     /// The watcher's next revision is compacted. It only has to report that, and is then removed.
-    Doomed,
+    Compacted,
 }
 
 #[derive(Clone, Copy)]
@@ -57,15 +57,15 @@ pub(super) struct Filter {
     pub(super) no_delete: bool,
 }
 
-pub(super) struct Notify {
+pub(super) struct ProgressTimer {
     pub(super) interval: Duration,
     pub(super) due: Duration,
     /// Events were sent since the last notification was due.
-    pub(super) spoke: bool,
+    pub(super) has_sent: bool,
 }
 
 impl Filter {
-    pub(super) fn passes(self, event: &impl Event) -> bool {
+    pub(super) fn accepts(self, event: &impl HubEvent) -> bool {
         if event.is_delete() { !self.no_delete } else { !self.no_put }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use solder_base::types::Revision;
 
-use super::Event;
+use super::HubEvent;
 
 /// The events that at least one live watcher has yet to take.
 pub(super) struct Window<E> {
@@ -28,7 +28,7 @@ impl<E> Default for Window<E> {
     }
 }
 
-impl<E: Event> Window<E> {
+impl<E: HubEvent> Window<E> {
     pub(super) fn push(&mut self, event: E) {
         self.bytes += event.weight_bytes();
         self.events.push_back(event);
@@ -43,9 +43,9 @@ impl<E: Event> Window<E> {
         self.start + self.events.len() as u64
     }
 
-    pub(super) fn from(&self, place: u64) -> impl Iterator<Item = &E> {
-        assert!(place >= self.start, "{place} is not held any more, {} is", self.start);
-        self.events.range((place - self.start) as usize..)
+    pub(super) fn iter_from(&self, position: u64) -> impl Iterator<Item = &E> {
+        assert!(position >= self.start, "{position} is not held any more, {} is", self.start);
+        self.events.range((position - self.start) as usize..)
     }
 
     /// Drops the events before a revision.
@@ -70,33 +70,33 @@ impl<E: Event> Window<E> {
 }
 
 /// The events of one message.
-pub(super) struct Taken<E> {
+pub(super) struct EventBatch<E> {
     pub(super) events: Vec<E>,
     /// Set if events remain: how many input events were passed, and the revision to continue with.
-    pub(super) rest: Option<(usize, Revision)>,
+    pub(super) remainder: Option<(usize, Revision)>,
 }
 
 /// Collects the events that a watcher wants, up to the limits. It never splits a revision that is complete in `events`.
-/// `most` is an upper bound on the number of matching events, so that the search can stop early.
-pub(super) fn collect<'a, E: Event + 'a>(
+/// `matches_max` is an upper bound on the number of matching events, so that the search can stop early.
+pub(super) fn collect_batch<'a, E: HubEvent + 'a>(
     events: impl Iterator<Item = &'a E>,
     wants: impl Fn(&E) -> bool,
-    most: usize,
+    matches_max: usize,
     limits: MessageLimits,
-) -> Taken<E> {
-    let mut taken: Vec<E> = Vec::new();
+) -> EventBatch<E> {
+    let mut batch: Vec<E> = Vec::new();
     let mut bytes = 0;
-    for (passed, event) in events.enumerate().filter(|(_, event)| wants(event)) {
+    for (offset, event) in events.enumerate().filter(|(_, event)| wants(event)) {
         let main = event.rev().main;
-        let full = taken.len() >= limits.events || bytes >= limits.bytes;
-        if full && taken.last().is_some_and(|last| last.rev().main != main) {
-            return Taken { events: taken, rest: Some((passed, main)) };
+        let full = batch.len() >= limits.events || bytes >= limits.bytes;
+        if full && batch.last().is_some_and(|last| last.rev().main != main) {
+            return EventBatch { events: batch, remainder: Some((offset, main)) };
         }
         bytes += event.weight_bytes();
-        taken.push(event.clone());
-        if taken.len() == most {
+        batch.push(event.clone());
+        if batch.len() == matches_max {
             break;
         }
     }
-    Taken { events: taken, rest: None }
+    EventBatch { events: batch, remainder: None }
 }

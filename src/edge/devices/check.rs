@@ -4,35 +4,34 @@
 
 use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt as _, path::Path};
 
-use super::{
-    hardware::Hardware,
-    settings::{Kind, Settings},
-};
+use super::hardware::Hardware;
+use super::settings::{DeviceSettings, HardwareKind};
 use crate::programs::Program;
 
 /// Returns one message for each resource that the devices need and this machine lacks, and for each line conflict.
-pub fn check_hardware(settings: &Settings) -> Vec<String> {
+pub fn check_hardware(settings: &DeviceSettings) -> Vec<String> {
     let hardware = Hardware::new(&settings.chips);
     let mut faults = Vec::new();
     let mut lines = settings.devices.iter().filter(|(_, device)| device.has_line()).peekable();
-    let no_lines = hardware.lines().err().filter(|_| lines.peek().is_some());
-    if let Some(error) = &no_lines {
+    let list_error = hardware.lines().err().filter(|_| lines.peek().is_some());
+    if let Some(error) = &list_error {
         let lines: Vec<String> = lines.map(|(name, device)| format!("{} ({name})", device.line)).collect();
         faults.push(format!("{error}, so these lines cannot be checked here: {}", lines.join(", ")));
     }
-    let mut places: BTreeMap<String, (&str, &str)> = BTreeMap::new();
+    let mut users: BTreeMap<String, (&str, &str)> = BTreeMap::new();
     for (name, device) in &settings.devices {
         let found = match &device.kind {
-            _ if device.has_line() && no_lines.is_some() => continue,
-            Kind::Command(program) => check_program(program).map(|()| None),
-            _ => hardware.find(device),
+            _ if device.has_line() && list_error.is_some() => continue,
+            HardwareKind::Program(program) => check_program(program).map(|()| None),
+            _ => hardware.locate(device),
         };
-        let place = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
-        let (own, other) = (&device.line, place.and_then(|place| places.insert(place, (name, &device.line))));
+        let address = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
+        let (own_line, other) =
+            (&device.line, address.and_then(|address| users.insert(address, (name, &device.line))));
         // If both devices spell the line the same way, the config parser already reports the conflict.
-        if let Some((other, line)) = other.filter(|(_, line)| line != own) {
+        if let Some((other, line)) = other.filter(|(_, line)| line != own_line) {
             faults.push(format!(
-                "devices {other} and {name} have the same line: {line} is {own}. Only one of them can work"
+                "devices {other} and {name} have the same line: {line} is {own_line}. Only one of them can work"
             ));
         }
     }
@@ -40,18 +39,18 @@ pub fn check_hardware(settings: &Settings) -> Vec<String> {
 }
 
 pub(super) fn check_program(program: &Program) -> Result<(), String> {
-    check_file(Path::new(program.words.first().map_or("", String::as_str)), true)
+    check_file(Path::new(program.argv.first().map_or("", String::as_str)), true)
 }
 
 /// Checks that the file of a sensor or a program exists, and that a program is executable.
 pub(super) fn check_file(path: &Path, is_program: bool) -> Result<(), String> {
     let (file, verb) = (path.display(), if is_program { "run" } else { "read" });
-    let about = fs::metadata(path).map_err(|error| format!("{file} cannot be {verb}: {error}"))?;
-    let is_executable = about.permissions().mode() & 0o111 != 0;
+    let metadata = fs::metadata(path).map_err(|error| format!("{file} cannot be {verb}: {error}"))?;
+    let is_executable = metadata.permissions().mode() & 0o111 != 0;
     Err(match is_program {
-        true if !about.is_file() => format!("{file} is no program"),
+        true if !metadata.is_file() => format!("{file} is no program"),
         true if !is_executable => format!("{file} cannot be run: try `sudo chmod +x {file}`"),
-        false if about.is_dir() => format!("{file} is a folder, not a file with a number"),
+        false if metadata.is_dir() => format!("{file} is a folder, not a file with a number"),
         _ => return Ok(()),
     })
 }
@@ -61,22 +60,22 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::devices::{Chips, Device, Sensor, Source};
+    use crate::devices::{DeviceConfig, GpioBackend, SensorConfig, SensorSource};
 
     fn program(words: &str) -> Program {
         Program::parse(words, Duration::from_secs(10)).expect("a program")
     }
 
-    fn sensor(source: Source) -> Device {
+    fn sensor(source: SensorSource) -> DeviceConfig {
         let interval = Duration::from_secs(60);
-        Device::plain(
+        DeviceConfig::new(
             "x",
-            Kind::Sensor(Sensor {
+            HardwareKind::Sensor(SensorConfig {
                 source,
                 scale: 1.0,
                 unit: String::new(),
                 interval,
-                change: 0.0,
+                min_change: 0.0,
                 offset: 0.0,
                 plausible: 0.0..=1.0,
                 retries: 0,
@@ -84,11 +83,11 @@ mod tests {
         )
     }
 
-    fn faults(devices: &[(&str, Device)]) -> Vec<String> {
-        check_hardware(&Settings {
-            chips: Chips::Simulated(Vec::new()),
-            is_all: false,
-            report_bytes_a_day: 0,
+    fn faults(devices: &[(&str, DeviceConfig)]) -> Vec<String> {
+        check_hardware(&DeviceSettings {
+            chips: GpioBackend::Simulated(Vec::new()),
+            allows_free_lines: false,
+            report_bytes_per_day: 0,
             devices: devices.iter().map(|(name, device)| ((*name).to_owned(), device.clone())).collect(),
             command_socket: None,
             location: None,
@@ -99,15 +98,15 @@ mod tests {
     #[test]
     fn what_is_there_is_no_fault() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let input = |line| Device::plain(line, Kind::Input(Duration::ZERO));
-        let blinds = Kind::Command(program("/bin/sh left"));
+        let input = |line| DeviceConfig::new(line, HardwareKind::Input(Duration::ZERO));
+        let blinds = HardwareKind::Program(program("/bin/sh left"));
         assert_eq!(
             faults(&[
-                ("blinds", Device::plain("/bin/sh", blinds)),
+                ("blinds", DeviceConfig::new("/bin/sh", blinds)),
                 ("button", input("GPIO5")),
                 ("door", input("simulated:6")),
-                ("level", sensor(Source::Program(program("/bin/sh")))),
-                ("warm", sensor(Source::File(file.path().to_owned()))),
+                ("level", sensor(SensorSource::Program(program("/bin/sh")))),
+                ("warm", sensor(SensorSource::File(file.path().to_owned()))),
             ]),
             [""; 0]
         );
@@ -124,11 +123,11 @@ mod tests {
         fs::write(&plain, "#!/bin/sh\n").expect("room");
         let plain = plain.display();
         let found = faults(&[
-            ("a", Device::plain("GPIO28", Kind::Input(Duration::ZERO))),
-            ("b", sensor(Source::File(dir.path().join("none")))),
-            ("c", sensor(Source::File(dir.path().to_owned()))),
-            ("d", sensor(Source::Program(program(&plain.to_string())))),
-            ("e", sensor(Source::Program(program("/none/level")))),
+            ("a", DeviceConfig::new("GPIO28", HardwareKind::Input(Duration::ZERO))),
+            ("b", sensor(SensorSource::File(dir.path().join("none")))),
+            ("c", sensor(SensorSource::File(dir.path().to_owned()))),
+            ("d", sensor(SensorSource::Program(program(&plain.to_string())))),
+            ("e", sensor(SensorSource::Program(program("/none/level")))),
         ]);
         let folder = dir.path().display();
         let expected = [

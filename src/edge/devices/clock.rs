@@ -3,23 +3,17 @@
 //! A board without a real-time clock (RTC) starts with the time of its last shutdown, which looks plausible and may be
 //! days old. So the clock counts only once NTP has synchronized it, or if an RTC shows the same time.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, path::Path};
 
 use jiff::tz::TimeZone;
-use solder_base::{
-    dbus::{Body, Bus, Method},
-    logging,
-    types::scaled,
-};
+use solder_base::dbus::{Body, Bus, Method};
+use solder_base::{logging, types::scaled_timeout};
 use solder_client::rpc::conditions::CLOCK_NOT_SET;
 use solder_control::device::{Calendar, Location, controller::WallClock};
 use solder_node::member::Cluster;
 
-use super::settings::Settings;
+use super::settings::DeviceSettings;
 
 /// The checks notice a jump of the clock, another time zone, and the first synchronization.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -30,7 +24,7 @@ const RTC_DIFFERENCE_MAX_S: u64 = 120;
 /// The kernel's error estimate has this value while nothing synchronizes the clock.
 const UNSYNCHRONIZED_ERROR_US: i32 = 16_000_000;
 
-pub(super) struct Clock {
+pub(super) struct ClockMonitor {
     location: Option<Location>,
     /// Once the clock has been confirmed, it stays trusted until the next boot.
     is_trusted: bool,
@@ -40,9 +34,9 @@ pub(super) struct Clock {
     pub(super) check_at: Option<Duration>,
 }
 
-impl Clock {
-    pub(super) fn new(settings: &Settings) -> Clock {
-        Clock {
+impl ClockMonitor {
+    pub(super) fn new(settings: &DeviceSettings) -> ClockMonitor {
+        ClockMonitor {
             location: settings.location,
             is_trusted: settings.trusts_clock,
             zone: None,
@@ -67,8 +61,11 @@ impl Clock {
         self.is_trusted && logging::now_s().is_some()
     }
 
-    /// Starts a check if one is due. Its result goes to [`Clock::checked`].
-    pub(super) fn check(&mut self, now: Duration) -> Option<impl Future<Output = (bool, TimeZone)> + use<>> {
+    /// Starts a check if one is due. Its result goes to [`ClockMonitor::finish_check`].
+    pub(super) fn start_check(
+        &mut self,
+        now: Duration,
+    ) -> Option<impl Future<Output = (bool, TimeZone)> + use<>> {
         self.check_at.take_if(|at| *at <= now)?;
         let is_trusted = self.is_trusted;
         Some(async move {
@@ -78,7 +75,12 @@ impl Clock {
         })
     }
 
-    pub(super) fn checked(&mut self, now: Duration, (is_trusted, zone): (bool, TimeZone), cluster: &Cluster) {
+    pub(super) fn finish_check(
+        &mut self,
+        now: Duration,
+        (is_trusted, zone): (bool, TimeZone),
+        cluster: &Cluster,
+    ) {
         match zone.iana_name() {
             _ if self.zone.as_ref() == Some(&zone) => {}
             _ if zone.is_unknown() => {
@@ -87,7 +89,8 @@ impl Clock {
             name => log::info!("schedules use the time zone {}", name.unwrap_or("from TZ or /etc/localtime")),
         }
         (self.is_trusted, self.zone) = (is_trusted, Some(zone));
-        self.check_at = Some(now + scaled(if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL }));
+        self.check_at =
+            Some(now + scaled_timeout(if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL }));
         if self.is_set() {
             return cluster.clear(CLOCK_NOT_SET);
         }
@@ -120,17 +123,17 @@ fn is_confirmed(root: &Path) -> bool {
 /// Queries the kernel's synchronization status, which chrony and ntpd also set. The packaged systemd unit forbids that
 /// system call, so the fallback is to query systemd-timedated.
 async fn is_synchronized() -> bool {
-    let ask_systemd = async {
+    let query_systemd = async {
         let service = "org.freedesktop.timedate1";
         let method = Method::get_property(service, "/org/freedesktop/timedate1");
         let body = Body::default().text(service).text("NTPSynchronized");
-        let mut bus = Bus::open().await.ok()?;
-        bus.start(service).await.ok()?;
-        bus.call(method, body).await.ok()?.body().any_bool().ok()
+        let mut bus = Bus::connect().await.ok()?;
+        bus.start_service(service).await.ok()?;
+        bus.call(method, body).await.ok()?.body().variant_bool().ok()
     };
     match kernel_is_synchronized() {
         Some(is_synchronized) => is_synchronized,
-        None => ask_systemd.await == Some(true),
+        None => query_systemd.await == Some(true),
     }
 }
 
@@ -166,7 +169,7 @@ mod tests {
             assert!(!is_confirmed_by(rtc, text), "{text}");
         }
         for saved_time in ["etc/fake-hwclock.data", "var/lib/systemd/timesync/clock"] {
-            assert!(!is_confirmed_by(saved_time, &logging::utc(now_s)));
+            assert!(!is_confirmed_by(saved_time, &logging::format_utc(now_s)));
         }
     }
 }

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use solder_control::device::{BoardList, DEVICES, DeviceName, Part};
+use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart};
 
 /// The device names of each board that has a list. `None`: the list does not name its devices.
-pub type Boards = BTreeMap<String, Option<BTreeSet<String>>>;
+pub type DevicesByBoard = BTreeMap<String, Option<BTreeSet<String>>>;
 
-/// The names of the devices in a list, for `Boards`.
+/// The names of the devices in a list, for `DevicesByBoard`.
 pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
     list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
 }
@@ -19,33 +19,36 @@ pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
 /// `(output, input)`.
 pub fn wires<'a>(
     wires: impl IntoIterator<Item = (&'a DeviceName, &'a DeviceName)>,
-    boards: &Boards,
+    boards: &DevicesByBoard,
 ) -> Vec<String> {
-    let sentence = |(output, input): (&DeviceName, &DeviceName)| {
+    let message = |(output, input): (&DeviceName, &DeviceName)| {
         let missing = [input, output].into_iter().find_map(|device| missing(device, boards))?;
-        let key = output.key(&Part::Wire(input.clone()));
+        let key = output.key(&KeyPart::Wire(input.clone()));
         Some(format!(
             "the wire from {input} to {output} does nothing: {missing}. `solder del '{}'` removes it",
             String::from_utf8_lossy(&key)
         ))
     };
-    wires.into_iter().filter_map(sentence).collect()
+    wires.into_iter().filter_map(message).collect()
 }
 
 /// Returns a message with a suggested fix for each access token whose prefix names a missing board or device. Each
 /// token is given as `(name, key prefix)`.
-pub fn accesses<'a>(accesses: impl IntoIterator<Item = (&'a str, &'a str)>, boards: &Boards) -> Vec<String> {
-    let sentence = |(name, prefix): (&str, &str)| {
-        let missing = missing_below(prefix.strip_prefix(DEVICES)?, boards)?;
+pub fn access_tokens<'a>(
+    access_tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
+    boards: &DevicesByBoard,
+) -> Vec<String> {
+    let message = |(name, prefix): (&str, &str)| {
+        let missing = missing_in_prefix(prefix.strip_prefix(DEVICES)?, boards)?;
         Some(format!(
             "the access {name} is for keys that begin with {prefix}, and {missing}: end it with `solder access revoke {name}`, and make \
              another with `solder access new {name} --prefix {DEVICES}BOARD/`"
         ))
     };
-    accesses.into_iter().filter_map(sentence).collect()
+    access_tokens.into_iter().filter_map(message).collect()
 }
 
-fn missing(device: &DeviceName, boards: &Boards) -> Option<String> {
+fn missing(device: &DeviceName, boards: &DevicesByBoard) -> Option<String> {
     match boards.get(&device.board) {
         None => Some(no_board(&device.board)),
         Some(None) => None,
@@ -54,15 +57,15 @@ fn missing(device: &DeviceName, boards: &Boards) -> Option<String> {
 }
 
 /// `path` may end in the middle of a name. For example, the prefix `devices/kit` matches the board `kitchen`.
-fn missing_below(path: &str, boards: &Boards) -> Option<String> {
+fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<String> {
     let Some((board, rest)) = path.split_once('/') else {
         return (!boards.keys().any(|board| board.starts_with(path))).then(|| no_board(path));
     };
-    let (name, is_whole) = rest.split_once('/').map_or((rest, false), |(name, _)| (name, true));
+    let (name, is_complete) = rest.split_once('/').map_or((rest, false), |(name, _)| (name, true));
     match boards.get(board) {
         Some(Some(names)) if !name.is_empty() => {
-            let is_it = |known: &String| if is_whole { known == name } else { known.starts_with(name) };
-            (!names.iter().any(is_it)).then(|| no_device(&DeviceName::new(board, name)))
+            let is_match = |known: &String| if is_complete { known == name } else { known.starts_with(name) };
+            (!names.iter().any(is_match)).then(|| no_device(&DeviceName::new(board, name)))
         }
         Some(_) => None,
         None => Some(no_board(board)),
@@ -81,7 +84,7 @@ fn no_device(device: &DeviceName) -> String {
 mod tests {
     use super::*;
 
-    fn boards() -> Boards {
+    fn boards() -> DevicesByBoard {
         let of = |names: &[&str]| Some(names.iter().map(|name| (*name).to_owned()).collect());
         [("kitchen", of(&["lamp"])), ("hall", of(&["button"])), ("attic", None), ("shed", of(&[]))]
             .map(|(board, names)| (board.to_owned(), names))
@@ -97,7 +100,7 @@ mod tests {
             ("kitchen/lamp", "cellar/button", Some("no board cellar has devices")),
             ("attic/lamp", "attic/button", None),
         ] {
-            let [output, input] = [output, input].map(|name| DeviceName::exact(name).expect("a name"));
+            let [output, input] = [output, input].map(|name| DeviceName::parse(name).expect("a name"));
             let found = wires([(&output, &input)], &boards());
             assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
             for (found, expected) in found.iter().zip(expected) {
@@ -124,7 +127,7 @@ mod tests {
             ("devices/cellar/", Some("no board cellar has devices")),
             ("devices/x", Some("no board x has devices")),
         ] {
-            let found = accesses([("phone", prefix)], &boards());
+            let found = access_tokens([("phone", prefix)], &boards());
             assert_eq!(found.len(), usize::from(expected.is_some()), "{prefix}: {found:?}");
             for (found, expected) in found.iter().zip(expected) {
                 assert!(found.contains(expected) && found.contains("solder access revoke phone"), "{found}");

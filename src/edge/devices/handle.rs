@@ -1,14 +1,14 @@
 //! The interface through which other parts of this process use this board's devices.
 //!
-//! A `Handle` sends requests to the agent, which executes each request immediately.
+//! A `AgentHandle` sends requests to the agent, which executes each request immediately.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use smol::channel::{Receiver, Sender, bounded};
 use solder_base::{signal::within, types::Error};
-use solder_control::device::{Action, Answer, Bias, Level, Report};
+use solder_control::device::{Action, Bias, Level, Outcome, Report};
 
-use super::agent::Agent;
+use super::agent::DeviceAgent;
 
 /// The capacity of the request queue. Each client waits for its response, so this counts concurrent clients.
 const REQUESTS_MAX: usize = 64;
@@ -17,21 +17,21 @@ const REQUESTS_MAX: usize = 64;
 const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A closure for the agent to run. The agent passes in its current time.
-pub(super) type Request = Box<dyn FnOnce(&mut Agent, Duration)>;
+pub(super) type AgentRequest = Box<dyn FnOnce(&mut DeviceAgent, Duration)>;
 
 /// The sender of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub struct CommandSender {
     /// The name that appears in `State::by`.
     pub name: String,
     /// The client runs on this board.
-    pub is_here: bool,
+    pub is_local: bool,
 }
 
 /// One step of a command, as this board's agent executes it. A press has two steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
-    Act(Action),
+pub enum LocalCommand {
+    Action(Action),
     Toggle,
     /// Presses (`true`) or releases (`false`) a simulated input.
     Press(bool),
@@ -39,39 +39,41 @@ pub enum Order {
 
 /// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Done {
+pub struct CommandReply {
     pub state: String,
     /// The cluster has the new state. Otherwise the board has saved it locally, and syncs it later.
-    pub is_shared: bool,
+    pub is_replicated: bool,
 }
 
-impl Done {
+impl CommandReply {
     /// Returns `self` if the board reports success, and otherwise the error for the client.
-    pub(super) fn unless(self, answer: Answer) -> Result<Done, Failure> {
+    pub(super) fn with_outcome(self, answer: Outcome) -> Result<CommandReply, CommandError> {
         match answer {
-            Answer::Done => Ok(self),
-            Answer::Unknown(reason) => Err(Failure::unknown(&reason)),
-            failed => Err(Failure::Device(failed.error().unwrap_or_default().to_owned())),
+            Outcome::Done => Ok(self),
+            Outcome::Unknown(reason) => Err(CommandError::unknown(&reason)),
+            failed => Err(CommandError::Rejected(failed.error().unwrap_or_default().to_owned())),
         }
     }
 }
 
 /// Why a command did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display, derive_more::From)]
-pub enum Failure {
+pub enum CommandError {
     /// The device cannot do it. The command will never take effect.
-    Device(String),
+    Rejected(String),
     /// The board does not respond. The text tells what happened to the command.
-    Away(String),
+    Offline(String),
     /// The command may have taken effect, or may still do so.
     Unknown(String),
     #[from]
     Cluster(Error),
 }
 
-impl Failure {
-    pub(super) fn unknown(reason: &str) -> Failure {
-        Failure::Unknown(format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`"))
+impl CommandError {
+    pub(super) fn unknown(reason: &str) -> CommandError {
+        CommandError::Unknown(format!(
+            "the outcome is unknown: {reason}. Check the device with `solder gpio get`"
+        ))
     }
 }
 
@@ -89,12 +91,12 @@ pub enum PinCall {
     /// Returns 1 if the line is on.
     Read(u32),
     Write(u32, Level),
-    /// Returns the lines that are on, as `Levels`.
-    Levels,
+    /// Returns the lines that are on, as `LevelMask`.
+    LevelMask,
     /// Starts PWM with this duty cycle.
-    SetShare(u32, Level),
+    SetDutyCycle(u32, Level),
     /// Returns the duty cycle in millionths.
-    Share(u32),
+    DutyCycle(u32),
     /// Starts servo pulses of this width. Zero stops them.
     SetServo(u32, Duration),
     /// Returns the servo pulse width in microseconds.
@@ -107,54 +109,62 @@ pub enum PinCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinError {
     /// The board has no such line.
-    Missing,
+    NoSuchLine,
     /// Another program holds the line, the config forbids the operation, or the line can only be on or off.
-    Refused,
+    NotPermitted,
     /// The line is not sending this kind of pulses (PWM or servo).
     NoPulses,
 }
 
 /// A bit mask of the first 32 lines: bit 17 is GPIO17. The bit is zero for a line that no device uses.
-pub type Levels = u32;
+pub type LevelMask = u32;
 
 /// The bytes that this board's reports have written to the WAL since the start, and their daily budget.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Reported {
+pub struct ReportStats {
     pub bytes: u64,
-    pub bytes_a_day: u64,
+    pub bytes_per_day: u64,
 }
 
-/// The receiving end of a `Handle`.
-pub struct Requests {
-    pub(super) receiver: Receiver<Request>,
-    pub(super) reported: Rc<Cell<Reported>>,
+/// The receiving end of a `AgentHandle`.
+pub struct AgentInbox {
+    pub(super) receiver: Receiver<AgentRequest>,
+    pub(super) reported: Rc<Cell<ReportStats>>,
 }
 
 #[derive(Clone)]
-pub struct Handle {
-    requests: Sender<Request>,
-    reported: Rc<Cell<Reported>>,
+pub struct AgentHandle {
+    requests: Sender<AgentRequest>,
+    report_stats: Rc<Cell<ReportStats>>,
 }
 
-impl Handle {
-    pub fn new(bytes_a_day: u64) -> (Handle, Requests) {
+impl AgentHandle {
+    pub fn new(bytes_per_day: u64) -> (AgentHandle, AgentInbox) {
         let (requests, receiver) = bounded(REQUESTS_MAX);
-        let reported = Rc::new(Cell::new(Reported { bytes: 0, bytes_a_day }));
-        (Handle { requests, reported: reported.clone() }, Requests { receiver, reported })
+        let reported = Rc::new(Cell::new(ReportStats { bytes: 0, bytes_per_day }));
+        (AgentHandle { requests, report_stats: reported.clone() }, AgentInbox { receiver, reported })
     }
 
     /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the
     /// level, and the command would survive a power cut.
-    pub async fn order(&self, name: &str, order: Order, by: &Client) -> Result<Done, Failure> {
+    pub async fn execute(
+        &self,
+        name: &str,
+        command: LocalCommand,
+        by: &CommandSender,
+    ) -> Result<CommandReply, CommandError> {
         let (name, by) = (name.to_owned(), by.clone());
-        let order = move |agent: &mut Agent, now, reply| agent.order(now, &name, order, &by, reply);
-        let done = self.begin(1, order).await.recv().await;
-        done.unwrap_or_else(|_| Err(Failure::unknown("Solder is shutting down")))
+        let command =
+            move |agent: &mut DeviceAgent, now, reply| agent.start_command(now, &name, command, &by, reply);
+        let done = self.call_with_channel(1, command).await.recv().await;
+        done.unwrap_or_else(|_| Err(CommandError::unknown("Solder is shutting down")))
     }
 
     /// Rejects further commands, and waits until the outputs that need it are at their safe level.
     pub async fn stop(&self) {
-        let stopped = async { _ = self.begin(1, |agent, _, stopped| agent.stop(stopped)).await.recv().await };
+        let stopped = async {
+            _ = self.call_with_channel(1, |agent, _, stopped| agent.stop(stopped)).await.recv().await
+        };
         if within(STOP_TIMEOUT, stopped).await.is_none() {
             log::error!("stopping, although some outputs have not confirmed their safe level");
         }
@@ -162,44 +172,47 @@ impl Handle {
 
     /// Returns the current state of this board's devices, including changes that the cluster does not have yet.
     pub async fn reports(&self) -> BTreeMap<String, Report> {
-        self.ask(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
+        self.call(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
     }
 
     /// Returns a channel that signals each change of `reports`. The signal does not say what has changed.
-    pub async fn changes(&self) -> Receiver<()> {
-        self.begin(1, |agent, _, follower| agent.follow(follower)).await
+    pub async fn subscribe(&self) -> Receiver<()> {
+        self.call_with_channel(1, |agent, _, subscriber| agent.subscribe(subscriber)).await
     }
 
-    pub async fn pin(&self, call: PinCall) -> Result<u32, PinError> {
-        self.ask(move |agent, now| agent.pin(now, call)).await.unwrap_or(Err(PinError::Refused))
+    pub async fn pin_call(&self, call: PinCall) -> Result<u32, PinError> {
+        self.call(move |agent, now| agent.pin_call(now, call)).await.unwrap_or(Err(PinError::NotPermitted))
     }
 
     /// Returns a channel with the current levels and all later changes. A slow receiver loses the oldest changes.
-    pub async fn listen(&self, changes_max: usize) -> Receiver<Levels> {
-        let begin = |agent: &mut Agent, _, listener: Sender<Levels>| {
-            let _ = listener.try_send(agent.pins.levels);
+    pub async fn subscribe_levels(&self, capacity: usize) -> Receiver<LevelMask> {
+        let register = |agent: &mut DeviceAgent, _, listener: Sender<LevelMask>| {
+            let _ = listener.try_send(agent.pins.mask);
             agent.pins.listeners.push(listener);
         };
-        self.begin(changes_max, begin).await
+        self.call_with_channel(capacity, register).await
     }
 
-    pub fn reported(&self) -> Reported {
-        self.reported.get()
+    pub fn report_stats(&self) -> ReportStats {
+        self.report_stats.get()
     }
 
     /// Runs `work` on the agent and returns its result, or `None` if the agent has stopped.
-    async fn ask<T: 'static>(&self, work: impl FnOnce(&mut Agent, Duration) -> T + 'static) -> Option<T> {
-        let answer = |agent: &mut Agent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
-        self.begin(1, answer).await.recv().await.ok()
+    async fn call<T: 'static>(
+        &self,
+        work: impl FnOnce(&mut DeviceAgent, Duration) -> T + 'static,
+    ) -> Option<T> {
+        let answer = |agent: &mut DeviceAgent, now, reply: Sender<T>| _ = reply.try_send(work(agent, now));
+        self.call_with_channel(1, answer).await.recv().await.ok()
     }
 
     /// Creates a channel and runs `work` on the agent with the sender. The channel closes when the agent stops.
-    async fn begin<T: 'static>(
+    async fn call_with_channel<T: 'static>(
         &self,
-        values_max: usize,
-        work: impl FnOnce(&mut Agent, Duration, Sender<T>) + 'static,
+        capacity: usize,
+        work: impl FnOnce(&mut DeviceAgent, Duration, Sender<T>) + 'static,
     ) -> Receiver<T> {
-        let (sender, receiver) = bounded(values_max);
+        let (sender, receiver) = bounded(capacity);
         let _ = self.requests.send(Box::new(|agent, now| work(agent, now, sender))).await;
         receiver
     }

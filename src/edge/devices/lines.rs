@@ -1,28 +1,23 @@
 //! The lines that the devices of this board have open.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    task::{Context, Poll},
-};
+use std::task::{Context, Poll};
+use std::{collections::BTreeMap, io};
 
 use solder_control::device::{Level, ListedLine};
 
-use super::{
-    hardware::{Change, Hardware, InputLine, OutputLine},
-    settings::{Chips, Device},
-};
+use super::hardware::{EdgeChange, Hardware, InputLine, OutputLine};
+use super::settings::{DeviceConfig, GpioBackend};
 
-pub(super) struct Lines {
+pub(super) struct OpenLines {
     pub(super) hardware: Hardware,
     outputs: BTreeMap<String, Box<dyn OutputLine>>,
     /// In the order in which they are polled.
     inputs: Vec<(String, Box<dyn InputLine>)>,
 }
 
-impl Lines {
-    pub(super) fn new(chips: &Chips) -> Lines {
-        Lines { hardware: Hardware::new(chips), outputs: BTreeMap::new(), inputs: Vec::new() }
+impl OpenLines {
+    pub(super) fn new(chips: &GpioBackend) -> OpenLines {
+        OpenLines { hardware: Hardware::new(chips), outputs: BTreeMap::new(), inputs: Vec::new() }
     }
 
     /// Lists all lines of the board. A board whose devices are all LEDs or programs does not need any.
@@ -33,19 +28,19 @@ impl Lines {
     }
 
     /// Sets an output. If its line is not open or does not respond, this opens it with that level.
-    pub(super) fn drive(&mut self, name: &str, device: &Device, level: Level) -> Result<(), String> {
+    pub(super) fn drive(&mut self, name: &str, device: &DeviceConfig, level: Level) -> Result<(), String> {
         if self.outputs.get_mut(name).is_some_and(|line| line.set(level).is_ok()) {
             return Ok(());
         }
         self.release(name);
-        self.outputs.insert(name.to_owned(), self.hardware.output(name, device, level)?);
+        self.outputs.insert(name.to_owned(), self.hardware.open_output(name, device, level)?);
         Ok(())
     }
 
     /// Opens the line of an input, and returns whether it is on.
-    pub(super) fn open_input(&mut self, name: &str, device: &Device) -> Result<bool, String> {
+    pub(super) fn open_input(&mut self, name: &str, device: &DeviceConfig) -> Result<bool, String> {
         self.release(name);
-        let line = self.hardware.input(name, device)?;
+        let line = self.hardware.open_input(name, device)?;
         let is_on = line.is_on().map_err(|error| format!("{} cannot be read: {error}", device.line))?;
         self.inputs.push((name.to_owned(), line));
         Ok(is_on)
@@ -55,13 +50,13 @@ impl Lines {
         matches!(self.hardware, Hardware::Simulated(_))
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(super) fn is_open(&self, name: &str) -> bool {
         self.outputs.contains_key(name) || self.inputs.iter().any(|(other, _)| other == name)
     }
 
     /// Tells whether an output has levels between off and on. `None`: its line is not open.
-    pub(super) fn has_levels(&self, name: &str) -> Option<bool> {
-        self.outputs.get(name).map(|line| line.has_levels())
+    pub(super) fn is_dimmable(&self, name: &str) -> Option<bool> {
+        self.outputs.get(name).map(|line| line.is_dimmable())
     }
 
     pub(super) fn release(&mut self, name: &str) {
@@ -70,12 +65,12 @@ impl Lines {
     }
 
     /// Returns the next change of an input, or the next device that has lost its line.
-    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<(String, io::Result<Change>)> {
-        for at in 0..self.inputs.len() {
-            if let Poll::Ready(change) = self.inputs[at].1.poll_change(context) {
-                let name = self.inputs[at].0.clone();
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<(String, io::Result<EdgeChange>)> {
+        for index in 0..self.inputs.len() {
+            if let Poll::Ready(change) = self.inputs[index].1.poll_change(context) {
+                let name = self.inputs[index].0.clone();
                 // This input is polled last next time, so that it cannot starve the others.
-                self.inputs.rotate_left(at + 1);
+                self.inputs.rotate_left(index + 1);
                 return Poll::Ready((name, change));
             }
         }
@@ -106,7 +101,7 @@ mod tests {
             Err(gone())
         }
 
-        fn poll_change(&mut self, _: &mut Context<'_>) -> Poll<io::Result<Change>> {
+        fn poll_change(&mut self, _: &mut Context<'_>) -> Poll<io::Result<EdgeChange>> {
             Poll::Ready(Err(gone()))
         }
     }
@@ -119,7 +114,7 @@ mod tests {
 
     #[test]
     fn inputs_take_turns() {
-        let mut lines = Lines::new(&Chips::Simulated(Vec::new()));
+        let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
         lines
             .inputs
             .extend(["a", "b"].map(|name| (name.to_owned(), Box::new(Unplugged) as Box<dyn InputLine>)));
@@ -130,13 +125,13 @@ mod tests {
 
     #[test]
     fn an_output_that_does_not_respond_is_opened_again() {
-        let mut lines = Lines::new(&Chips::Simulated(Vec::new()));
+        let mut lines = OpenLines::new(&GpioBackend::Simulated(Vec::new()));
         lines.outputs.insert("lamp".to_owned(), Box::new(Unplugged));
         lines
-            .drive("lamp", &Device::free_line("GPIO28", None), Level::ON)
+            .drive("lamp", &DeviceConfig::free_line("GPIO28", None), Level::ON)
             .expect_err("there is no such line");
-        assert!(!lines.has("lamp"));
-        assert_eq!(lines.drive("lamp", &Device::free_line("GPIO6", None), Level::ON), Ok(()));
-        assert!(lines.has("lamp"));
+        assert!(!lines.is_open("lamp"));
+        assert_eq!(lines.drive("lamp", &DeviceConfig::free_line("GPIO6", None), Level::ON), Ok(()));
+        assert!(lines.is_open("lamp"));
     }
 }

@@ -10,37 +10,38 @@
 
 mod agent;
 mod check;
+mod cleanup;
 mod clock;
-mod control;
+mod command;
 pub mod dangling;
 mod fail_safe;
 mod handle;
 mod hardware;
+mod history;
+mod key_migration;
 mod lines;
-mod moving;
+mod locations;
 mod names;
-mod past;
-mod pins;
-mod places;
-mod pulses;
+mod pigpio_calls;
+mod pigpio_pwm;
 mod rename;
-mod retired;
 mod settings;
 mod state_files;
 mod sync;
 mod view;
 
-pub use self::{
-    agent::run,
-    check::check_hardware,
-    control::{Command, When},
-    fail_safe::drive_to_safe_levels,
-    handle::{Client, Done, Failure, Handle, Levels, Order, PinCall, PinError, Reported, Requests},
-    hardware::{Sensor, Source, sensor_names, unit_of_sensor},
-    names::{device_name, find, line_of_pin, plain_name},
-    past::{Change, Measured, Past, Told, add_past},
-    retired::retire,
-    settings::{Chips, Device, Drive, Kind, Pwm, Settings},
-    view::{Follower, View},
+pub use self::agent::run;
+pub use self::check::check_hardware;
+pub use self::cleanup::delete_published_keys;
+pub use self::command::{Command, IfOffline};
+pub use self::fail_safe::drive_to_safe_levels;
+pub use self::handle::{
+    AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, LocalCommand, PinCall,
+    PinError, ReportStats,
 };
+pub use self::hardware::{SensorConfig, SensorSource, sensor_names, unit_of_sensor};
+pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
+pub use self::names::{parse_device_name, parse_line_name, resolve_device, validate_name};
+pub use self::settings::{DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm};
+pub use self::view::{Subscription, View};
 pub use solder_control::device::{Bias, parse_level as level};

@@ -4,35 +4,35 @@ use solder_base::input;
 use solder_control::device::{DEVICES, DeviceName, Overview};
 
 /// Parses `kitchen/lamp`. The error is a message for the user.
-pub fn device_name(given: &str) -> Result<DeviceName, String> {
-    let text = input::bare(given);
-    DeviceName::exact(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
+pub fn parse_device_name(raw: &str) -> Result<DeviceName, String> {
+    let text = input::unquote(raw);
+    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
         format!("{text:?} is not the name of a device: write BOARD/NAME, for example kitchen/lamp")
     })
 }
 
 /// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board. The remaining pins
 /// are power and ground.
-const PINS: [u8; 28] = [
+const HEADER_PINS: [u8; 28] = [
     27, 28, 3, 5, 7, 29, 31, 26, 24, 21, 19, 23, 32, 33, 8, 10, 36, 11, 12, 35, 38, 40, 15, 16, 18, 22, 37,
     13,
 ];
 
 /// Converts `pin11` and `gpio17` to `GPIO17`. A pin that is not a GPIO is an error. Other names are returned unchanged.
-pub fn line_of_pin(name: &str) -> Result<String, String> {
-    let name = input::bare(name);
+pub fn parse_line_name(name: &str) -> Result<String, String> {
+    let name = input::unquote(name);
     let lower = name.to_ascii_lowercase();
     let number = |prefix: &str| lower.strip_prefix(prefix).and_then(|rest| rest.trim().parse::<u8>().ok());
     if let Some(pin) = number("pin") {
-        let line = PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
+        let line = HEADER_PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
         return line.ok_or(format!("pin {pin} is no line: it is power or ground, or there is no such pin"));
     }
     Ok(number("gpio").map_or_else(|| name.to_owned(), |line| format!("GPIO{line}")))
 }
 
 /// Checks the name of a device in a config file.
-pub fn plain_name(name: &str) -> Result<String, String> {
-    let name = input::bare(name);
+pub fn validate_name(name: &str) -> Result<String, String> {
+    let name = input::unquote(name);
     if name.is_empty() || name.contains(['/', ',']) || name.chars().any(char::is_control) {
         return Err(format!(
             "{name:?} cannot be the name of a device: it must not be empty, or have '/' or ',' in it"
@@ -43,62 +43,62 @@ pub fn plain_name(name: &str) -> Result<String, String> {
 
 /// Looks for a device by exact name, then by name in any letter case, then by line. Finally it looks for a free line. A
 /// board can also be given by its hostname. The error is a message for the user.
-pub fn find(given: &str, overview: &Overview) -> Result<DeviceName, String> {
-    let wanted = device_name(given)?;
-    let board = board(&wanted.board, overview).ok_or_else(|| {
-        format!("no board {:?} has published devices: see `solder gpio list`", wanted.board)
-    })?;
-    let line = line_of_pin(&wanted.name)?;
-    let all = overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::exact(name)?, state)));
-    let own = || all.clone().filter(|(name, _)| name.board == board);
+pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, String> {
+    let typed = parse_device_name(raw)?;
+    let board = board(&typed.board, overview)
+        .ok_or_else(|| format!("no board {:?} has published devices: see `solder gpio list`", typed.board))?;
+    let line = parse_line_name(&typed.name)?;
+    let all = overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)));
+    let on_board = || all.clone().filter(|(name, _)| name.board == board);
     let lines = overview.boards.get(&board).map(|board| &*board.lines).unwrap_or_default();
-    let place = lines.iter().find(|known| known.name == line).map(|known| &known.place);
-    let exact = own().find(|(name, _)| name.name == wanted.name);
-    let alike = || own().find(|(name, _)| name.name.to_lowercase() == wanted.name.to_lowercase());
-    let by_line = || own().find(|(_, state)| state.line == line || place == Some(&state.line));
-    if let Some((name, _)) = exact.or_else(alike).or_else(by_line) {
+    let address = lines.iter().find(|known| known.name == line).map(|known| &known.address);
+    let exact = on_board().find(|(name, _)| name.name == typed.name);
+    let ignoring_case = || on_board().find(|(name, _)| name.name.to_lowercase() == typed.name.to_lowercase());
+    let by_line = || on_board().find(|(_, state)| state.line == line || address == Some(&state.line));
+    if let Some((name, _)) = exact.or_else(ignoring_case).or_else(by_line) {
         return Ok(name);
     }
-    if let Some(free) = lines.iter().find(|free| free.name == line || free.place == line) {
+    if let Some(free) = lines.iter().find(|free| free.name == line || free.address == line) {
         return Ok(DeviceName::new(&board, &free.name));
     }
-    let names: Vec<String> = own().map(|(name, _)| name.to_string()).collect();
+    let names: Vec<String> = on_board().map(|(name, _)| name.to_string()).collect();
     let names = if names.is_empty() { "no devices".to_owned() } else { names.join(", ") };
-    Err(format!("{wanted} is not there: {board} has {names}"))
+    Err(format!("{typed} is not there: {board} has {names}"))
 }
 
-fn board(given: &str, overview: &Overview) -> Option<String> {
-    let of_devices = overview.devices.keys().filter_map(|name| name.split_once('/')).map(|(board, _)| board);
-    let names = || overview.boards.keys().map(String::as_str).chain(of_devices.clone());
-    let exact = names().find(|name| *name == given);
-    let alike = || names().find(|name| name.to_lowercase() == given.to_lowercase());
+fn board(raw: &str, overview: &Overview) -> Option<String> {
+    let device_boards =
+        overview.devices.keys().filter_map(|name| name.split_once('/')).map(|(board, _)| board);
+    let names = || overview.boards.keys().map(String::as_str).chain(device_boards.clone());
+    let exact = names().find(|name| *name == raw);
+    let ignoring_case = || names().find(|name| name.to_lowercase() == raw.to_lowercase());
     let mut boards = overview.boards.iter();
-    let by_host = || Some(&**boards.find(|(_, one)| one.host.to_lowercase() == given.to_lowercase())?.0);
-    exact.or_else(alike).or_else(by_host).map(str::to_owned)
+    let by_host = || Some(&**boards.find(|(_, entry)| entry.host.to_lowercase() == raw.to_lowercase())?.0);
+    exact.or_else(ignoring_case).or_else(by_host).map(str::to_owned)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use solder_control::device::{BoardOverview, ListedLine, State};
+    use solder_control::device::{BoardOverview, DeviceState, ListedLine};
 
     #[test]
     fn names() {
         let lamp = DeviceName::new("kitchen", "lamp");
         for text in ["kitchen/lamp", " “kitchen/lamp” ", "devices/kitchen/lamp"] {
-            assert_eq!(device_name(text), Ok(lamp.clone()), "{text}");
+            assert_eq!(parse_device_name(text), Ok(lamp.clone()), "{text}");
         }
         for text in ["lamp", "", "kitchen/", "/lamp", "kitchen/lamp/set"] {
-            assert!(device_name(text).is_err_and(|error| error.contains("kitchen/lamp")), "{text}");
+            assert!(parse_device_name(text).is_err_and(|error| error.contains("kitchen/lamp")), "{text}");
         }
     }
 
     #[test]
     fn an_exact_name_wins() {
-        let state = |line: &str| State { line: line.into(), ..State::default() };
-        let line = |name: &str, place: &str| ListedLine {
+        let state = |line: &str| DeviceState { line: line.into(), ..DeviceState::default() };
+        let line = |name: &str, address: &str| ListedLine {
             name: name.into(),
-            place: place.into(),
+            address: address.into(),
             ..ListedLine::default()
         };
         let lines =
@@ -119,7 +119,7 @@ mod tests {
             .into(),
             notes: Vec::new(),
         };
-        for (given, found) in [
+        for (raw, found) in [
             ("Kitchen/lamp", "Kitchen/lamp"),
             ("Kitchen/Lamp", "Kitchen/Lamp"),
             ("kitchen/LAMP", "Kitchen/Lamp"),
@@ -130,10 +130,18 @@ mod tests {
             ("kitchen/GPIO4", "Kitchen/GPIO4"),
             ("hall/gpio17", "hall/bell"),
         ] {
-            assert_eq!(find(given, &overview).map(|name| name.to_string()).as_deref(), Ok(found), "{given}");
+            assert_eq!(
+                resolve_device(raw, &overview).map(|name| name.to_string()).as_deref(),
+                Ok(found),
+                "{raw}"
+            );
         }
-        assert!(find("attic/lamp", &overview).is_err_and(|error| error.contains("no board \"attic\"")));
-        assert!(find("hall/lamp", &overview).is_err_and(|error| error.contains("hall has hall/bell")));
+        assert!(
+            resolve_device("attic/lamp", &overview).is_err_and(|error| error.contains("no board \"attic\""))
+        );
+        assert!(
+            resolve_device("hall/lamp", &overview).is_err_and(|error| error.contains("hall has hall/bell"))
+        );
     }
 
     #[test]
@@ -145,8 +153,8 @@ mod tests {
             ("ID_SDA", "ID_SDA"),
             ("relay:3", "relay:3"),
         ] {
-            assert_eq!(line_of_pin(name).as_deref(), Ok(line));
+            assert_eq!(parse_line_name(name).as_deref(), Ok(line));
         }
-        assert!(line_of_pin("pin6").is_err_and(|error| error.contains("ground")));
+        assert!(parse_line_name("pin6").is_err_and(|error| error.contains("ground")));
     }
 }

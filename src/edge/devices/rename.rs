@@ -22,17 +22,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
 };
-use solder_control::device::{
-    BoardList, DEVICES, DeviceName, Listed, Part,
-    controller::Saved,
-    txn::{delete, put},
-};
+use solder_control::device::txn::{delete, put};
+use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, ListedDevice, controller::SavedState};
 use solder_core::store::RevRecord;
 
-use super::{
-    places::{Place, place, places},
-    settings::Device,
-};
+use super::locations::{DeviceLocation, place, places};
+use super::settings::DeviceConfig;
 
 /// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves. With more keys than
 /// this, the conditions detect new values but not deletions.
@@ -41,14 +36,14 @@ const OPS_MAX: usize = 60;
 
 /// This board's identity and devices at startup.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start<'a> {
+pub(super) struct BoardIdentity<'a> {
     pub(super) board: &'a str,
     pub(super) member: NodeId,
     /// The board's previous name, under which its keys may still be stored (`Member::former_name`).
     pub(super) former_name: Option<&'a str>,
     /// The names of the other members.
     pub(super) others: &'a BTreeSet<String>,
-    pub(super) devices: &'a BTreeMap<String, Device>,
+    pub(super) devices: &'a BTreeMap<String, DeviceConfig>,
     /// The newest revision that this board had when it started. Later commands refer to the devices by their current
     /// names.
     pub(super) revision: Revision,
@@ -56,7 +51,7 @@ pub(super) struct Start<'a> {
 
 /// The renames that were detected, and the changes that they require.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Renaming {
+pub(super) struct RenamePlan {
     /// The rows as they will be after the move. Moved rows keep their old revisions. The reports of the previous run
     /// are included.
     pub(super) rows: Vec<RevRecord>,
@@ -65,105 +60,115 @@ pub(super) struct Renaming {
     /// Maps old device names that are no longer in use to the new names. This is for files outside the store.
     pub(super) names: BTreeMap<String, String>,
     /// A log message for each changed name.
-    pub(super) renamed: Vec<String>,
+    pub(super) messages: Vec<String>,
     /// A warning for each name whose keys are not moved, because it is unclear which device they belong to.
-    pub(super) undecided: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// Plans the renames. `rows` must all be below `devices/`.
-pub(super) fn rename(start: &Start<'_>, rows: &[RevRecord]) -> Renaming {
-    let mut renaming = Renaming::default();
-    let moves = Moves::find(start, rows, &mut renaming);
-    let after = moves.apply(rows);
+pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> RenamePlan {
+    let mut renaming = RenamePlan::default();
+    let mapping = NameMapping::find(identity, rows, &mut renaming);
+    let after = mapping.apply(rows);
     if after.len() == rows.len() && after.iter().all(|(key, row)| *key == row.key) {
-        return Renaming { rows: rows.to_vec(), renamed: Vec::new(), ..renaming };
+        return RenamePlan { rows: rows.to_vec(), messages: Vec::new(), ..renaming };
     }
-    let key = BoardList::key(start.board);
-    let value: Bytes = serde_json::to_vec(&moves.own_list()).expect("texts").into();
+    let key = BoardList::key(identity.board);
+    let value: Bytes = serde_json::to_vec(&mapping.interim_list()).expect("texts").into();
     let others = after.iter().filter(|(other, _)| **other != key);
     renaming.rows = others.map(|(key, row)| RevRecord { key: key.clone(), ..(*row).clone() }).collect();
-    renaming.rows.extend(moves.list().map(|(row, _)| RevRecord { key, value: value.clone(), ..row.clone() }));
-    if start.others.contains(start.board) {
-        renaming.undecided.push(format!(
+    renaming.rows.extend(mapping.list().map(|(row, _)| RevRecord {
+        key,
+        value: value.clone(),
+        ..row.clone()
+    }));
+    if identity.others.contains(identity.board) {
+        renaming.warnings.push(format!(
             "another member is called {0}, too, so the commands and wires of this board's devices are not moved to {0}: give one of the \
              two another --name",
-            start.board
+            identity.board
         ));
         return renaming;
     }
-    renaming.request = Some(moves.request(rows, &after, value));
+    renaming.request = Some(mapping.request(rows, &after, value));
     renaming
 }
 
 /// Maps old device names to new names, grouped by the board name under which the keys are stored. The current board
 /// name always has an entry.
-struct Moves<'a> {
-    start: &'a Start<'a>,
+struct NameMapping<'a> {
+    identity: &'a BoardIdentity<'a>,
     names: BTreeMap<&'a str, BTreeMap<String, String>>,
     /// The lists stored under those board names, if they exist.
     lists: BTreeMap<&'a str, (&'a RevRecord, BoardList)>,
 }
 
 /// The rows, indexed by their keys after the move.
-type After<'a> = BTreeMap<Bytes, &'a RevRecord>;
+type MovedRows<'a> = BTreeMap<Bytes, &'a RevRecord>;
 
-impl<'a> Moves<'a> {
-    fn find(start: &'a Start<'a>, rows: &'a [RevRecord], renaming: &mut Renaming) -> Moves<'a> {
+impl<'a> NameMapping<'a> {
+    fn find(
+        identity: &'a BoardIdentity<'a>,
+        rows: &'a [RevRecord],
+        renaming: &mut RenamePlan,
+    ) -> NameMapping<'a> {
         let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
-        let lists = rows.iter().filter_map(|row| Some((BoardList::board_of(&row.key)?, list(row))));
+        let lists = rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
         let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
-        let member = start.member.to_string();
+        let member = identity.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
             // The list was written by version 0.1, or is missing.
-            "" => board == start.board || start.former_name == Some(board),
+            "" => board == identity.board || identity.former_name == Some(board),
             other => other == member,
         };
-        let boards = lists.keys().copied().chain(start.former_name).chain([start.board]);
+        let boards = lists.keys().copied().chain(identity.former_name).chain([identity.board]);
         let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).collect();
-        let names = BTreeMap::from([(start.board, BTreeMap::new())]);
-        let mut moves = Moves { start, names, lists: BTreeMap::new() };
+        let names = BTreeMap::from([(identity.board, BTreeMap::new())]);
+        let mut mapping = NameMapping { identity, names, lists: BTreeMap::new() };
         for board in boards {
             let known = known_names(board, rows);
-            let (own, is_taken) = (start.board, board != start.board && start.others.contains(board));
+            let (own_board, is_taken) =
+                (identity.board, board != identity.board && identity.others.contains(board));
             if is_taken && !known.is_empty() {
-                renaming.undecided.push(format!(
+                renaming.warnings.push(format!(
                     "this board was called {board}, and another member has that name now: the commands and wires below \
-                     {DEVICES}{board}/ stay there. Give them again for {own}"
+                     {DEVICES}{board}/ stay there. Give them again for {own_board}"
                 ));
-            } else if board != own && !known.is_empty() {
+            } else if board != own_board && !known.is_empty() {
                 let text = format!(
-                    "this board was called {board}: the commands and wires of its devices move to {own}"
+                    "this board was called {board}: the commands and wires of its devices move to {own_board}"
                 );
-                renaming.renamed.push(text);
+                renaming.messages.push(text);
             }
             if is_taken {
                 continue;
             }
             let list = lists.remove(board);
-            let names = list.as_ref().map(|(_, list)| moves.of_board(board, list, &known, renaming));
-            moves.lists.extend(list.map(|list| (board, list)));
-            moves.names.insert(board, names.unwrap_or_default());
+            let names = list.as_ref().map(|(_, list)| mapping.renames_in_list(board, list, &known, renaming));
+            mapping.lists.extend(list.map(|list| (board, list)));
+            mapping.names.insert(board, names.unwrap_or_default());
         }
-        moves
+        mapping
     }
 
     /// Returns the old and new names of the renamed devices in this list.
-    fn of_board(
+    fn renames_in_list(
         &self,
         board: &str,
         list: &BoardList,
         known: &BTreeSet<String>,
-        renaming: &mut Renaming,
+        renaming: &mut RenamePlan,
     ) -> BTreeMap<String, String> {
-        let (before, now) = (places(list, known), self.start.devices);
-        let places_now =
-            now.iter().map(|(name, one)| (name.clone(), (place(list, &one.line), one.is_output())));
-        let (old, new) = (by_place(before.clone()), by_place(places_now));
+        let (before, now) = (places(list, known), self.identity.devices);
+        let locations_now =
+            now.iter().map(|(name, item)| (name.clone(), (place(list, &item.line), item.is_output())));
+        let (old, new) = (by_location(before.clone()), by_location(locations_now));
         let next = old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
         let mut next = BTreeMap::from_iter(next.filter(|(old, (new, _))| old != new));
-        let follows: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
-        let firsts: Vec<String> = next.keys().filter(|name| !follows.contains(*name)).cloned().collect();
-        for first in firsts {
+        let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
+        let chain_starts: Vec<String> =
+            next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
+        for first in chain_starts {
             let mut row = vec![first.clone()];
             while let Some((name, _)) = next.get(&row[row.len() - 1]) {
                 row.push(name.clone());
@@ -173,7 +178,7 @@ impl<'a> Moves<'a> {
             }
             for old in row {
                 if let Some((new, line)) = next.remove(&old).filter(|_| known.contains(&old)) {
-                    renaming.undecided.push(format!(
+                    renaming.warnings.push(format!(
                         "{line} was {board}/{old} and is {new} now, but one of these names is or was in use for another line: the \
                          commands and wires of {old} do not move to {new}. `solder gpio list` shows what {new} does"
                     ));
@@ -182,7 +187,7 @@ impl<'a> Moves<'a> {
         }
         for (old, (new, _)) in &next {
             if known.contains(old) {
-                renaming.renamed.push(format!(
+                renaming.messages.push(format!(
                     "the device {old} is called {new} now, and keeps its last command and its wires"
                 ));
             }
@@ -194,25 +199,25 @@ impl<'a> Moves<'a> {
     }
 
     fn is_configured(&self, device: &DeviceName) -> bool {
-        device.board == self.start.board && self.start.devices.contains_key(&device.name)
+        device.board == self.identity.board && self.identity.devices.contains_key(&device.name)
     }
 
     /// Returns the current name of a device that appears in a key written in revision `changed`.
-    fn now(&self, device: &DeviceName, changed: Revision) -> DeviceName {
+    fn current_name(&self, device: &DeviceName, changed: Revision) -> DeviceName {
         let Some(names) = self.names.get(&*device.board) else { return device.clone() };
-        if changed > self.start.revision && self.is_configured(device) {
+        if changed > self.identity.revision && self.is_configured(device) {
             return device.clone();
         }
-        DeviceName::new(self.start.board, names.get(&device.name).unwrap_or(&device.name))
+        DeviceName::new(self.identity.board, names.get(&device.name).unwrap_or(&device.name))
     }
 
-    fn apply<'r>(&self, rows: &'r [RevRecord]) -> After<'r> {
+    fn apply<'r>(&self, rows: &'r [RevRecord]) -> MovedRows<'r> {
         // A device may have commands under several of its names. The newest one is inserted last.
-        let commands = rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::of_key(&row.key)?)));
-        let commands = BTreeSet::from_iter(commands.filter(|(_, (_, part))| *part == Part::Set));
+        let commands = rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::from_key(&row.key)?)));
+        let commands = BTreeSet::from_iter(commands.filter(|(_, (_, part))| *part == KeyPart::Set));
         let commanded =
-            commands.into_iter().map(|(at, (device, _))| (self.now(&device, at), device)).collect();
-        let mut after = After::new();
+            commands.into_iter().map(|(at, (device, _))| (self.current_name(&device, at), device)).collect();
+        let mut after = MovedRows::new();
         for row in rows {
             let Some(key) = self.new_key(row, &commanded) else { continue };
             let newest = after.entry(key).or_insert(row);
@@ -225,24 +230,24 @@ impl<'a> Moves<'a> {
 
     /// Returns the row's key after the move, or `None` if the row is deleted.
     fn new_key(&self, row: &RevRecord, commanded: &BTreeMap<DeviceName, DeviceName>) -> Option<Bytes> {
-        let Some((device, part)) = DeviceName::of_key(&row.key) else {
-            let is_former = |board| board != self.start.board && self.names.contains_key(board);
-            return (!BoardList::board_of(&row.key).is_some_and(is_former)).then(|| row.key.clone());
+        let Some((device, part)) = DeviceName::from_key(&row.key) else {
+            let is_former = |board| board != self.identity.board && self.names.contains_key(board);
+            return (!BoardList::board_from_key(&row.key).is_some_and(is_former)).then(|| row.key.clone());
         };
         let changed = row.rev.main;
-        let now = self.now(&device, changed);
+        let now = self.current_name(&device, changed);
         match part {
-            Part::Wire(input) => Some(now.key(&Part::Wire(self.now(&input, changed)))),
-            Part::Label | Part::Schedule => Some(now.key(&part)),
-            Part::Saved if has_count(row) => Some(now.key(&part)),
+            KeyPart::Wire(input) => Some(now.key(&KeyPart::Wire(self.current_name(&input, changed)))),
+            KeyPart::Label | KeyPart::Schedule => Some(now.key(&part)),
+            KeyPart::Saved if has_count(row) => Some(now.key(&part)),
             // The board restores a renamed output from `set`, or from its own files.
-            Part::Saved => (now == device).then(|| row.key.clone()),
+            KeyPart::Saved => (now == device).then(|| row.key.clone()),
             // `reason`, `asked` and `info` describe `set`, so they follow it.
-            Part::Set | Part::Reason | Part::Asked | Part::Info => match commanded.get(&now) {
+            KeyPart::Set | KeyPart::Reason | KeyPart::Asked | KeyPart::Info => match commanded.get(&now) {
                 Some(newest) => (*newest == device).then(|| now.key(&part)),
                 None => (now == device).then(|| row.key.clone()),
             },
-            Part::State | Part::Press => {
+            KeyPart::State | KeyPart::Press => {
                 (now == device || self.is_configured(&device)).then(|| row.key.clone())
             }
         }
@@ -250,49 +255,49 @@ impl<'a> Moves<'a> {
 
     /// Returns the stored list on which the board's new list is based.
     fn list(&self) -> Option<(&'a RevRecord, &BoardList)> {
-        let known = self.lists.get(self.start.board).or_else(|| self.lists.values().next());
+        let known = self.lists.get(self.identity.board).or_else(|| self.lists.values().next());
         known.map(|(row, list)| (*row, list))
     }
 
     /// Returns the value that `devices/<board>` has until the board's first report. It uses the new device names, so
     /// that nothing is moved twice. Removed devices stay listed, because the board still has to delete their keys.
-    fn own_list(&self) -> BoardList {
+    fn interim_list(&self) -> BoardList {
         let list = self.list().map(|(_, list)| list.clone()).unwrap_or_default();
         let is_renamed = |name: &String| self.names.values().any(|names| names.contains_key(name));
         let mut devices = list.devices.unwrap_or_default();
         devices.retain(|name, _| !is_renamed(name));
-        devices.extend(self.start.devices.iter().map(|(name, device)| {
+        devices.extend(self.identity.devices.iter().map(|(name, device)| {
             let (line, direction) =
                 (device.line.clone(), solder_control::device::direction(device.is_output()));
-            (name.clone(), Listed { line, direction, ..Listed::default() })
+            (name.clone(), ListedDevice { line, direction, ..ListedDevice::default() })
         }));
-        BoardList { member: self.start.member.to_string(), devices: Some(devices), ..list }
+        BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
     }
 
-    fn request(&self, rows: &[RevRecord], after: &After<'_>, list: Bytes) -> TxnRequest {
-        let own = self.start.board;
-        let is_there = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
+    fn request(&self, rows: &[RevRecord], after: &MovedRows<'_>, list: Bytes) -> TxnRequest {
+        let own_board = self.identity.board;
+        let exists = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
         // Sorted by key, `reason` is written before `set`, as in reports.
-        let mut puts = BTreeMap::from([(BoardList::key(own), list)]);
-        let mut gone =
+        let mut puts = BTreeMap::from([(BoardList::key(own_board), list)]);
+        let mut deleted =
             BTreeSet::from_iter(rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)));
         for (key, row) in after.iter().filter(|(key, row)| **key != row.key) {
-            let Some((device, part)) = DeviceName::of_key(key) else { continue };
+            let Some((device, part)) = DeviceName::from_key(key) else { continue };
             match part {
-                Part::Wire(_) | Part::Label | Part::Schedule | Part::Saved => {
+                KeyPart::Wire(_) | KeyPart::Label | KeyPart::Schedule | KeyPart::Saved => {
                     drop(puts.insert(key.clone(), row.value.clone()))
                 }
                 // A leased command is too old by now, so it is dropped. The board writes the resulting level.
-                Part::Set if !row.lease.is_none() => gone.extend(Some(key).filter(is_there)),
-                Part::Set => {
+                KeyPart::Set if !row.lease.is_none() => deleted.extend(Some(key).filter(exists)),
+                KeyPart::Set => {
                     // Writing `reason` in the same revision marks `set` as acknowledged. That is right if the board
                     // started with this command. It is also right if the command was acknowledged but missing from the
                     // board's store after a crash.
-                    let reason = after.get(&device.key(&Part::Reason));
+                    let reason = after.get(&device.key(&KeyPart::Reason));
                     let is_acknowledged = reason.is_some_and(|reason| reason.rev.main >= row.rev.main);
-                    if row.rev.main <= self.start.revision || is_acknowledged {
+                    if row.rev.main <= self.identity.revision || is_acknowledged {
                         let reason = reason.map_or_else(|| b"a client".into(), |row| row.value.clone());
-                        puts.insert(device.key(&Part::Reason), reason);
+                        puts.insert(device.key(&KeyPart::Reason), reason);
                     }
                     puts.insert(key.clone(), row.value.clone());
                 }
@@ -300,10 +305,11 @@ impl<'a> Moves<'a> {
             }
         }
         // Delete all remaining keys under a former board name with one range.
-        let former =
-            Vec::from_iter(self.names.keys().filter(|board| **board != own).map(|board| below(board)));
-        gone.retain(|key| !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key)));
-        let deletes = gone.into_iter().cloned().map(KeyRange::single).chain(former).map(delete);
+        let former = Vec::from_iter(
+            self.names.keys().filter(|board| **board != own_board).map(|board| board_range(board)),
+        );
+        deleted.retain(|key| !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key)));
+        let deletes = deleted.into_iter().cloned().map(KeyRange::single).chain(former).map(delete);
         let ops = Vec::from_iter(
             deletes.chain(puts.into_iter().map(|(key, value)| put(key, value, LeaseId::NONE))),
         );
@@ -314,7 +320,7 @@ impl<'a> Moves<'a> {
     }
 
     /// Returns conditions that hold only if the keys have not changed since they were read.
-    fn conditions(&self, rows: &[RevRecord], after: &After<'_>) -> Vec<Compare> {
+    fn conditions(&self, rows: &[RevRecord], after: &MovedRows<'_>) -> Vec<Compare> {
         let newest = rows.iter().map(|row| row.rev.main).max().unwrap_or_default();
         let compare = |range, result, revision| Compare { range, result, value: CompareValue::Mod(revision) };
         let unchanged = |key, revision| compare(KeyRange::single(key), CompareResult::Equal, revision);
@@ -322,12 +328,12 @@ impl<'a> Moves<'a> {
         for board in self.names.keys() {
             let list = rows.iter().find(|row| row.key == BoardList::key(board)).map(|row| row.rev.main);
             conditions.push(unchanged(BoardList::key(board), list.unwrap_or_default()));
-            conditions.push(compare(below(board), CompareResult::Less, Revision(newest.0 + 1)));
+            conditions.push(compare(board_range(board), CompareResult::Less, Revision(newest.0 + 1)));
         }
         let moved = after.iter().filter(|(key, row)| **key != row.key);
         let mut moved =
-            Vec::from_iter(moved.filter_map(|(_, row)| Some((row, DeviceName::of_key(&row.key)?))));
-        moved.retain(|(_, (_, part))| matches!(part, Part::Set | Part::Label) || part.is_automation());
+            Vec::from_iter(moved.filter_map(|(_, row)| Some((row, DeviceName::from_key(&row.key)?))));
+        moved.retain(|(_, (_, part))| matches!(part, KeyPart::Set | KeyPart::Label) || part.is_automation());
         // Wires to outputs of other boards are in none of the ranges above, so they come first.
         moved.sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
         conditions.extend(moved.iter().map(|(row, _)| unchanged(row.key.clone(), row.rev.main)));
@@ -337,9 +343,11 @@ impl<'a> Moves<'a> {
 }
 
 /// Indexes devices by line. Omits lines that several devices share, because they identify no device.
-fn by_place(devices: impl IntoIterator<Item = (String, Place)>) -> BTreeMap<Place, String> {
+fn by_location(
+    devices: impl IntoIterator<Item = (String, DeviceLocation)>,
+) -> BTreeMap<DeviceLocation, String> {
     let devices = Vec::from_iter(devices);
-    let is_unique = |place: &Place| devices.iter().filter(|(_, other)| other == place).count() == 1;
+    let is_unique = |place: &DeviceLocation| devices.iter().filter(|(_, other)| other == place).count() == 1;
     devices.iter().filter(|(_, place)| is_unique(place)).cloned().map(|(name, place)| (place, name)).collect()
 }
 
@@ -347,23 +355,25 @@ fn by_place(devices: impl IntoIterator<Item = (String, Place)>) -> BTreeMap<Plac
 fn known_names(board: &str, rows: &[RevRecord]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for row in rows {
-        let Some((device, part)) = DeviceName::of_key(&row.key) else { continue };
+        let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
         let input = match part {
-            Part::Set | Part::Label | Part::Schedule => None,
-            Part::Saved if has_count(row) => None,
-            Part::Wire(input) => Some(input),
+            KeyPart::Set | KeyPart::Label | KeyPart::Schedule => None,
+            KeyPart::Saved if has_count(row) => None,
+            KeyPart::Wire(input) => Some(input),
             _ => continue,
         };
-        names.extend([device].into_iter().chain(input).filter(|one| one.board == board).map(|one| one.name));
+        names.extend(
+            [device].into_iter().chain(input).filter(|item| item.board == board).map(|item| item.name),
+        );
     }
     names
 }
 
 fn has_count(row: &RevRecord) -> bool {
-    serde_json::from_slice(&row.value).is_ok_and(|saved: Saved| saved.count > 0)
+    serde_json::from_slice(&row.value).is_ok_and(|saved: SavedState| saved.count > 0)
 }
 
-fn below(board: &str) -> KeyRange {
+fn board_range(board: &str) -> KeyRange {
     KeyRange::prefix(format!("{DEVICES}{board}/").as_bytes())
 }
 
@@ -372,7 +382,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::devices::settings::{Drive, Kind};
+    use crate::devices::settings::{Drive, HardwareKind};
     use solder_base::types::{Command, KeyRev};
     use solder_core::store::check;
 
@@ -460,7 +470,10 @@ mod tests {
     fn shown(rows: &[RevRecord]) -> String {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let is_shown = |row: &&RevRecord| {
-            matches!(DeviceName::of_key(&row.key), Some((_, Part::Set | Part::Label | Part::Wire(_))))
+            matches!(
+                DeviceName::from_key(&row.key),
+                Some((_, KeyPart::Set | KeyPart::Label | KeyPart::Wire(_)))
+            )
         };
         let rows = rows.iter().filter(is_shown);
         let mut rows: Vec<String> =
@@ -470,16 +483,16 @@ mod tests {
     }
 
     /// `lamp@17`: an output; `button<27`: an input.
-    fn devices(text: &str) -> BTreeMap<String, Device> {
+    fn devices(text: &str) -> BTreeMap<String, DeviceConfig> {
         let device = |text: &str| {
             let (name, line, kind) = match text.split_once('@') {
-                Some((name, line)) => (name, line, Kind::Output(Drive::default())),
+                Some((name, line)) => (name, line, HardwareKind::Output(Drive::default())),
                 None => {
                     let (name, line) = text.split_once('<').expect("a device");
-                    (name, line, Kind::Input(Default::default()))
+                    (name, line, HardwareKind::Input(Default::default()))
                 }
             };
-            (name.to_owned(), Device::plain(&format!("GPIO{line}"), kind))
+            (name.to_owned(), DeviceConfig::new(&format!("GPIO{line}"), kind))
         };
         text.split(' ').filter(|text| !text.is_empty()).map(device).collect()
     }
@@ -487,7 +500,7 @@ mod tests {
     /// Returns the list of a board with these devices. Without `member`, it has the format of version 0.1.
     fn list(text: &str, member: Option<NodeId>) -> String {
         let devices = devices(text);
-        let line = |(name, device): (&String, &Device)| {
+        let line = |(name, device): (&String, &DeviceConfig)| {
             json!({
                 "name": device.line, "place": device.line.replace("GPIO", "pinctrl-bcm2711:"),
                 "direction": if device.is_output() { "output" } else { "input" }, "user": format!("solder {name}"),
@@ -495,8 +508,8 @@ mod tests {
         };
         let mut list = json!({ "lines": devices.iter().map(line).collect::<Vec<_>>() });
         if let Some(member) = member {
-            let device = |device: &Device| json!({ "line": device.line, "direction": if device.is_output() { "output" } else { "input" } });
-            let devices = devices.iter().map(|(name, one)| (name.clone(), device(one)));
+            let device = |device: &DeviceConfig| json!({ "line": device.line, "direction": if device.is_output() { "output" } else { "input" } });
+            let devices = devices.iter().map(|(name, item)| (name.clone(), device(item)));
             list["devices"] = Value::Object(devices.collect());
             list["member"] = member.to_string().into();
         }
@@ -513,16 +526,19 @@ mod tests {
     const HALL: Case<'static> =
         Case { board: "hall", former_name: None, others: &["attic"], devices: "lamp@17 button<27" };
 
-    fn renaming(case: &Case<'_>, rows: &[RevRecord], revision: i64) -> Renaming {
+    fn renaming(case: &Case<'_>, rows: &[RevRecord], revision: i64) -> RenamePlan {
         let others = case.others.iter().map(|name| (*name).to_owned()).collect();
         let Case { board, former_name, .. } = *case;
         let (devices, revision) = (devices(case.devices), Revision(revision));
-        rename(&Start { board, member: ME, former_name, others: &others, devices: &devices, revision }, rows)
+        plan_renames(
+            &BoardIdentity { board, member: ME, former_name, others: &others, devices: &devices, revision },
+            rows,
+        )
     }
 
     /// Simulates a board's startup and its transaction, without concurrent writes. Checks that the board starts with
     /// the same rows that the cluster gets, and that a second startup changes nothing.
-    fn settle(case: &Case<'_>, cluster: &mut Cluster) -> Renaming {
+    fn settle(case: &Case<'_>, cluster: &mut Cluster) -> RenamePlan {
         let first = renaming(case, &cluster.rows(), cluster.revision);
         let Some(request) = &first.request else { return first };
         let begun = cluster.revision;
@@ -558,7 +574,7 @@ mod tests {
                 "attic/fan/set=off attic/fan/wire/hall/button=hold 30s hall/button/label=Wall button hall/lamp/set=on \
                  hall/lamp/wire/attic/button=follow hall/lamp/wire/hall/button=toggle"
             );
-            assert_eq!((moved.renamed.len(), moved.undecided.len()), (1, 0), "{moved:?}");
+            assert_eq!((moved.messages.len(), moved.warnings.len()), (1, 0), "{moved:?}");
             // The revision of `reason` shows that the board has already executed the command.
             assert_eq!(cluster.rows["devices/hall/lamp/reason"].0, cluster.rows["devices/hall/lamp/set"].0);
             assert!(!cluster.rows.contains_key("devices/kitchen"));
@@ -578,19 +594,19 @@ mod tests {
         ];
         let mut cluster = Cluster::of(&rows);
         let before = cluster.shown();
-        let gone = settle(&Case { others: &["kitchen"], ..HALL }, &mut cluster);
+        let deleted = settle(&Case { others: &["kitchen"], ..HALL }, &mut cluster);
         assert!(
-            gone.request.is_none() && gone.undecided[0].contains("another member has that name"),
-            "{gone:?}"
+            deleted.request.is_none() && deleted.warnings[0].contains("another member has that name"),
+            "{deleted:?}"
         );
         let twice = settle(&Case { others: &["hall"], ..HALL }, &mut cluster);
-        assert!(twice.request.is_none() && twice.undecided[0].contains("another --name"), "{twice:?}");
+        assert!(twice.request.is_none() && twice.warnings[0].contains("another --name"), "{twice:?}");
         assert_eq!(cluster.shown(), before);
         let other = settle(
             &Case { former_name: Some("shed"), board: "cellar", ..HALL },
             &mut Cluster::of(&rows[3..]),
         );
-        assert_eq!((other.request, other.undecided.len()), (None, 0), "that list is of another member");
+        assert_eq!((other.request, other.warnings.len()), (None, 0), "that list is of another member");
     }
 
     #[test]
@@ -613,7 +629,7 @@ mod tests {
                 let mut cluster = Cluster::of(&rows);
                 let settled = settle(&Case { devices: new, ..HALL }, &mut cluster);
                 assert_eq!(cluster.shown(), expected, "{old} -> {new}: {settled:?}");
-                assert_eq!(settled.undecided.len(), undecided, "{old} -> {new}: {settled:?}");
+                assert_eq!(settled.warnings.len(), undecided, "{old} -> {new}: {settled:?}");
             }
         }
     }

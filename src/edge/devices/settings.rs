@@ -2,22 +2,20 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use solder_control::device::{
-    Bias, Location, Rules,
-    controller::{CounterSpec, Levels, Role, Spec},
-};
+use solder_control::device::controller::{CounterSpec, DeviceSpec, Dimming, Role};
+use solder_control::device::{Bias, Location, OutputRules};
 
-use super::hardware::Sensor;
+use super::hardware::SensorConfig;
 use crate::programs::Program;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    pub chips: Chips,
+pub struct DeviceSettings {
+    pub chips: GpioBackend,
     /// Clients on any board may control any free line, using the line's name as the device name.
-    pub is_all: bool,
+    pub allows_free_lines: bool,
     /// The number of bytes per day that this board's reports may write to the WAL.
-    pub report_bytes_a_day: u64,
-    pub devices: BTreeMap<String, Device>,
+    pub report_bytes_per_day: u64,
+    pub devices: BTreeMap<String, DeviceConfig>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
     pub location: Option<Location>,
@@ -26,7 +24,7 @@ pub struct Settings {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Chips {
+pub enum GpioBackend {
     /// The real lines of this board.
     #[default]
     Kernel,
@@ -36,7 +34,7 @@ pub enum Chips {
 
 /// The settings of one `[devices.NAME]` table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Device {
+pub struct DeviceConfig {
     /// `GPIO17`, or a chip's label with an offset: `pinctrl-bcm2711:17`. For a PWM channel, this is its output line if
     /// the config names one. For other kinds, it is the text to display instead of a line.
     pub line: String,
@@ -44,8 +42,8 @@ pub struct Device {
     pub is_active_low: bool,
     pub bias: Bias,
     /// Applies only to outputs.
-    pub rules: Rules,
-    pub kind: Kind,
+    pub rules: OutputRules,
+    pub kind: HardwareKind,
     /// Set for an input whose pulses are counted.
     pub counter: Option<CounterSpec>,
     /// The device's class in Home Assistant.
@@ -54,7 +52,7 @@ pub struct Device {
 
 /// The hardware behind a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum HardwareKind {
     /// Changes that last for less than this time are ignored.
     Input(Duration),
     Output(Drive),
@@ -62,8 +60,8 @@ pub enum Kind {
     Led(String),
     Pwm(Pwm),
     /// An output that is switched by running a program with the level.
-    Command(Program),
-    Sensor(Sensor),
+    Program(Program),
+    Sensor(SensorConfig),
 }
 
 /// A channel of `/sys/class/pwm`.
@@ -73,7 +71,7 @@ pub struct Pwm {
     pub channel: u32,
     pub period: Duration,
     /// For a servo, the pulse widths at 0 % and 100 %. With `None`, the level is the duty cycle.
-    pub pulses: Option<(Duration, Duration)>,
+    pub servo_range: Option<(Duration, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,47 +82,53 @@ pub enum Drive {
     OpenSource,
 }
 
-impl Device {
+impl DeviceConfig {
     /// Returns a device with default settings.
-    pub fn plain(line: &str, kind: Kind) -> Device {
-        let (line, bias, rules) = (line.to_owned(), Bias::AsIs, Rules::default());
-        Device { line, is_active_low: false, bias, rules, kind, counter: None, class: String::new() }
+    pub fn new(line: &str, kind: HardwareKind) -> DeviceConfig {
+        let (line, bias, rules) = (line.to_owned(), Bias::AsIs, OutputRules::default());
+        DeviceConfig { line, is_active_low: false, bias, rules, kind, counter: None, class: String::new() }
     }
 
     /// A free line as an input with this bias, or else as an output.
-    pub(super) fn free_line(line: &str, input: Option<Bias>) -> Device {
-        let kind = if input.is_some() { Kind::Input(Duration::ZERO) } else { Kind::Output(Drive::default()) };
-        Device { bias: input.unwrap_or_default(), ..Device::plain(line, kind) }
+    pub(super) fn free_line(line: &str, input: Option<Bias>) -> DeviceConfig {
+        let kind = if input.is_some() {
+            HardwareKind::Input(Duration::ZERO)
+        } else {
+            HardwareKind::Output(Drive::default())
+        };
+        DeviceConfig { bias: input.unwrap_or_default(), ..DeviceConfig::new(line, kind) }
     }
 
-    pub(super) fn spec(&self) -> Spec {
+    pub(super) fn spec(&self) -> DeviceSpec {
         let rules = self.rules.clone();
-        let (role, levels) = match self.kind.clone() {
-            Kind::Input(_) => {
-                (self.counter.clone().map_or(Role::Input(self.bias), Role::Counter), Levels::OnOff)
+        let (role, dimming) = match self.kind.clone() {
+            HardwareKind::Input(_) => {
+                (self.counter.clone().map_or(Role::Input(self.bias), Role::Counter), Dimming::Unsupported)
             }
-            Kind::Output(_) => (Role::Output(rules), Levels::OnOff),
-            Kind::Led(_) => (Role::Output(rules), Levels::Unknown),
-            Kind::Pwm(_) => (Role::Output(rules), Levels::Dimmable),
-            Kind::Command(_) => (Role::Program(rules), Levels::Unknown),
-            Kind::Sensor(sensor) => (Role::Sensor(sensor.spec()), Levels::Unknown),
+            HardwareKind::Output(_) => (Role::Output(rules), Dimming::Unsupported),
+            HardwareKind::Led(_) => (Role::Output(rules), Dimming::Unknown),
+            HardwareKind::Pwm(_) => (Role::Output(rules), Dimming::Supported),
+            HardwareKind::Program(_) => (Role::Program(rules), Dimming::Unknown),
+            HardwareKind::Sensor(sensor) => (Role::Sensor(sensor.spec()), Dimming::Unknown),
         };
-        Spec { line: self.line.clone(), role, levels, class: self.class.clone() }
+        DeviceSpec { line: self.line.clone(), role, dimming, class: self.class.clone() }
     }
 
     pub fn unit(&self) -> &str {
         match (&self.kind, &self.counter) {
-            (Kind::Sensor(Sensor { unit, .. }), _) | (_, Some(CounterSpec { unit, .. })) => unit,
+            (HardwareKind::Sensor(SensorConfig { unit, .. }), _) | (_, Some(CounterSpec { unit, .. })) => {
+                unit
+            }
             _ => "",
         }
     }
 
     pub fn is_output(&self) -> bool {
-        !matches!(self.kind, Kind::Input(_) | Kind::Sensor(_))
+        !matches!(self.kind, HardwareKind::Input(_) | HardwareKind::Sensor(_))
     }
 
     /// Tells whether the device uses a line of a GPIO chip.
     pub fn has_line(&self) -> bool {
-        matches!(self.kind, Kind::Input(_) | Kind::Output(_))
+        matches!(self.kind, HardwareKind::Input(_) | HardwareKind::Output(_))
     }
 }

@@ -14,28 +14,23 @@
 //! otherwise in the data directory. It is overwritten in place and never synced, so it is valid only until the machine
 //! reboots.
 
-use std::{
-    collections::BTreeMap,
-    env,
-    fs::{self, OpenOptions},
-    io::{self, Write as _},
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-    sync::Once,
-};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::{collections::BTreeMap, env, os::unix::fs::OpenOptionsExt as _, sync::Once};
 
 use serde::{Deserialize, Serialize};
-use solder_base::system::write_whole;
+use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
 
-const DURABLE: &str = "devices.toml";
-const FORMAT: u32 = 1;
-const LIVE: &str = "devices.live";
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const DURABLE_FILE: &str = "devices.toml";
+const FORMAT_VERSION: u32 = 1;
+const LIVE_FILE: &str = "devices.live";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The content of `devices.toml`.
 #[derive(Serialize, Deserialize)]
-struct Durable {
+struct DurableFile {
     format: u32,
     #[serde(default)]
     outputs: SavedOutputs,
@@ -43,7 +38,7 @@ struct Durable {
 
 /// The content of `devices.live`.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Live {
+pub(super) struct LiveFile {
     boot: String,
     member: String,
     /// The server has stopped cleanly, and left all outputs safe.
@@ -64,8 +59,9 @@ impl StateFiles {
     pub(super) fn new(data_dir: &Path, member: &str) -> StateFiles {
         // The directory belongs to another service if systemd has started a program that has started this server.
         let runtime = env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
-        let live = runtime.filter(|path| path.ends_with("solder")).unwrap_or(data_dir.to_owned()).join(LIVE);
-        let boot = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
+        let live =
+            runtime.filter(|path| path.ends_with("solder")).unwrap_or(data_dir.to_owned()).join(LIVE_FILE);
+        let boot = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default().trim().to_owned();
         StateFiles { data_dir: data_dir.to_owned(), live, boot, member: member.to_owned() }
     }
 
@@ -87,34 +83,36 @@ impl StateFiles {
     }
 
     fn read_durable(&self) -> Result<SavedOutputs, String> {
-        let path = self.data_dir.join(DURABLE);
+        let path = self.data_dir.join(DURABLE_FILE);
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(SavedOutputs::new()),
             Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
         };
-        let durable: Durable = toml::from_str(&text)
+        let durable: DurableFile = toml::from_str(&text)
             .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
-        if durable.format != FORMAT {
+        if durable.format != FORMAT_VERSION {
             return Err(format!("{} was written by a newer version of Solder", path.display()));
         }
         Ok(durable.outputs)
     }
 
-    pub(super) fn read_live(&self) -> Option<Live> {
-        let live: Live = serde_json::from_str(fs::read_to_string(&self.live).ok()?.lines().next()?).ok()?;
+    pub(super) fn read_live(&self) -> Option<LiveFile> {
+        let live: LiveFile =
+            serde_json::from_str(fs::read_to_string(&self.live).ok()?.lines().next()?).ok()?;
         (live.boot == self.boot && !live.boot.is_empty()).then_some(live)
     }
 
     pub(super) fn write(&self, all: SavedOutputs, durable: Option<SavedOutputs>) -> Result<(), String> {
         self.write_live(all, false);
         let Some(outputs) = durable else { return Ok(()) };
-        let path = self.data_dir.join(DURABLE);
+        let path = self.data_dir.join(DURABLE_FILE);
         let written = if outputs.is_empty() {
             if path.exists() { fs::remove_file(&path) } else { Ok(()) }
         } else {
-            let text = toml::to_string(&Durable { format: FORMAT, outputs }).map_err(io::Error::other);
-            text.and_then(|text| write_whole(&path, &text))
+            let text =
+                toml::to_string(&DurableFile { format: FORMAT_VERSION, outputs }).map_err(io::Error::other);
+            text.and_then(|text| write_atomic(&path, &text))
         };
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
@@ -127,7 +125,7 @@ impl StateFiles {
 
     fn write_live(&self, outputs: SavedOutputs, is_safe: bool) {
         let is_needed = !outputs.is_empty();
-        let live = Live { boot: self.boot.clone(), member: self.member.clone(), is_safe, outputs };
+        let live = LiveFile { boot: self.boot.clone(), member: self.member.clone(), is_safe, outputs };
         let line = serde_json::to_string(&live).expect("texts and numbers") + "\n";
         // Truncating or renaming would make ext4 flush the file. Bytes after the first line are ignored.
         let file =
@@ -149,11 +147,12 @@ impl StateFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use solder_control::device::controller::Saved;
+    use solder_control::device::controller::SavedState;
 
     fn lamp(version: u64) -> SavedOutputs {
         let wires = [("hall/switch".to_owned(), true)].into();
-        [("lamp".to_owned(), Saved { millionths: 1, seen: 17, version, wires, ..Saved::default() })].into()
+        [("lamp".to_owned(), SavedState { millionths: 1, seen: 17, version, wires, ..SavedState::default() })]
+            .into()
     }
 
     #[test]
@@ -167,23 +166,23 @@ mod tests {
         assert_eq!(read(&StateFiles { boot: "after a reboot".into(), ..files.clone() }).0, lamp(3));
         assert_eq!(read(&StateFiles::new(dir.path(), "another member")).0, lamp(3));
         files.write(lamp(4), Some(SavedOutputs::new())).expect("free space");
-        assert!(!dir.path().join(DURABLE).exists());
+        assert!(!dir.path().join(DURABLE_FILE).exists());
     }
 
     #[test]
     fn a_file_of_an_older_version_is_read_and_a_damaged_one_is_named() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let read = |text: &str| {
-            fs::write(dir.path().join(DURABLE), text).expect("free space");
+            fs::write(dir.path().join(DURABLE_FILE), text).expect("free space");
             StateFiles::new(dir.path(), "a").read_durable()
         };
         let old = read("format = 1\n[outputs.lamp]\nmillionths = 1000000\nseen = 17\n").expect("format 1");
-        assert_eq!(old["lamp"], Saved { millionths: 1_000_000, seen: 17, ..Saved::default() });
+        assert_eq!(old["lamp"], SavedState { millionths: 1_000_000, seen: 17, ..SavedState::default() });
         for (text, expected) in
             [("format = ", "is damaged"), ("format = 2", "newer version"), ("", "is damaged")]
         {
             assert!(
-                read(text).is_err_and(|error| error.contains(DURABLE) && error.contains(expected)),
+                read(text).is_err_and(|error| error.contains(DURABLE_FILE) && error.contains(expected)),
                 "{text}"
             );
         }

@@ -3,32 +3,28 @@
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::{
-    logging::Reminder,
-    types::{Backoff, Error, KeyRange, Revision, scaled},
-};
+use solder_base::logging::Reminder;
+use solder_base::types::{Backoff, Error, KeyRange, Revision, scaled_timeout};
 use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
-use solder_control::device::{
-    DEVICES, Part,
-    controller::{is_relevant, wired_inputs},
-};
+use solder_control::device::controller::{is_relevant, remote_inputs_of};
+use solder_control::device::{DEVICES, KeyPart};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, WatchStream};
 
-use super::moving::Mover;
+use super::key_migration::KeyMigration;
 
 /// Failures are normal during an election, or while a board copies the store. They are logged once they last this long.
-const QUIET_FAILURES: Duration = Duration::from_secs(30);
+const WARN_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) type Snapshot = (Vec<RevRecord>, WatchStream);
+pub(super) type KeySnapshot = (Vec<RevRecord>, WatchStream);
 
 /// Retries until it succeeds.
-pub(super) async fn snapshot(cluster: Cluster, mover: Mover) -> Snapshot {
+pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySnapshot {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-    let (mut reminder, started) = (Reminder::after(scaled(QUIET_FAILURES)), std::time::Instant::now());
+    let (mut reminder, started) = (Reminder::after(scaled_timeout(WARN_AFTER)), std::time::Instant::now());
     loop {
-        cluster.until_current(true).await;
-        let error = match read(&cluster, &mover).await {
+        cluster.wait_current(true).await;
+        let error = match read(&cluster, &migration).await {
             Ok(snapshot) => {
                 cluster.clear(DEVICES_NOT_RUNNING);
                 return snapshot;
@@ -44,14 +40,14 @@ pub(super) async fn snapshot(cluster: Cluster, mover: Mover) -> Snapshot {
     }
 }
 
-async fn read(cluster: &Cluster, mover: &Mover) -> Result<Snapshot, Error> {
-    mover.finish(cluster).await?;
+async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
+    migration.finish(cluster).await?;
     cluster.read_barrier().await?;
     let (board, all) = (cluster.name(), KeyRange::prefix(DEVICES.as_bytes()));
     let (mut rows, revision) =
         cluster.read_matching(all.clone(), Revision(0), |key| is_relevant(&board, key)).await?;
-    for input in wired_inputs(&board, &rows) {
-        let report = KeyRange::single(input.key(&Part::Info));
+    for input in remote_inputs_of(&board, &rows) {
+        let report = KeyRange::single(input.key(&KeyPart::Info));
         rows.extend(cluster.read_matching(report, revision, |_| true).await?.0);
     }
     Ok((rows, cluster.watch_after(all, revision)?))

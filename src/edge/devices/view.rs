@@ -8,42 +8,38 @@
 //!
 //! While there are no subscribers, the view caches nothing and runs no watch.
 
-use std::{
-    cell::{Cell, Ref, RefCell},
-    collections::BTreeMap,
-    rc::{Rc, Weak},
-    time::{Duration, Instant},
-};
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_base::{
-    signal::{Signal, returning, within},
-    types::{Error, KeyRange, LeaseId},
-};
-use solder_control::device::{Changed, DEVICES, House, Report};
+use solder_base::signal::{Signal, returning, within};
+use solder_base::types::{Error, KeyRange, LeaseId};
+use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, changes_in};
+use solder_node::member::{Cluster, into_events};
 
-use super::{handle::Handle, past::Past};
+use super::{handle::AgentHandle, history::HistoryRecorder};
 
 /// The pause after the keys could not be read.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long `read` waits for a quorum before it treats this server as cut off.
-const BARRIER: Duration = Duration::from_secs(2);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A handle to the view that all parts of the server share.
 #[derive(Clone)]
-pub struct View(pub(super) Rc<Shared>);
+pub struct View(pub(super) Rc<ViewState>);
 
-pub(super) struct Shared {
+pub(super) struct ViewState {
     cluster: Cluster,
-    own: Option<Handle>,
-    past: Past,
+    agent: Option<AgentHandle>,
+    history: HistoryRecorder,
     /// The cached registry. `None` before the first read, and while there are no subscribers.
-    house: RefCell<Option<House>>,
-    followers: RefCell<Vec<Weak<Pending>>>,
+    registry: RefCell<Option<DeviceRegistry>>,
+    subscribers: RefCell<Vec<Weak<PendingChanges>>>,
     /// Raised when a subscriber is added or dropped.
     wake: Signal,
     /// See `command`: the newest lease for commands, and when it was granted.
@@ -52,181 +48,195 @@ pub(super) struct Shared {
 
 /// The changes that a subscriber has not consumed yet.
 #[derive(Default)]
-struct Pending {
-    changed: RefCell<Changed>,
+struct PendingChanges {
+    changed: RefCell<ChangeSet>,
     /// The subscriber has received its first batch of changes, which may be empty.
-    has_begun: Cell<bool>,
+    has_first_batch: Cell<bool>,
     signal: Signal,
 }
 
 impl View {
-    /// `own` is the agent of this board's devices, if the board has any.
-    pub fn new(cluster: Cluster, own: Option<Handle>, past: Past) -> View {
-        let (house, followers) = Default::default();
+    /// `agent` is the agent of this board's devices, if the board has any.
+    pub fn new(cluster: Cluster, agent: Option<AgentHandle>, history: HistoryRecorder) -> View {
+        let (registry, subscribers) = Default::default();
         let command_lease = Cell::new(None);
-        View(Rc::new(Shared { cluster, own, past, house, followers, wake: Signal::new(), command_lease }))
+        View(Rc::new(ViewState {
+            cluster,
+            agent,
+            history,
+            registry,
+            subscribers,
+            wake: Signal::new(),
+            command_lease,
+        }))
     }
 
     pub fn cluster(&self) -> &Cluster {
         &self.0.cluster
     }
 
-    pub fn own(&self) -> Option<&Handle> {
-        self.0.own.as_ref()
+    pub fn agent(&self) -> Option<&AgentHandle> {
+        self.0.agent.as_ref()
     }
 
     /// The history of this board's own devices.
-    pub fn past(&self) -> &Past {
-        &self.0.past
+    pub fn history(&self) -> &HistoryRecorder {
+        &self.0.history
     }
 
     /// Reads the devices from this server's own store, which may be out of date.
-    pub async fn look(&self) -> Result<House, Error> {
-        self.read_here(self.0.cluster.is_current()).await
+    pub async fn read_stale(&self) -> Result<DeviceRegistry, Error> {
+        self.read_local(self.0.cluster.is_current()).await
     }
 
     /// Reads the devices linearizably, so the result includes every change that was acknowledged before the call.
     ///
     /// If this server is cut off from the cluster, its own devices are still current. All others have their last known
     /// state.
-    pub async fn read(&self) -> Result<House, Error> {
+    pub async fn read(&self) -> Result<DeviceRegistry, Error> {
         let cluster = &self.0.cluster;
-        let is_newest = cluster.is_current() && within(BARRIER, cluster.read_barrier()).await == Some(Ok(()));
-        self.read_here(is_newest).await
+        let is_up_to_date =
+            cluster.is_current() && within(BARRIER_TIMEOUT, cluster.read_barrier()).await == Some(Ok(()));
+        self.read_local(is_up_to_date).await
     }
 
-    async fn read_here(&self, is_current: bool) -> Result<House, Error> {
-        let (rows, _) = self.0.cluster.read_here(KeyRange::prefix(DEVICES.as_bytes())).await?;
-        let known = self.0.house.borrow().clone();
-        Ok(self.house_of(rows, known, is_current).await)
+    async fn read_local(&self, is_current: bool) -> Result<DeviceRegistry, Error> {
+        let (rows, _) = self.0.cluster.read_local(KeyRange::prefix(DEVICES.as_bytes())).await?;
+        let cached = self.0.registry.borrow().clone();
+        Ok(self.build_registry(rows, cached, is_current).await)
     }
 
-    /// Builds a registry from the keys and this board's agent. `known` is the cached registry, which supplies the last
+    /// Builds a registry from the keys and this board's agent. `cached` is the cached registry, which supplies the last
     /// seen state of boards that have gone offline.
-    async fn house_of(&self, rows: Vec<RevRecord>, known: Option<House>, is_current: bool) -> House {
-        let Shared { cluster, own, .. } = &*self.0;
-        let new = || House::new(own.as_ref().map(|_| cluster.name()).as_deref());
-        let mut house = known.map_or_else(new, House::begin_anew);
-        rows.iter().for_each(|row| house.apply(row));
+    async fn build_registry(
+        &self,
+        rows: Vec<RevRecord>,
+        cached: Option<DeviceRegistry>,
+        is_current: bool,
+    ) -> DeviceRegistry {
+        let ViewState { cluster, agent, .. } = &*self.0;
+        let new = || DeviceRegistry::new(agent.as_ref().map(|_| cluster.name()).as_deref());
+        let mut registry = cached.map_or_else(new, DeviceRegistry::reset);
+        rows.iter().for_each(|row| registry.apply(row));
         drop(rows);
-        self.refresh(&mut house, self.own_reports().await, is_current);
-        house
+        self.refresh(&mut registry, self.local_reports().await, is_current);
+        registry
     }
 
-    async fn own_reports(&self) -> BTreeMap<String, Report> {
-        if let Some(own) = self.own() { own.reports().await } else { BTreeMap::new() }
+    async fn local_reports(&self) -> BTreeMap<String, Report> {
+        if let Some(agent) = self.agent() { agent.reports().await } else { BTreeMap::new() }
     }
 
     /// Applies everything that does not come from keys.
-    fn refresh(&self, house: &mut House, reports: BTreeMap<String, Report>, is_current: bool) {
+    fn refresh(&self, registry: &mut DeviceRegistry, reports: BTreeMap<String, Report>, is_current: bool) {
         let members = self.0.cluster.named_members().into_iter();
-        house.own_reports(reports);
-        house.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
-        house.cut_off(!is_current);
+        registry.set_local_reports(reports);
+        registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
+        registry.set_cut_off(!is_current);
     }
 
     /// Subscribes to all changes from now on. The first batch of changes includes all devices.
-    pub fn follow(&self) -> Follower {
-        let pending = Rc::new(Pending::default());
-        if let Some(house) = &*self.0.house.borrow() {
-            *pending.changed.borrow_mut() = everything(house);
-            pending.signal.raise();
+    pub fn subscribe(&self) -> Subscription {
+        let pending = Rc::new(PendingChanges::default());
+        if let Some(registry) = &*self.0.registry.borrow() {
+            *pending.changed.borrow_mut() = all_changed(registry);
+            pending.signal.notify();
         }
-        self.0.followers.borrow_mut().push(Rc::downgrade(&pending));
-        self.0.wake.raise();
-        Follower { view: self.clone(), pending }
+        self.0.subscribers.borrow_mut().push(Rc::downgrade(&pending));
+        self.0.wake.notify();
+        Subscription { view: self.clone(), pending }
     }
 
     /// Serves subscribers until it is dropped.
     pub async fn run(self) {
         loop {
-            while !self.has_followers() {
-                self.0.wake.raised().await;
+            while !self.has_subscribers() {
+                self.0.wake.notified().await;
             }
             if let Err(error) = self.serve().await {
                 log::debug!("the devices of this cluster cannot be followed now: {error}");
-                Timer::after(RETRY).await;
+                Timer::after(RETRY_INTERVAL).await;
             }
         }
     }
 
-    fn has_followers(&self) -> bool {
-        let mut followers = self.0.followers.borrow_mut();
-        followers.retain(|follower| follower.strong_count() > 0);
-        !followers.is_empty()
+    fn has_subscribers(&self) -> bool {
+        let mut subscribers = self.0.subscribers.borrow_mut();
+        subscribers.retain(|subscriber| subscriber.strong_count() > 0);
+        !subscribers.is_empty()
     }
 
     /// Keeps the cache current. Returns when the last subscriber is dropped, or when all keys must be read again.
     async fn serve(&self) -> Result<(), Error> {
-        let Shared { cluster, own, house, wake, .. } = &*self.0;
-        cluster.replayed().await;
-        let changes = if let Some(own) = own { Some(own.changes().await) } else { None };
+        let ViewState { cluster, agent, registry, wake, .. } = &*self.0;
+        cluster.wait_replayed().await;
+        let changes = if let Some(agent) = agent { Some(agent.subscribe().await) } else { None };
         let (rows, mut stream) = cluster.follow(KeyRange::prefix(DEVICES.as_bytes())).await?;
         let mut is_current = cluster.is_current();
-        let known = house.borrow_mut().take();
-        let mut read = self.house_of(rows, known, is_current).await;
+        let cached = registry.borrow_mut().take();
+        let mut fresh = self.build_registry(rows, cached, is_current).await;
         let mut members = cluster.named_members();
-        read.take_changed();
-        let all = everything(&read);
-        *house.borrow_mut() = Some(read);
-        self.tell(&all);
+        fresh.take_changed();
+        let all = all_changed(&fresh);
+        *registry.borrow_mut() = Some(fresh);
+        self.notify(&all);
         loop {
-            let own_changed = async {
+            let agent_changed = async {
                 match &changes {
                     Some(changes) if changes.recv().await.is_ok() => {}
                     _ => std::future::pending().await,
                 }
             };
-            let cluster_changed = or(cluster.until_current(!is_current), cluster.members_change(&members));
-            let other = returning(or(own_changed, or(cluster_changed, wake.raised())), None);
+            let cluster_changed = or(cluster.wait_current(!is_current), cluster.members_changed(&members));
+            let other = returning(or(agent_changed, or(cluster_changed, wake.notified())), None);
             let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
-            let reports = if message.is_none() { self.own_reports().await } else { BTreeMap::new() };
-            let mut borrowed = house.borrow_mut();
-            borrowed.take_if(|_| !self.has_followers());
-            let Some(known) = &mut *borrowed else { return Ok(()) };
+            let reports = if message.is_none() { self.local_reports().await } else { BTreeMap::new() };
+            let mut borrowed = registry.borrow_mut();
+            borrowed.take_if(|_| !self.has_subscribers());
+            let Some(cached) = &mut *borrowed else { return Ok(()) };
             if let Some(message) = message {
-                let Some(events) = changes_in(message.what) else { return Ok(()) };
-                events.iter().for_each(|event| known.apply(&event.record));
+                let Some(events) = into_events(message.payload) else { return Ok(()) };
+                events.iter().for_each(|event| cached.apply(&event.record));
             } else {
                 (is_current, members) = (cluster.is_current(), cluster.named_members());
-                self.refresh(known, reports, is_current);
+                self.refresh(cached, reports, is_current);
             }
-            let changed = known.take_changed();
+            let changed = cached.take_changed();
             drop(borrowed);
             if !changed.is_empty() {
-                self.tell(&changed);
+                self.notify(&changed);
             }
         }
     }
 
-    fn tell(&self, changed: &Changed) {
-        for follower in self.0.followers.borrow().iter().filter_map(Weak::upgrade) {
-            follower.changed.borrow_mut().add(changed.clone());
-            follower.signal.raise();
+    fn notify(&self, changed: &ChangeSet) {
+        for subscriber in self.0.subscribers.borrow().iter().filter_map(Weak::upgrade) {
+            subscriber.changed.borrow_mut().merge(changed.clone());
+            subscriber.signal.notify();
         }
     }
 }
 
-fn everything(house: &House) -> Changed {
-    Changed {
-        devices: house.devices().map(|(name, _)| name).collect(),
-        boards: house.boards().map(|(name, _)| name.to_owned()).collect(),
+fn all_changed(registry: &DeviceRegistry) -> ChangeSet {
+    ChangeSet {
+        devices: registry.devices().map(|(name, _)| name).collect(),
+        boards: registry.boards().map(|(name, _)| name.to_owned()).collect(),
     }
 }
 
 /// A subscription to device changes. Dropping it unsubscribes.
-pub struct Follower {
+pub struct Subscription {
     view: View,
-    pending: Rc<Pending>,
+    pending: Rc<PendingChanges>,
 }
 
-impl Follower {
+impl Subscription {
     /// Waits until something has changed since the last call. Cancel-safe.
-    pub async fn changed(&mut self) -> Changed {
+    pub async fn changed(&mut self) -> ChangeSet {
         loop {
-            self.pending.signal.raised().await;
-            let changed = self.take();
-            if !changed.is_empty() || !self.pending.has_begun.replace(true) {
+            self.pending.signal.notified().await;
+            let changed = self.take_changes();
+            if !changed.is_empty() || !self.pending.has_first_batch.replace(true) {
                 return changed;
             }
         }
@@ -234,23 +244,23 @@ impl Follower {
 
     /// Waits for the first read of all devices. Gives up if their keys cannot be read, so that the caller can still
     /// report why.
-    pub async fn loaded(&mut self) -> Changed {
+    pub async fn loaded(&mut self) -> ChangeSet {
         within(Duration::from_secs(2), self.changed()).await.unwrap_or_default()
     }
 
     /// What has changed since the last call.
-    pub fn take(&self) -> Changed {
+    pub fn take_changes(&self) -> ChangeSet {
         self.pending.changed.take()
     }
 
     /// Borrows the current registry, or returns `None` before the first read. Do not hold the borrow across an `await`.
-    pub fn house(&self) -> Option<Ref<'_, House>> {
-        Ref::filter_map(self.view.0.house.borrow(), Option::as_ref).ok()
+    pub fn registry(&self) -> Option<Ref<'_, DeviceRegistry>> {
+        Ref::filter_map(self.view.0.registry.borrow(), Option::as_ref).ok()
     }
 }
 
-impl Drop for Follower {
+impl Drop for Subscription {
     fn drop(&mut self) {
-        self.view.0.wake.raise();
+        self.view.0.wake.notify();
     }
 }

@@ -11,8 +11,8 @@
 //!
 //! Queries for all other names are refused, so this is not an open resolver.
 
-mod answer;
+mod message;
 mod question;
 mod serve;
 
-pub use self::serve::{Dns, bind, serve};
+pub use self::serve::{DnsSockets, bind, serve};

@@ -7,7 +7,7 @@ pub(super) const ZONE: [&str; 2] = ["solder", "internal"];
 
 /// What a name in the zone refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum QueryTarget {
     Zone,
     Service {
         name: String,
@@ -22,30 +22,30 @@ pub(super) enum Wanted {
 }
 
 /// Parses a name from its lowercase labels. Returns `None` if the name is outside the zone.
-pub(super) fn wanted(labels: &[String]) -> Option<Wanted> {
-    let inner = labels.len().checked_sub(ZONE.len())?;
-    if labels[inner..] != ZONE {
+pub(super) fn parse_target(labels: &[String]) -> Option<QueryTarget> {
+    let zone_start = labels.len().checked_sub(ZONE.len())?;
+    if labels[zone_start..] != ZONE {
         return None;
     }
-    let labels: Vec<&str> = labels[..inner].iter().map(String::as_str).collect();
-    let service = |name: &str, tag: Option<&str>, udp| Wanted::Service {
+    let labels: Vec<&str> = labels[..zone_start].iter().map(String::as_str).collect();
+    let service = |name: &str, tag: Option<&str>, udp| QueryTarget::Service {
         name: name.to_owned(),
         tag: tag.map(str::to_owned),
         udp,
     };
     Some(match labels[..] {
-        [] => Wanted::Zone,
-        [board, "board"] => Wanted::Board(board.to_owned()),
-        [address, "addr"] => parse_address(address).map_or(Wanted::Nothing, Wanted::Address),
+        [] => QueryTarget::Zone,
+        [board, "board"] => QueryTarget::Board(board.to_owned()),
+        [address, "addr"] => parse_address(address).map_or(QueryTarget::Nothing, QueryTarget::Address),
         [name, protocol @ ("_tcp" | "_udp")] => match name.strip_prefix('_') {
             Some(name) => service(name, None, Some(protocol == "_udp")),
-            None => Wanted::Nothing,
+            None => QueryTarget::Nothing,
         },
         // These names have subdomains, so they exist, but they have no records.
-        ["board" | "addr" | "_tcp" | "_udp"] => Wanted::Zone,
+        ["board" | "addr" | "_tcp" | "_udp"] => QueryTarget::Zone,
         [name] => service(name, None, None),
         [tag, name] => service(name, Some(tag), None),
-        _ => Wanted::Nothing,
+        _ => QueryTarget::Nothing,
     })
 }
 
@@ -57,8 +57,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// Returns the DNS name for an address. `wanted` parses it back.
-pub(super) fn name_of(address: IpAddr) -> String {
+/// Returns the DNS name for an address. `parse_target` parses it back.
+pub(super) fn address_name(address: IpAddr) -> String {
     let digits = match address {
         IpAddr::V4(address) => format!("{:08x}", address.to_bits()),
         IpAddr::V6(address) => format!("{:032x}", address.to_bits()),
@@ -70,29 +70,29 @@ pub(super) fn name_of(address: IpAddr) -> String {
 mod tests {
     use super::*;
 
-    fn read(name: &str) -> Option<Wanted> {
-        wanted(&name.split('.').map(str::to_owned).collect::<Vec<_>>())
+    fn read(name: &str) -> Option<QueryTarget> {
+        parse_target(&name.split('.').map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
     fn names() {
         let service = |name: &str, tag: Option<&str>, udp| {
-            Some(Wanted::Service { name: name.to_owned(), tag: tag.map(str::to_owned), udp })
+            Some(QueryTarget::Service { name: name.to_owned(), tag: tag.map(str::to_owned), udp })
         };
         assert_eq!(read("web.solder.internal"), service("web", None, None));
         assert_eq!(read("v2.web.solder.internal"), service("web", Some("v2"), None));
         assert_eq!(read("_web._udp.solder.internal"), service("web", None, Some(true)));
-        assert_eq!(read("kitchen.board.solder.internal"), Some(Wanted::Board("kitchen".into())));
+        assert_eq!(read("kitchen.board.solder.internal"), Some(QueryTarget::Board("kitchen".into())));
         for address in ["10.0.0.7", "fd00::7"] {
             let address = address.parse().expect("an address");
-            assert_eq!(read(&name_of(address)), Some(Wanted::Address(address)));
+            assert_eq!(read(&address_name(address)), Some(QueryTarget::Address(address)));
         }
         assert_eq!(
             [read("solder.internal"), read("board.solder.internal")],
-            [Some(Wanted::Zone), Some(Wanted::Zone)]
+            [Some(QueryTarget::Zone), Some(QueryTarget::Zone)]
         );
         for name in ["web._tcp.solder.internal", "x.addr.solder.internal", "a.b.web.solder.internal"] {
-            assert_eq!(read(name), Some(Wanted::Nothing), "{name}");
+            assert_eq!(read(name), Some(QueryTarget::Nothing), "{name}");
         }
         assert_eq!(
             [read("internal"), read("example.com"), read("web.solder.internal.lan")],

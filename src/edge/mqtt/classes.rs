@@ -1,8 +1,8 @@
 //! Home Assistant's device classes: the values of the setting `class`, and the class that a unit implies.
 
-const OUTPUTS: [&str; 4] = ["light", "fan", "outlet", "switch"];
+const OUTPUT_CLASSES: [&str; 4] = ["light", "fan", "outlet", "switch"];
 
-const INPUTS: [&str; 16] = [
+const INPUT_CLASSES: [&str; 16] = [
     "door",
     "garage_door",
     "window",
@@ -23,7 +23,7 @@ const INPUTS: [&str; 16] = [
 
 /// The classes of sensors with the units that Home Assistant accepts for them. It rejects an entity with another unit.
 /// Without the setting `class`, a sensor gets the first class that has its unit, unless the unit is ambiguous.
-const SENSORS: [(&str, &[&str]); 16] = [
+const SENSOR_CLASSES: [(&str, &[&str]); 16] = [
     ("temperature", &["°C", "°F", "K"]),
     ("pressure", &["Pa", "hPa", "kPa", "bar", "mbar", "psi"]),
     ("illuminance", &["lx"]),
@@ -43,26 +43,26 @@ const SENSORS: [(&str, &[&str]); 16] = [
     ("precipitation", &["mm", "cm", "in"]),
 ];
 
-/// The number of leading entries of `SENSORS` that a unit implies.
-const IMPLIED: usize = 9;
+/// The number of leading entries of `SENSOR_CLASSES` that a unit implies.
+const UNAMBIGUOUS_CLASSES: usize = 9;
 
 /// The values that `class` can have.
 pub fn classes(is_output: bool, is_sensor: bool) -> impl Iterator<Item = &'static str> {
     let others: &[&str] = match (is_output, is_sensor) {
-        (true, _) => &OUTPUTS,
-        (false, false) => &INPUTS,
+        (true, _) => &OUTPUT_CLASSES,
+        (false, false) => &INPUT_CLASSES,
         (false, true) => &[],
     };
-    others.iter().copied().chain(SENSORS.iter().filter(move |_| is_sensor).map(|(class, _)| *class))
+    others.iter().copied().chain(SENSOR_CLASSES.iter().filter(move |_| is_sensor).map(|(class, _)| *class))
 }
 
 /// The units that a sensor of this class can have. Empty for other classes.
 pub fn units_of(class: &str) -> &'static [&'static str] {
-    SENSORS.iter().find(|(name, _)| *name == class).map_or(&[], |(_, units)| units)
+    SENSOR_CLASSES.iter().find(|(name, _)| *name == class).map_or(&[], |(_, units)| units)
 }
 
 /// Returns a sensor's `device_class`, if it has one, and its `state_class`.
-pub(super) fn of_sensor<'a>(
+pub(super) fn sensor_classes<'a>(
     class: &'a str,
     unit: &str,
     line: &str,
@@ -70,8 +70,10 @@ pub(super) fn of_sensor<'a>(
 ) -> (Option<&'a str>, &'static str) {
     let named = ["humidity", "distance"].into_iter().find(|class| line.ends_with(&format!("/{class}")));
     // A volume that is not counted is more likely the content of a tank.
-    let implied =
-        SENSORS[..IMPLIED].iter().map(|(class, _)| *class).filter(|class| *class != "water" || is_counter);
+    let implied = SENSOR_CLASSES[..UNAMBIGUOUS_CLASSES]
+        .iter()
+        .map(|(class, _)| *class)
+        .filter(|class| *class != "water" || is_counter);
     let class = [class].into_iter().chain(named).chain(implied).find(|class| units_of(class).contains(&unit));
     let is_total = is_counter || matches!(class, Some("energy" | "water" | "gas"));
     (class, if is_total { "total_increasing" } else { "measurement" })

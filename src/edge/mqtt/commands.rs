@@ -6,7 +6,7 @@ use smol::{LocalExecutor, Task, lock::Semaphore};
 use solder_base::signal::within;
 use solder_control::device::{Action, DeviceName};
 
-use crate::devices::{Client, Command, View, When};
+use crate::devices::{Command, CommandSender, IfOffline, View};
 
 /// The maximum number of devices with an unfinished command.
 const DEVICES_MAX: usize = 256;
@@ -15,24 +15,24 @@ const DEVICES_MAX: usize = 256;
 const RUNNING_MAX: usize = 16;
 
 /// How long a command may wait for its turn. After that it is dropped, because switching so late would surprise people.
-const WAIT: Duration = Duration::from_secs(5);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client name that appears in `State::by`.
-const CLIENT: &str = "MQTT";
+const CLIENT_NAME: &str = "MQTT";
 
-pub(super) struct Commands {
+pub(super) struct CommandTasks {
     view: View,
     executor: Rc<LocalExecutor<'static>>,
     tasks: BTreeMap<DeviceName, Task<()>>,
-    places: Rc<Semaphore>,
+    permits: Rc<Semaphore>,
 }
 
-impl Commands {
-    pub(super) fn new(view: View, executor: Rc<LocalExecutor<'static>>) -> Commands {
-        Commands { view, executor, tasks: BTreeMap::new(), places: Rc::new(Semaphore::new(RUNNING_MAX)) }
+impl CommandTasks {
+    pub(super) fn new(view: View, executor: Rc<LocalExecutor<'static>>) -> CommandTasks {
+        CommandTasks { view, executor, tasks: BTreeMap::new(), permits: Rc::new(Semaphore::new(RUNNING_MAX)) }
     }
 
-    pub(super) fn begin(&mut self, device: DeviceName, action: Action) {
+    pub(super) fn spawn(&mut self, device: DeviceName, action: Action) {
         self.tasks.retain(|_, task| !task.is_finished());
         // The newest command for a device wins, so cancel the previous command.
         drop(self.tasks.remove(&device));
@@ -41,13 +41,15 @@ impl Commands {
                 "a command by MQTT for {device} is ignored: {DEVICES_MAX} others are not finished"
             );
         }
-        let (view, places, name) = (self.view.clone(), self.places.clone(), device.clone());
+        let (view, permits, name) = (self.view.clone(), self.permits.clone(), device.clone());
         let task = self.executor.spawn(async move {
-            let Some(_place) = within(WAIT, places.acquire()).await else {
+            let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
                 return log::warn!("a command by MQTT for {name} was not carried out: others took too long");
             };
-            let client = Client { name: CLIENT.to_owned(), is_here: false };
-            if let Err(failure) = view.command(&name, &Command::Act(action), &client, When::Now).await {
+            let client = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
+            if let Err(failure) =
+                view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await
+            {
                 log::warn!("a command by MQTT for {name} did not succeed: {failure}");
             }
         });

@@ -8,21 +8,19 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use solder_control::device::{DeviceName, Kind, Label, State};
+use solder_control::device::{DeviceKind, DeviceName, DeviceState, Label};
 
-use super::{
-    classes,
-    identifiers::{Entity, Identifiers},
-    topics::{Part, Topic, Topics},
-};
+use super::classes;
+use super::identifiers::{Entity, Identifiers};
+use super::topics::{Topic, TopicPart, Topics};
 
 /// The topic filter for all device configs, including those of other programs.
-pub(super) const CONFIGS: &str = "homeassistant/device/+/config";
+pub(super) const CONFIG_FILTER: &str = "homeassistant/device/+/config";
 
 /// The properties of a device that appear in the discovery config. They change only with its settings or its label.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shape {
-    kind: Kind,
+pub(super) struct EntitySpec {
+    kind: DeviceKind,
     pub(super) dims: bool,
     is_momentary: bool,
     unit: String,
@@ -35,37 +33,49 @@ pub(super) struct Shape {
 
 /// A summary of a config that the broker retains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Announced {
+pub(super) struct RetainedConfig {
     pub(super) board: String,
     /// The platform of each component, by the component's key.
     pub(super) components: BTreeMap<String, String>,
 }
 
-impl Shape {
-    pub(super) fn of(state: &State) -> Shape {
+impl EntitySpec {
+    pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
-        let dims = state.dims && state.kind == Kind::Output && !state.momentary;
+        let dims = state.dims && state.kind == DeviceKind::Output && !state.momentary;
         let (class, state_class) = match state.kind {
-            Kind::Sensor => {
+            DeviceKind::Sensor => {
                 let (class, state_class) =
-                    classes::of_sensor(&state.class, &state.unit, &state.line, state.counter);
+                    classes::sensor_classes(&state.class, &state.unit, &state.line, state.counter);
                 (class, Some(state_class))
             }
             _ if state.momentary => (None, None),
-            kind => (classes::classes(kind == Kind::Output, false).find(|class| *class == state.class), None),
+            kind => (
+                classes::classes(kind == DeviceKind::Output, false).find(|class| *class == state.class),
+                None,
+            ),
         };
         let (unit, class) = (state.unit.clone(), class.map(str::to_owned));
-        Shape { kind: state.kind, dims, is_momentary: state.momentary, unit, name, room, class, state_class }
+        EntitySpec {
+            kind: state.kind,
+            dims,
+            is_momentary: state.momentary,
+            unit,
+            name,
+            room,
+            class,
+            state_class,
+        }
     }
 
     fn platform(&self) -> &'static str {
         match self.kind {
-            Kind::Output if self.is_momentary => "button",
-            Kind::Output if self.class.as_deref() == Some("light") => "light",
-            Kind::Output if self.class.as_deref() == Some("fan") => "fan",
-            Kind::Output => "switch",
-            Kind::Input => "binary_sensor",
-            Kind::Sensor => "sensor",
+            DeviceKind::Output if self.is_momentary => "button",
+            DeviceKind::Output if self.class.as_deref() == Some("light") => "light",
+            DeviceKind::Output if self.class.as_deref() == Some("fan") => "fan",
+            DeviceKind::Output => "switch",
+            DeviceKind::Input => "binary_sensor",
+            DeviceKind::Sensor => "sensor",
         }
     }
 
@@ -92,86 +102,88 @@ pub(super) fn topic(ids: &Identifiers, board: &str) -> String {
 pub(super) fn components(
     ids: &Identifiers,
     board: &str,
-    devices: &BTreeMap<String, Shape>,
+    devices: &BTreeMap<String, EntitySpec>,
 ) -> Map<String, Value> {
     let id = identifier(&ids.topics, &ids.board(board));
-    let of_device = |(name, shape): (&String, &Shape)| {
+    let device_components = |(name, spec): (&String, &EntitySpec)| {
         let device = DeviceName::new(board, name);
         let component = |(entity, platform): (Entity, &str)| {
             let key = ids.entity(&entity);
-            let mut component = component(&ids.topics, &entity, shape);
+            let mut component = component(&ids.topics, &entity, spec);
             component["platform"] = json!(platform);
             component["unique_id"] = json!(format!("{id}-{key}"));
             (key, component)
         };
-        shape.entities(&device).into_iter().map(component).collect::<Vec<_>>()
+        spec.entities(&device).into_iter().map(component).collect::<Vec<_>>()
     };
-    devices.iter().flat_map(of_device).collect()
+    devices.iter().flat_map(device_components).collect()
 }
 
-fn component(topics: &Topics, entity: &Entity, shape: &Shape) -> Value {
+fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     let device = &entity.device;
-    let name = if shape.name.is_empty() { &device.name } else { &shape.name };
-    let of = |part| topics.device(device, part);
-    let available = [topics.bridge(), topics.board(&device.board), of(Part::Availability)];
+    let name = if spec.name.is_empty() { &device.name } else { &spec.name };
+    let topic_of = |part| topics.device(device, part);
+    let available = [topics.bridge(), topics.board(&device.board), topic_of(TopicPart::Availability)];
     let mut component = json!({
         "name": name,
-        "state_topic": of(Part::State),
+        "state_topic": topic_of(TopicPart::State),
         // A component's list replaces the board's list, so it must repeat the board's entries.
         "availability": available.map(|topic| json!({"topic": topic})),
         "availability_mode": "all",
-        "json_attributes_topic": of(Part::Attributes),
+        "json_attributes_topic": topic_of(TopicPart::Attributes),
         // When the device is removed, its topics become empty, which is not valid JSON.
         "json_attributes_template": "{{ value or '{}' }}",
     });
-    let known = "{{ None if value == 'unknown' else value }}";
-    let more = match shape.kind {
+    let state_template = "{{ None if value == 'unknown' else value }}";
+    let extra = match spec.kind {
         _ if entity.is_slider => json!({
             "name": format!("{name} level"),
-            "state_topic": of(Part::Level), "value_template": known,
+            "state_topic": topic_of(TopicPart::Level), "value_template": state_template,
             "min": 0, "max": 100, "unit_of_measurement": "%",
-            "command_topic": of(Part::Set), "command_template": "{{ value }}%",
+            "command_topic": topic_of(TopicPart::Set), "command_template": "{{ value }}%",
         }),
-        Kind::Output if shape.is_momentary => {
-            json!({"command_topic": of(Part::Set), "payload_press": "pulse"})
+        DeviceKind::Output if spec.is_momentary => {
+            json!({"command_topic": topic_of(TopicPart::Set), "payload_press": "pulse"})
         }
-        Kind::Output if shape.platform() != "switch" => {
-            let mut more = json!({"command_topic": of(Part::Set), "payload_on": "on", "payload_off": "off", "state_value_template": known});
-            let level = if shape.platform() == "light" { "brightness" } else { "percentage" };
-            if shape.dims {
-                more[format!("{level}_state_topic")] = json!(of(Part::Level));
-                more[format!("{level}_value_template")] =
+        DeviceKind::Output if spec.platform() != "switch" => {
+            let mut extra = json!({"command_topic": topic_of(TopicPart::Set), "payload_on": "on", "payload_off": "off", "state_value_template": state_template});
+            let level = if spec.platform() == "light" { "brightness" } else { "percentage" };
+            if spec.dims {
+                extra[format!("{level}_state_topic")] = json!(topic_of(TopicPart::Level));
+                extra[format!("{level}_value_template")] =
                     json!("{{ None if value == 'unknown' else value | float | round | int }}");
-                more[format!("{level}_command_topic")] = json!(of(Part::Set));
-                more[format!("{level}_command_template")] = json!("{{ value }}%");
+                extra[format!("{level}_command_topic")] = json!(topic_of(TopicPart::Set));
+                extra[format!("{level}_command_template")] = json!("{{ value }}%");
             }
-            if shape.dims && level == "brightness" {
-                (more["brightness_scale"], more["on_command_type"]) = (json!(100), json!("brightness"));
+            if spec.dims && level == "brightness" {
+                (extra["brightness_scale"], extra["on_command_type"]) = (json!(100), json!("brightness"));
             }
-            more
+            extra
         }
-        Kind::Output => json!({
-            "command_topic": of(Part::Set), "value_template": known,
+        DeviceKind::Output => json!({
+            "command_topic": topic_of(TopicPart::Set), "value_template": state_template,
             "payload_on": "on", "payload_off": "off", "state_on": "on", "state_off": "off",
         }),
-        Kind::Input => json!({"payload_on": "on", "payload_off": "off", "value_template": known}),
-        Kind::Sensor if shape.unit.is_empty() => json!({"value_template": known}),
-        Kind::Sensor => json!({"value_template": known, "unit_of_measurement": shape.unit}),
+        DeviceKind::Input => {
+            json!({"payload_on": "on", "payload_off": "off", "value_template": state_template})
+        }
+        DeviceKind::Sensor if spec.unit.is_empty() => json!({"value_template": state_template}),
+        DeviceKind::Sensor => json!({"value_template": state_template, "unit_of_measurement": spec.unit}),
     };
-    if let (Value::Object(component), Value::Object(more)) = (&mut component, more) {
-        component.extend(more);
-        let class = shape.class.as_deref().filter(|class| !entity.is_slider && *class != shape.platform());
-        let classes = [("device_class", class), ("state_class", shape.state_class)];
+    if let (Value::Object(component), Value::Object(extra)) = (&mut component, extra) {
+        component.extend(extra);
+        let class = spec.class.as_deref().filter(|class| !entity.is_slider && *class != spec.platform());
+        let classes = [("device_class", class), ("state_class", spec.state_class)];
         component
             .extend(classes.into_iter().filter_map(|(key, class)| Some((key.to_owned(), json!(class?)))));
-        component.retain(|key, _| !(shape.is_momentary && key == "state_topic"));
+        component.retain(|key, _| !(spec.is_momentary && key == "state_topic"));
     }
     component
 }
 
 /// Returns the room that has the most devices. Home Assistant accepts only one area for a whole board.
-pub(super) fn area(devices: &BTreeMap<String, Shape>) -> Option<String> {
-    let rooms = devices.values().map(|shape| &shape.room).filter(|room| !room.is_empty());
+pub(super) fn area(devices: &BTreeMap<String, EntitySpec>) -> Option<String> {
+    let rooms = devices.values().map(|spec| &spec.room).filter(|room| !room.is_empty());
     rooms.clone().max_by_key(|room| rooms.clone().filter(|other| other == room).count()).cloned()
 }
 
@@ -206,27 +218,28 @@ pub(super) fn platforms(components: &Map<String, Value>) -> BTreeMap<String, Str
 
 /// Parses a retained config, and records its identifiers in `ids`. Returns `None` if another program or cluster
 /// published it.
-pub(super) fn read(ids: &mut Identifiers, topic: &str, text: &[u8]) -> Option<Announced> {
+pub(super) fn parse_config(ids: &mut Identifiers, topic: &str, text: &[u8]) -> Option<RetainedConfig> {
     let id = topic.strip_prefix("homeassistant/device/")?.strip_suffix("/config")?;
     let id = id.strip_prefix(&identifier(&ids.topics, ""))?;
     let config: Value = serde_json::from_slice(text).ok()?;
     let available = config["availability"].as_array()?.iter().filter_map(|entry| entry["topic"].as_str());
-    let board = available.filter_map(|topic| ids.topics.read(topic)).find_map(|topic| match topic {
+    let board = available.filter_map(|topic| ids.topics.parse(topic)).find_map(|topic| match topic {
         Topic::Board(board) => Some(board),
         Topic::Device(..) => None,
     })?;
-    ids.learn_board(&board, id);
+    ids.adopt_board(&board, id);
     let components = config["components"].as_object()?;
     let platforms = platforms(components);
     for (key, component) in components {
         let state = component["state_topic"].as_str().or(component["command_topic"].as_str());
-        let state = state.and_then(|topic| ids.topics.read(topic));
-        if let Some(Topic::Device(device, part @ (Part::State | Part::Level | Part::Set))) = state
+        let state = state.and_then(|topic| ids.topics.parse(topic));
+        if let Some(Topic::Device(device, part @ (TopicPart::State | TopicPart::Level | TopicPart::Set))) =
+            state
             && device.board == board
             && ids.board(&board) == id
         {
-            ids.learn(&Entity { device, is_slider: part == Part::Level }, key, &platforms[key]);
+            ids.adopt_entity(&Entity { device, is_slider: part == TopicPart::Level }, key, &platforms[key]);
         }
     }
-    Some(Announced { board, components: platforms })
+    Some(RetainedConfig { board, components: platforms })
 }

@@ -13,11 +13,9 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use solder_node::member::Cluster;
 
-use super::{
-    publication::{Message, OFFLINE, ONLINE},
-    session::{Received, Session},
-    topics::Topics,
-};
+use super::reconciler::{Message, OFFLINE, ONLINE};
+use super::session::{BrokerSession, IncomingMessage};
+use super::topics::Topics;
 
 const QUERY_INTERVAL: Duration = Duration::from_secs(4);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,7 +26,7 @@ const VACANCY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The publisher's reply to a query.
 #[derive(Deserialize, Serialize)]
-struct Reply {
+struct PublisherReply {
     board: String,
     member: String,
     quorum: bool,
@@ -36,57 +34,63 @@ struct Reply {
 
 /// Why a board stops standing by.
 #[derive(PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum StandbyEnd {
     TakeOver,
     /// The publisher uses this cluster's owner ID, but is not another member. One of the two boards has a copy of the
     /// other's data.
-    Copy(String),
+    ClonedBoard(String),
 }
 
 pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
-    let reply =
-        Reply { board: cluster.name(), member: cluster.id().to_string(), quorum: cluster.is_current() };
-    Message { topic: topics.publisher_reply(), text: serde_json::to_string(&reply).expect("texts") }
+    let reply = PublisherReply {
+        board: cluster.name(),
+        member: cluster.id().to_string(),
+        quorum: cluster.is_current(),
+    };
+    Message { topic: topics.publisher_reply(), payload: serde_json::to_string(&reply).expect("texts") }
 }
 
 /// Waits as long as another board publishes.
 pub(super) async fn stand_by(
-    session: &mut Session,
+    session: &mut BrokerSession,
     cluster: &Cluster,
     topics: &Topics,
-) -> Result<Verdict, String> {
+) -> Result<StandbyEnd, String> {
     let mut is_online = false;
     session.subscribe(&[topics.publisher_reply()]).await?;
-    session.read(&[topics.bridge()], |received| is_online |= received.text == ONLINE.as_bytes()).await?;
-    let (mut known, mut was_cut_off) = (String::new(), false);
+    session
+        .read_retained(&[topics.bridge()], |received| is_online |= received.payload == ONLINE.as_bytes())
+        .await?;
+    let (mut logged_board, mut was_cut_off) = (String::new(), false);
     loop {
-        session.send(&Message { topic: topics.publisher_query(), text: cluster.name() }, false).await?;
+        session.send(&Message { topic: topics.publisher_query(), payload: cluster.name() }, false).await?;
         let deadline = Instant::now() + if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
-        let parse = |received: Received| serde_json::from_slice::<Reply>(&received.text).ok();
-        let mut reply = session.find(deadline, parse).await?;
+        let parse =
+            |received: IncomingMessage| serde_json::from_slice::<PublisherReply>(&received.payload).ok();
+        let mut reply = session.wait_for(deadline, parse).await?;
         if reply.is_none() && is_online {
             // This board's own connection may have stalled. A read waits until the broker has delivered any delayed
             // messages.
-            session.read(&[], |received| reply = reply.take().or(parse(received))).await?;
+            session.read_retained(&[], |received| reply = reply.take().or(parse(received))).await?;
         }
-        let Some(reply) = reply else { return Ok(Verdict::TakeOver) };
+        let Some(reply) = reply else { return Ok(StandbyEnd::TakeOver) };
         let is_member =
             || cluster.named_members().keys().any(|id| *id != cluster.id() && id.to_string() == reply.member);
         // A board that has just joined may be missing from this board's list until the barrier has passed.
         if !is_member() && cluster.is_current() && cluster.read_barrier().await.is_ok() && !is_member() {
-            return Ok(Verdict::Copy(reply.board));
+            return Ok(StandbyEnd::ClonedBoard(reply.board));
         }
         // Require two such replies in a row, so that a Raft election does not move the publisher.
         let is_cut_off = !reply.quorum && cluster.is_current();
         if std::mem::replace(&mut was_cut_off, is_cut_off) && is_cut_off {
-            return Ok(Verdict::TakeOver);
+            return Ok(StandbyEnd::TakeOver);
         }
-        if known != reply.board {
+        if logged_board != reply.board {
             log::info!("MQTT: {:?} publishes the devices. This board stands by to take over", reply.board);
-            known = reply.board;
+            logged_board = reply.board;
         }
-        let is_gone = |received: Received| (received.text == OFFLINE.as_bytes()).then_some(());
+        let went_offline = |received: IncomingMessage| (received.payload == OFFLINE.as_bytes()).then_some(());
         let interval = if is_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL };
-        is_online = session.find(Instant::now() + interval, is_gone).await?.is_none();
+        is_online = session.wait_for(Instant::now() + interval, went_offline).await?.is_none();
     }
 }

@@ -41,55 +41,56 @@ impl Identifiers {
     pub(super) fn assign(&mut self, entities: &[(Entity, &str)]) {
         let mut boards: Vec<&str> = entities.iter().map(|(entity, _)| &*entity.device.board).collect();
         // Names that are already valid identifiers have priority.
-        boards.sort_by_key(|board| (plain(board) != **board, *board));
+        boards.sort_by_key(|board| (sanitize(board) != **board, *board));
         for board in boards {
             if !self.boards.contains_key(board) {
-                let id = free(&plain(board), board, |id| self.boards.values().any(|taken| taken == id));
+                let id =
+                    unused_id(&sanitize(board), board, |id| self.boards.values().any(|taken| taken == id));
                 self.boards.insert(board.to_owned(), id);
             }
         }
         let mut new: Vec<_> =
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
         new.sort_by_key(|(entity, _)| {
-            (entity.is_slider, plain(&entity.device.name) != entity.device.name, entity)
+            (entity.is_slider, sanitize(&entity.device.name) != entity.device.name, entity)
         });
         for (entity, platform) in new {
             let board = self.board(&entity.device.board);
             let suffix = if entity.is_slider { "-level" } else { "" };
-            let wanted = format!("{}{suffix}", plain(&entity.device.name));
-            let key = free(&wanted, &format!("{}{suffix}", entity.device), |key| {
-                let whole = format!("{board}-{key}");
-                let next = self.taken.range((whole.clone(), String::new())..).next();
-                next.is_some_and(|(taken, _)| *taken == whole)
+            let preferred = format!("{}{suffix}", sanitize(&entity.device.name));
+            let key = unused_id(&preferred, &format!("{}{suffix}", entity.device), |key| {
+                let full_id = format!("{board}-{key}");
+                let next = self.taken.range((full_id.clone(), String::new())..).next();
+                next.is_some_and(|(taken, _)| *taken == full_id)
             });
-            self.keep(entity, &key, platform);
+            self.insert(entity, &key, platform);
         }
     }
 
     /// Records the identifier that Home Assistant already uses for a board.
-    pub(super) fn learn_board(&mut self, board: &str, id: &str) {
+    pub(super) fn adopt_board(&mut self, board: &str, id: &str) {
         if !self.boards.values().any(|taken| taken == id) {
             self.boards.insert(board.to_owned(), id.to_owned());
         }
     }
 
-    /// Records the identifier that Home Assistant already uses for an entity. Call `learn_board` for its board first.
-    pub(super) fn learn(&mut self, entity: &Entity, key: &str, platform: &str) {
-        let whole = (format!("{}-{key}", self.board(&entity.device.board)), platform.to_owned());
-        if !self.taken.contains(&whole) {
+    /// Records the identifier that Home Assistant already uses for an entity. Call `adopt_board` for its board first.
+    pub(super) fn adopt_entity(&mut self, entity: &Entity, key: &str, platform: &str) {
+        let full_id = (format!("{}-{key}", self.board(&entity.device.board)), platform.to_owned());
+        if !self.taken.contains(&full_id) {
             self.release(entity);
-            self.keep(entity, key, platform);
+            self.insert(entity, key, platform);
         }
     }
 
-    fn keep(&mut self, entity: &Entity, key: &str, platform: &str) {
-        let whole = format!("{}-{key}", self.board(&entity.device.board));
-        self.taken.insert((whole, platform.to_owned()));
+    fn insert(&mut self, entity: &Entity, key: &str, platform: &str) {
+        let full_id = format!("{}-{key}", self.board(&entity.device.board));
+        self.taken.insert((full_id, platform.to_owned()));
         self.entities.insert(entity.clone(), (key.to_owned(), platform.to_owned()));
     }
 
     /// Frees the identifiers of a removed device for reuse.
-    pub(super) fn forget(&mut self, device: &DeviceName) {
+    pub(super) fn remove_device(&mut self, device: &DeviceName) {
         for is_slider in [false, true] {
             self.release(&Entity { device: device.clone(), is_slider });
         }
@@ -102,7 +103,7 @@ impl Identifiers {
     }
 
     /// Frees the identifier of a board that has no entities left.
-    pub(super) fn forget_board(&mut self, board: &str) {
+    pub(super) fn remove_board(&mut self, board: &str) {
         self.boards.remove(board);
     }
 
@@ -118,19 +119,19 @@ impl Identifiers {
 }
 
 /// Replaces the characters that Home Assistant does not accept in identifiers.
-fn plain(name: &str) -> String {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
-    name.chars().map(|char| if is_plain(char) { char } else { '_' }).collect()
+fn sanitize(name: &str) -> String {
+    let is_allowed = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
+    name.chars().map(|char| if is_allowed(char) { char } else { '_' }).collect()
 }
 
-/// Returns `wanted`, or `wanted` with a hash of `name` if it is taken.
-fn free(wanted: &str, name: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let mut id = wanted.to_owned();
+/// Returns `preferred`, or `preferred` with a hash of `name` if it is taken.
+fn unused_id(preferred: &str, name: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let mut id = preferred.to_owned();
     let mut hashed = String::new();
     while is_taken(&id) {
         // The loop repeats only if two hashes collide.
         hashed += name;
-        id = format!("{wanted}-{:08x}", crc32fast::hash(hashed.as_bytes()));
+        id = format!("{preferred}-{:08x}", crc32fast::hash(hashed.as_bytes()));
     }
     id
 }
@@ -141,14 +142,14 @@ mod tests {
 
     fn entity(name: &str) -> Entity {
         let (name, is_slider) = name.strip_suffix(" slider").map_or((name, false), |name| (name, true));
-        Entity { device: DeviceName::exact(name).expect("a name"), is_slider }
+        Entity { device: DeviceName::parse(name).expect("a name"), is_slider }
     }
 
     fn assign(ids: &mut Identifiers, names: &[&str]) -> Vec<String> {
         let entities: Vec<Entity> = names.iter().map(|name| entity(name)).collect();
         ids.assign(&entities.iter().map(|entity| (entity.clone(), "switch")).collect::<Vec<_>>());
-        let whole = |entity: &Entity| format!("{}-{}", ids.board(&entity.device.board), ids.entity(entity));
-        entities.iter().map(whole).collect()
+        let full_id = |entity: &Entity| format!("{}-{}", ids.board(&entity.device.board), ids.entity(entity));
+        entities.iter().map(full_id).collect()
     }
 
     #[test]
@@ -178,10 +179,10 @@ mod tests {
         assert_eq!(both[1], "b-a_b");
         // Another server reads the identifier from the config, and derives the same suffix.
         let mut other = Identifiers::default();
-        other.learn_board("b", "b");
-        other.learn(&entity("b/a b"), "a_b", "switch");
+        other.adopt_board("b", "b");
+        other.adopt_entity(&entity("b/a b"), "a_b", "switch");
         assert_eq!(assign(&mut other, &["b/a_b", "b/a b"]), both);
-        other.forget(&DeviceName::new("b", "a b"));
+        other.remove_device(&DeviceName::new("b", "a b"));
         assert_eq!(assign(&mut other, &["b/a.b"]), ["b-a_b"]);
     }
 
@@ -192,9 +193,9 @@ mod tests {
         for (board, name, platform) in
             [("a", "a/b-c", "switch"), ("a-b", "a-b/c", "sensor"), ("a-b", "a-b/d", "x")]
         {
-            ids.learn_board(board, board);
+            ids.adopt_board(board, board);
             let entity = entity(name);
-            ids.learn(&entity, entity.device.name.as_str(), platform);
+            ids.adopt_entity(&entity, entity.device.name.as_str(), platform);
         }
         assert_eq!(assign(&mut ids, &["a/b-c", "a-b/c"]), ["a-b-c", "a-b-c"]);
     }

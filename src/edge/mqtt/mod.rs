@@ -12,35 +12,32 @@
 //!
 //! `topics` has the table of topics. `prefix_claim` explains what happens if other clusters use the same broker.
 
-mod claim;
 mod classes;
 mod commands;
 mod discovery;
 mod election;
 mod identifiers;
-mod publication;
+mod prefix_claim;
 mod publisher;
+mod reconciler;
 mod session;
 mod topics;
-mod wire;
+mod transport;
 
-use std::{
-    path::PathBuf,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{path::PathBuf, rc::Rc};
 
 use async_io::Timer;
 use smol::LocalExecutor;
 
 pub use self::classes::{classes, units_of};
-use self::publisher::Publisher;
+use self::publisher::MqttPublisher;
 use crate::devices::View;
 use solder_base::input::percent::decode_path;
 use solder_base::{logging::Reminder, types::Backoff};
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
@@ -78,18 +75,20 @@ impl Broker {
 /// Publishes until the future is dropped. Reconnects whenever the connection to the broker is lost.
 pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc<LocalExecutor<'static>>) {
     let cluster = view.cluster().clone();
-    let mut publisher = Publisher::new(view, broker.clone(), claim::hardware_id(&data_dir), executor);
+    let mut publisher =
+        MqttPublisher::new(view, broker.clone(), prefix_claim::hardware_id(&data_dir), executor);
     // Pauses and log intervals grow, because a broker may be offline for weeks.
-    let no_failures = || (Instant::now(), Reminder::after(Duration::ZERO), Backoff::new(RETRY, RETRY_MAX));
-    let (mut since, mut reminder, mut backoff) = no_failures();
+    let fresh_retry_state =
+        || (Instant::now(), Reminder::after(Duration::ZERO), Backoff::new(RETRY_MIN, RETRY_MAX));
+    let (mut since, mut reminder, mut backoff) = fresh_retry_state();
     loop {
-        let begin = Instant::now();
-        let ended = publisher.serve().await;
+        let connected_at = Instant::now();
+        let result = publisher.serve().await;
         // Only a lasting connection resets them: some brokers accept every connection and close it soon.
-        if begin.elapsed() > RETRY_MAX {
-            (since, reminder, backoff) = no_failures();
+        if connected_at.elapsed() > RETRY_MAX {
+            (since, reminder, backoff) = fresh_retry_state();
         }
-        let Err(error) = ended else { continue };
+        let Err(error) = result else { continue };
         let details = format!("devices are not published at {broker:?} now: {error}");
         let condition = MQTT_NOT_RUNNING
             .with(details, "check that the broker is running, and this board's `mqtt` setting");

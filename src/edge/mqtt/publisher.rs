@@ -8,29 +8,24 @@ use futures_lite::future::or;
 use smol::LocalExecutor;
 use solder_base::signal::{returning, within};
 use solder_client::rpc::conditions::MQTT_NOT_RUNNING;
-use solder_control::device::{Action, Changed, DeviceName};
+use solder_control::device::{Action, ChangeSet, DeviceName};
 use solder_node::member::Cluster;
 
-use super::{
-    Broker,
-    claim::Claim,
-    commands::Commands,
-    discovery::CONFIGS,
-    election::{self, Verdict},
-    publication::{Message, OFFLINE, ONLINE, Publication},
-    session::{Input, LOGIN_REFUSED, Received, Responder, Session},
-    topics::{Part, Topic, Topics},
-};
-use crate::devices::{Follower, View};
+use super::election::{self, StandbyEnd};
+use super::reconciler::{Message, OFFLINE, ONLINE, Reconciler};
+use super::session::{BrokerSession, IncomingMessage, LOGIN_REFUSED, Responder, SessionInput};
+use super::topics::{Topic, TopicPart, Topics};
+use super::{Broker, commands::CommandTasks, discovery::CONFIG_FILTER, prefix_claim::PrefixClaim};
+use crate::devices::{Subscription, View};
 
 /// How long a session waits for a quorum before it treats this server as cut off.
-const MAJORITY: Duration = Duration::from_secs(2);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time limit for connecting and logging in to the broker.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The topic on which Home Assistant announces that it has started.
-const BIRTH: &str = "homeassistant/status";
+const BIRTH_TOPIC: &str = "homeassistant/status";
 
 /// The maximum number of commands that are queued while retained messages are read.
 const COMMANDS_MAX: usize = 256;
@@ -39,51 +34,51 @@ const COMMANDS_MAX: usize = 256;
 const COMMAND_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The pause between attempts to reach a quorum.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) struct Publisher {
+pub(super) struct MqttPublisher {
     view: View,
     broker: Broker,
     /// See `prefix_claim::hardware_id`.
-    hardware: String,
+    hardware_id: String,
     /// The index in `Broker::logins` of the credentials that the broker has accepted.
-    login: usize,
-    follower: Follower,
-    commands: Commands,
-    publication: Publication,
+    login_index: usize,
+    subscription: Subscription,
+    commands: CommandTasks,
+    reconciler: Reconciler,
 }
 
-enum Event {
-    Changed(Changed),
-    Input(Input),
-    Majority,
+enum PublisherEvent {
+    Changed(ChangeSet),
+    Input(SessionInput),
+    Quorum,
 }
 
 /// The action that a message from the broker requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Next {
+enum FollowUp {
     Nothing,
     /// Correct the retained messages, because one of them arrived late.
-    Correct,
+    Reconcile,
     /// Read all retained messages again. Either another publisher has disconnected, and its last messages may be wrong.
     /// Or Home Assistant has started, and it removes the configs of devices that a user deleted there.
     ReadAgain,
 }
 
-impl Publisher {
+impl MqttPublisher {
     pub(super) fn new(
         view: View,
         broker: Broker,
-        hardware: String,
+        hardware_id: String,
         executor: Rc<LocalExecutor<'static>>,
-    ) -> Publisher {
-        Publisher {
+    ) -> MqttPublisher {
+        MqttPublisher {
             broker,
-            hardware,
-            login: 0,
-            follower: view.follow(),
-            commands: Commands::new(view.clone(), executor),
-            publication: Publication::new(Topics::new("")),
+            hardware_id,
+            login_index: 0,
+            subscription: view.subscribe(),
+            commands: CommandTasks::new(view.clone(), executor),
+            reconciler: Reconciler::new(Topics::new("")),
             view,
         }
     }
@@ -91,60 +86,70 @@ impl Publisher {
     /// Publishes until the connection ends. `Ok` means that the claim has changed, and the caller should reconnect.
     pub(super) async fn serve(&mut self) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
-        let claim = Claim::of_cluster(&cluster, &self.hardware).await.map_err(|error| error.to_string())?;
+        let claim = PrefixClaim::load_or_create(&cluster, &self.hardware_id)
+            .await
+            .map_err(|error| error.to_string())?;
         let topics = Topics::new(&claim.prefix);
-        if *self.publication.topics() != topics {
-            self.publication = Publication::new(topics.clone());
+        if *self.reconciler.topics() != topics {
+            self.reconciler = Reconciler::new(topics.clone());
         }
         let mut session = self.connect(&client_id(&format!("{:016x}", fastrand::u64(..))), None).await?;
-        if !claim.establish(&mut session, &topics).await? {
-            let next = claim.next();
+        if !claim.try_acquire(&mut session, &topics).await? {
+            let next = claim.with_next_prefix();
             log::warn!(
                 "another cluster publishes at {:?} below {}/, as the retained message {} says: this one uses {}/ from now on",
                 self.broker,
                 claim.prefix,
-                topics.cluster(),
+                topics.owner(),
                 next.prefix
             );
-            next.keep(&cluster).await.map_err(|error| error.to_string())?;
+            next.save(&cluster).await.map_err(|error| error.to_string())?;
             return session.close().await;
         }
         cluster.clear(MQTT_NOT_RUNNING);
-        let verdict = election::stand_by(&mut session, &cluster, &topics).await?;
+        let standby_end = election::stand_by(&mut session, &cluster, &topics).await?;
         session.close().await?;
         // Another board may have changed the claim while this one stood by.
-        if Claim::of_cluster(&cluster, &self.hardware).await.map_err(|error| error.to_string())? != claim {
+        if PrefixClaim::load_or_create(&cluster, &self.hardware_id)
+            .await
+            .map_err(|error| error.to_string())?
+            != claim
+        {
             return Ok(());
         }
-        if let Verdict::Copy(board) = verdict {
+        if let StandbyEnd::ClonedBoard(board) = standby_end {
             log::warn!(
                 "MQTT: {board:?} publishes with a copy of this board's data. This board takes a new identity at the broker"
             );
-            return Claim::new().keep(&cluster).await.map_err(|error| error.to_string());
+            return PrefixClaim::generate().save(&cluster).await.map_err(|error| error.to_string());
         }
-        let mut session = self.connect(&client_id(&claim.mark), Some(&topics.bridge())).await?;
-        let (own, own_topics) = (cluster.clone(), topics.clone());
-        let reply = Box::new(move || election::reply(&own, &own_topics));
-        session.respond(Responder { topic: topics.publisher_query(), reply }).await?;
+        let mut session = self.connect(&client_id(&claim.owner_id), Some(&topics.bridge())).await?;
+        let (reply_cluster, reply_topics) = (cluster.clone(), topics.clone());
+        let reply = Box::new(move || election::reply(&reply_cluster, &reply_topics));
+        session.set_responder(Responder { topic: topics.publisher_query(), reply }).await?;
         log::info!("devices are published at {:?}, below {}/", self.broker, claim.prefix);
-        session.subscribe(&[topics.cluster(), topics.bridge(), topics.commands(), BIRTH.to_owned()]).await?;
+        session
+            .subscribe(&[topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()])
+            .await?;
         loop {
-            self.read(&mut session, &claim).await?;
-            let is_certain = within(MAJORITY, majority(&cluster)).await.is_some();
-            self.correct(&mut session, is_certain).await?;
-            session.publish(&self.publication.remove_again()).await?;
+            self.read_retained(&mut session, &claim).await?;
+            let is_complete = within(QUORUM_TIMEOUT, quorum(&cluster)).await.is_some();
+            self.reconcile(&mut session, is_complete).await?;
+            session.publish(&self.reconciler.repeat_removals()).await?;
             session.publish(&[online(&topics)]).await?;
-            self.publish(&mut session, &claim, is_certain).await?;
+            self.publish_changes(&mut session, &claim, is_complete).await?;
         }
     }
 
-    async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<Session, String> {
+    async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<BrokerSession, String> {
         let logins = self.broker.logins();
         for _ in 0..logins.len().max(1) {
-            let login = logins.get(self.login);
-            let opening = Session::open(&self.broker, login, client, will);
-            match within(CONNECT, opening).await.ok_or("no answer in 10 s")? {
-                Err(error) if error == LOGIN_REFUSED => self.login = (self.login + 1) % logins.len().max(1),
+            let login = logins.get(self.login_index);
+            let opening = BrokerSession::open(&self.broker, login, client, will);
+            match within(CONNECT_TIMEOUT, opening).await.ok_or("no answer in 10 s")? {
+                Err(error) if error == LOGIN_REFUSED => {
+                    self.login_index = (self.login_index + 1) % logins.len().max(1)
+                }
                 opened => return opened,
             }
         }
@@ -152,98 +157,110 @@ impl Publisher {
     }
 
     /// Reads all retained messages. Commands that arrive meanwhile are handled afterwards.
-    async fn read(&mut self, session: &mut Session, claim: &Claim) -> Result<(), String> {
-        let topics = self.publication.topics().clone();
-        let filters: Vec<String> = topics.retained().into_iter().chain([CONFIGS.to_owned()]).collect();
-        self.publication.begin_anew();
-        let mut later = Vec::new();
-        let hear = |received: Received| match topics.read(&received.topic) {
-            Some(Topic::Device(_, Part::Set)) if later.len() < COMMANDS_MAX => later.push(received),
-            None if received.topic == topics.cluster() && later.len() < COMMANDS_MAX => later.push(received),
+    async fn read_retained(
+        &mut self,
+        session: &mut BrokerSession,
+        claim: &PrefixClaim,
+    ) -> Result<(), String> {
+        let topics = self.reconciler.topics().clone();
+        let filters: Vec<String> =
+            topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]).collect();
+        self.reconciler.clear_retained();
+        let mut deferred = Vec::new();
+        let on_message = |received: IncomingMessage| match topics.parse(&received.topic) {
+            Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => {
+                deferred.push(received)
+            }
+            None if received.topic == topics.owner() && deferred.len() < COMMANDS_MAX => {
+                deferred.push(received)
+            }
             // Another board has just published to this topic, so its retained value is uncertain.
-            _ if !received.is_retained => self.publication.learn(&received.topic, b""),
-            _ => self.publication.learn(&received.topic, &received.text),
+            _ if !received.is_retained => self.reconciler.record_retained(&received.topic, b""),
+            _ => self.reconciler.record_retained(&received.topic, &received.payload),
         };
-        session.read(&filters, hear).await?;
+        session.read_retained(&filters, on_message).await?;
         // The broker would send back every message of this board.
         session.unsubscribe(&filters).await?;
-        later.iter().try_for_each(|received| self.hear(claim, received).map(drop))
+        deferred.iter().try_for_each(|received| self.handle_message(claim, received).map(drop))
     }
 
-    /// Corrects the retained messages. `is_certain` means that this server has applied all of the cluster's changes.
-    async fn correct(&mut self, session: &mut Session, is_certain: bool) -> Result<(), String> {
-        let house = self.view.look().await.map_err(|error| error.to_string())?;
-        self.follower.take();
-        let messages = self.publication.correct(&house, is_certain);
+    /// Corrects the retained messages. `is_complete` means that this server has applied all of the cluster's changes.
+    async fn reconcile(&mut self, session: &mut BrokerSession, is_complete: bool) -> Result<(), String> {
+        let registry = self.view.read_stale().await.map_err(|error| error.to_string())?;
+        self.subscription.take_changes();
+        let messages = self.reconciler.reconcile(&registry, is_complete);
         session.publish(&messages).await
     }
 
     /// Publishes changes and executes commands, until the retained messages must be read again.
-    async fn publish(
+    async fn publish_changes(
         &mut self,
-        session: &mut Session,
-        claim: &Claim,
-        is_certain: bool,
+        session: &mut BrokerSession,
+        claim: &PrefixClaim,
+        is_complete: bool,
     ) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
-        let mut majority =
-            pin!(async { if is_certain { pending().await } else { majority(&cluster).await } });
+        let mut majority = pin!(async { if is_complete { pending().await } else { quorum(&cluster).await } });
         loop {
-            let changed = async { Ok(Event::Changed(self.follower.changed().await)) };
-            let input = async { session.input().await.map(Event::Input) };
-            let majority = returning(majority.as_mut(), Ok(Event::Majority));
+            let changed = async { Ok(PublisherEvent::Changed(self.subscription.changed().await)) };
+            let input = async { session.next_input().await.map(PublisherEvent::Input) };
+            let majority = returning(majority.as_mut(), Ok(PublisherEvent::Quorum));
             match or(input, or(changed, majority)).await? {
-                Event::Changed(changed) => {
-                    let house = self.follower.house();
-                    let messages = house.map(|house| self.publication.update(&house, &changed));
+                PublisherEvent::Changed(changed) => {
+                    let registry = self.subscription.registry();
+                    let messages = registry.map(|registry| self.reconciler.update(&registry, &changed));
                     session.publish(&messages.unwrap_or_default()).await?;
                 }
-                Event::Input(input) => {
-                    session.take(input).await?;
-                    let mut next = Next::Nothing;
+                PublisherEvent::Input(input) => {
+                    session.handle_input(input).await?;
+                    let mut next = FollowUp::Nothing;
                     for received in session.received() {
-                        next = next.max(self.hear(claim, &received)?);
+                        next = next.max(self.handle_message(claim, &received)?);
                     }
                     match next {
-                        Next::Nothing => {}
-                        Next::Correct => self.correct(session, is_certain).await?,
-                        Next::ReadAgain => {
-                            return session.publish(&[online(self.publication.topics())]).await;
+                        FollowUp::Nothing => {}
+                        FollowUp::Reconcile => self.reconcile(session, is_complete).await?,
+                        FollowUp::ReadAgain => {
+                            return session.publish(&[online(self.reconciler.topics())]).await;
                         }
                     }
                 }
-                Event::Majority => return Ok(()),
+                PublisherEvent::Quorum => return Ok(()),
             }
         }
     }
 
-    fn hear(&mut self, claim: &Claim, received: &Received) -> Result<Next, String> {
-        let Received { topic, text, is_retained, not_before } = received;
-        let topics = self.publication.topics();
-        if *topic == topics.cluster() && claim.is_foreign(text) {
+    fn handle_message(
+        &mut self,
+        claim: &PrefixClaim,
+        received: &IncomingMessage,
+    ) -> Result<FollowUp, String> {
+        let IncomingMessage { topic, payload, is_retained, not_before } = received;
+        let topics = self.reconciler.topics();
+        if *topic == topics.owner() && claim.is_other_owner(payload) {
             return Err(format!("another cluster has begun to publish below {}/", claim.prefix));
         }
-        let is_publisher_lost = *topic == topics.bridge() && text == OFFLINE.as_bytes();
-        let has_home_assistant_started = topic == BIRTH && text == ONLINE.as_bytes();
-        let is_of_devices = *topic != topics.bridge() && *topic != topics.cluster() && topic != BIRTH;
-        Ok(match topics.read(topic) {
-            Some(Topic::Device(device, Part::Set)) => {
+        let is_publisher_lost = *topic == topics.bridge() && payload == OFFLINE.as_bytes();
+        let has_home_assistant_started = topic == BIRTH_TOPIC && payload == ONLINE.as_bytes();
+        let is_device_topic = *topic != topics.bridge() && *topic != topics.owner() && topic != BIRTH_TOPIC;
+        Ok(match topics.parse(topic) {
+            Some(Topic::Device(device, TopicPart::Set)) => {
                 // Ignore a retained command, because it may be arbitrarily old.
                 if !is_retained {
-                    self.command(device, text, not_before.elapsed());
+                    self.spawn_command(device, payload, not_before.elapsed());
                 }
-                Next::Nothing
+                FollowUp::Nothing
             }
-            _ if !is_retained && (is_publisher_lost || has_home_assistant_started) => Next::ReadAgain,
-            _ if *is_retained && is_of_devices => {
-                self.publication.learn(topic, text);
-                Next::Correct
+            _ if !is_retained && (is_publisher_lost || has_home_assistant_started) => FollowUp::ReadAgain,
+            _ if *is_retained && is_device_topic => {
+                self.reconciler.record_retained(topic, payload);
+                FollowUp::Reconcile
             }
-            _ => Next::Nothing,
+            _ => FollowUp::Nothing,
         })
     }
 
-    fn command(&mut self, device: DeviceName, text: &[u8], age_max: Duration) {
+    fn spawn_command(&mut self, device: DeviceName, text: &[u8], age_max: Duration) {
         match Action::parse(&String::from_utf8_lossy(text)) {
             Ok(_) if age_max > COMMAND_AGE_MAX => {
                 log::warn!(
@@ -251,24 +268,24 @@ impl Publisher {
                     age_max.as_secs()
                 );
             }
-            Ok(action) => self.commands.begin(device, action),
+            Ok(action) => self.commands.spawn(device, action),
             Err(error) => log::warn!("a command by MQTT for {device} is ignored: {error}"),
         }
     }
 }
 
 /// Brokers need not accept more than 23 characters.
-fn client_id(mark: &str) -> String {
-    format!("solder-{mark}")
+fn client_id(id: &str) -> String {
+    format!("solder-{id}")
 }
 
 fn online(topics: &Topics) -> Message {
-    Message { topic: topics.bridge(), text: ONLINE.to_owned() }
+    Message { topic: topics.bridge(), payload: ONLINE.to_owned() }
 }
 
 /// Waits until this server has a quorum and has applied all of the cluster's changes.
-async fn majority(cluster: &Cluster) {
+async fn quorum(cluster: &Cluster) {
     while !cluster.is_current() || cluster.read_barrier().await.is_err() {
-        Timer::after(RETRY).await;
+        Timer::after(RETRY_INTERVAL).await;
     }
 }

@@ -1,29 +1,19 @@
 //! One connection to a broker. It uses MQTT 3.1.1, which all brokers support.
 
-use std::{
-    collections::VecDeque,
-    net::TcpStream,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{collections::VecDeque, net::TcpStream};
 
 use async_io::Async;
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, future::or};
-use mqtt_protocol_core::mqtt::{
-    Connection, Version,
-    common::Cursor,
-    connection::{ConnectionOptions, Event, TimerKind},
-    packet::{GenericPacketTrait as _, Packet, Qos, SubEntry, SubOpts, v3_1_1},
-    result_code::{ConnectReturnCode, SubackReturnCode},
-    role::Client,
-};
-use solder_base::signal::{moment, returning, within};
+use mqtt_protocol_core::mqtt::connection::{ConnectionOptions, Event, TimerKind};
+use mqtt_protocol_core::mqtt::packet::{GenericPacketTrait as _, Packet, Qos, SubEntry, SubOpts, v3_1_1};
+use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, SubackReturnCode};
+use mqtt_protocol_core::mqtt::{Connection, Version, common::Cursor, role::Client};
+use solder_base::signal::{returning, sleep_until, within};
 
-use super::{
-    Broker,
-    discovery::CONFIGS,
-    publication::{Message, OFFLINE},
-    wire::{self, Wire},
-};
+use super::reconciler::{Message, OFFLINE};
+use super::transport::{self, Transport};
+use super::{Broker, discovery::CONFIG_FILTER};
 
 /// The keep-alive interval. A broker that is silent for one and a half intervals is considered down.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -38,26 +28,26 @@ pub(super) const LOGIN_REFUSED: &str = "the broker refuses the user and password
 const MESSAGE_BYTES_MAX: u32 = 2 << 20;
 
 /// If no retained message arrives for this long, the broker is assumed to have sent them all.
-const QUIET: Duration = Duration::from_millis(300);
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// The time limit for reading retained messages. Messages that arrive later are still processed.
-const READ: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Session {
-    stream: Wire,
+pub(super) struct BrokerSession {
+    stream: Transport,
     connection: Connection<Client>,
     /// When to send the next ping.
-    ping: Option<Instant>,
+    ping_at: Option<Instant>,
     /// When the response to a ping is overdue.
-    pong: Option<Instant>,
+    pong_deadline: Option<Instant>,
     is_accepted: bool,
     /// When each unanswered ping was sent.
-    pings: VecDeque<Instant>,
+    pings_in_flight: VecDeque<Instant>,
     /// When the last answered ping was sent.
-    confirmed: Instant,
+    last_acked_ping: Instant,
     responder: Option<Responder>,
     /// The received messages that the caller has not taken yet.
-    received: Vec<Received>,
+    received: Vec<IncomingMessage>,
 }
 
 /// Answers the messages on one topic, whatever else the session is doing.
@@ -67,23 +57,23 @@ pub(super) struct Responder {
 }
 
 /// The next event on the connection.
-pub(super) enum Input {
+pub(super) enum SessionInput {
     /// Received bytes. Empty if the broker has closed the connection.
     Bytes(Vec<u8>),
-    Due(TimerKind),
+    Timer(TimerKind),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Received {
+pub(super) struct IncomingMessage {
     pub(super) topic: String,
-    pub(super) text: Vec<u8>,
+    pub(super) payload: Vec<u8>,
     /// The broker sent this from its retained messages. Otherwise the message was just published.
     pub(super) is_retained: bool,
     /// The broker sent the message after this time.
     pub(super) not_before: Instant,
 }
 
-impl Session {
+impl BrokerSession {
     /// Connects and logs in. The broker publishes `offline` to the topic `will` if the connection is lost. The error is
     /// `LOGIN_REFUSED` or another message for the user.
     pub(super) async fn open(
@@ -91,47 +81,48 @@ impl Session {
         login: Option<&(String, String)>,
         client: &str,
         will: Option<&str>,
-    ) -> Result<Session, String> {
+    ) -> Result<BrokerSession, String> {
         let stream = connect(broker).await?;
-        stream.get_ref().set_nodelay(true).map_err(told)?;
-        let stream = wire::secure(stream, broker).await?;
+        stream.get_ref().set_nodelay(true).map_err(describe)?;
+        let stream = transport::maybe_tls(stream, broker).await?;
         let options = ConnectionOptions::new().maximum_packet_size_recv(MESSAGE_BYTES_MAX);
         let mut connection = Connection::<Client>::with_options(Version::V3_1_1, options);
         connection.set_auto_pub_response(true);
         connection.set_pingresp_recv_timeout(KEEP_ALIVE.as_millis() as u64 / 2);
-        let mut session = Session {
+        let mut session = BrokerSession {
             stream,
             connection,
-            ping: None,
-            pong: None,
+            ping_at: None,
+            pong_deadline: None,
             is_accepted: false,
-            pings: VecDeque::new(),
-            confirmed: Instant::now(),
+            pings_in_flight: VecDeque::new(),
+            last_acked_ping: Instant::now(),
             responder: None,
             received: Vec::new(),
         };
         let mut connect = v3_1_1::Connect::builder()
             .client_id(client)
-            .map_err(told)?
+            .map_err(describe)?
             .clean_session(true)
             .keep_alive(KEEP_ALIVE.as_secs() as u16);
         if let Some(will) = will {
-            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, true).map_err(told)?;
+            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, true).map_err(describe)?;
         }
         if let Some((user, password)) = login {
-            connect = connect.user_name(&**user).map_err(told)?.password(&**password).map_err(told)?;
+            connect =
+                connect.user_name(&**user).map_err(describe)?.password(&**password).map_err(describe)?;
         }
-        let events = session.connection.checked_send(connect.build().map_err(told)?);
-        session.follow(events).await?;
+        let events = session.connection.checked_send(connect.build().map_err(describe)?);
+        session.handle_events(events).await?;
         while !session.is_accepted {
-            let input = session.input().await?;
-            session.take(input).await?;
+            let input = session.next_input().await?;
+            session.handle_input(input).await?;
         }
         Ok(session)
     }
 
     /// Makes this the session of the publisher.
-    pub(super) async fn respond(&mut self, responder: Responder) -> Result<(), String> {
+    pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), String> {
         self.subscribe(std::slice::from_ref(&responder.topic)).await?;
         self.responder = Some(responder);
         Ok(())
@@ -140,54 +131,57 @@ impl Session {
     /// Ends the session without its last will.
     pub(super) async fn close(mut self) -> Result<(), String> {
         let events = self.connection.checked_send(v3_1_1::Disconnect::new());
-        self.follow(events.into_iter().filter(|event| !matches!(event, Event::RequestClose)).collect()).await
+        self.handle_events(events.into_iter().filter(|event| !matches!(event, Event::RequestClose)).collect())
+            .await
     }
 
     pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), String> {
-        let id = self.connection.acquire_packet_id().map_err(told)?;
+        let id = self.connection.acquire_packet_id().map_err(describe)?;
         // At a higher QoS, brokers delay messages until earlier ones are acknowledged, so a ping could overtake them.
-        let entry =
-            |topic: &String| SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce)).map_err(told);
+        let entry = |topic: &String| {
+            SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce)).map_err(describe)
+        };
         let entries = filters.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
-        let subscribe = v3_1_1::Subscribe::builder().packet_id(id).entries(entries).build().map_err(told)?;
+        let subscribe =
+            v3_1_1::Subscribe::builder().packet_id(id).entries(entries).build().map_err(describe)?;
         let events = self.connection.checked_send(subscribe);
-        self.follow(events).await
+        self.handle_events(events).await
     }
 
     pub(super) async fn unsubscribe(&mut self, filters: &[String]) -> Result<(), String> {
-        let id = self.connection.acquire_packet_id().map_err(told)?;
+        let id = self.connection.acquire_packet_id().map_err(describe)?;
         let entries = filters.iter().map(|filter| &**filter);
-        let unsubscribe = v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries).map_err(told)?;
-        let events = self.connection.checked_send(unsubscribe.build().map_err(told)?);
-        self.follow(events).await
+        let unsubscribe = v3_1_1::Unsubscribe::builder().packet_id(id).entries(entries).map_err(describe)?;
+        let events = self.connection.checked_send(unsubscribe.build().map_err(describe)?);
+        self.handle_events(events).await
     }
 
-    /// Subscribes to the filters, and passes messages to `hear` until all retained messages have arrived.
+    /// Subscribes to the filters, and passes messages to `on_message` until all retained messages have arrived.
     ///
     /// MQTT 3.1.1 does not mark the end of the retained messages. Most brokers respond in order, so the response to a
     /// ping follows those messages. Some brokers send retained messages from a separate task, so this also waits for a
     /// quiet period.
-    pub(super) async fn read(
+    pub(super) async fn read_retained(
         &mut self,
         filters: &[String],
-        mut hear: impl FnMut(Received),
+        mut on_message: impl FnMut(IncomingMessage),
     ) -> Result<(), String> {
-        let end = Instant::now() + READ;
+        let deadline = Instant::now() + READ_TIMEOUT;
         // Subscribe to one filter at a time, because brokers drop messages if too many are queued for one client.
         for filter in filters {
             self.subscribe(std::slice::from_ref(filter)).await?;
-            self.answer(end, &mut hear).await?;
+            self.ping_round_trip(deadline, &mut on_message).await?;
         }
-        while Instant::now() < end {
-            let quiet = Instant::now() + QUIET;
+        while Instant::now() < deadline {
+            let quiet = Instant::now() + QUIET_PERIOD;
             let mut is_quiet = true;
-            while self.wait(quiet).await? {
+            while self.step(quiet).await? {
                 for received in self.received() {
                     is_quiet &= !received.is_retained;
-                    hear(received);
+                    on_message(received);
                 }
             }
-            is_quiet &= !self.answer(end, &mut hear).await?;
+            is_quiet &= !self.ping_round_trip(deadline, &mut on_message).await?;
             if is_quiet {
                 break;
             }
@@ -196,40 +190,44 @@ impl Session {
     }
 
     /// Sends a ping and waits for the response. Returns true if retained messages arrived first.
-    async fn answer(&mut self, end: Instant, hear: &mut impl FnMut(Received)) -> Result<bool, String> {
+    async fn ping_round_trip(
+        &mut self,
+        deadline: Instant,
+        on_message: &mut impl FnMut(IncomingMessage),
+    ) -> Result<bool, String> {
         let mut has_more = false;
         let events = self.connection.checked_send(v3_1_1::Pingreq::new());
-        self.follow(events).await?;
+        self.handle_events(events).await?;
         loop {
             for received in self.received() {
                 has_more |= received.is_retained;
-                hear(received);
+                on_message(received);
             }
-            if self.pings.is_empty() || !self.wait(end).await? {
+            if self.pings_in_flight.is_empty() || !self.step(deadline).await? {
                 return Ok(has_more);
             }
         }
     }
 
-    /// Passes all messages to `hear` until `end`.
-    pub(super) async fn hear_until(
+    /// Passes all messages to `on_message` until `deadline`.
+    pub(super) async fn receive_until(
         &mut self,
-        end: Instant,
-        mut hear: impl FnMut(Received),
+        deadline: Instant,
+        mut on_message: impl FnMut(IncomingMessage),
     ) -> Result<(), String> {
-        while self.wait(end).await? {
-            self.received().into_iter().for_each(&mut hear);
+        while self.step(deadline).await? {
+            self.received().into_iter().for_each(&mut on_message);
         }
         Ok(())
     }
 
     /// Waits for a message that `select` accepts, and drops all others. Returns `None` on timeout.
-    pub(super) async fn find<T>(
+    pub(super) async fn wait_for<T>(
         &mut self,
-        end: Instant,
-        select: impl Fn(Received) -> Option<T>,
+        deadline: Instant,
+        select: impl Fn(IncomingMessage) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        while self.wait(end).await? {
+        while self.step(deadline).await? {
             if let Some(found) = self.received().into_iter().find_map(&select) {
                 return Ok(Some(found));
             }
@@ -238,15 +236,15 @@ impl Session {
     }
 
     /// Waits for one event and processes it. Returns false on timeout.
-    async fn wait(&mut self, end: Instant) -> Result<bool, String> {
-        let late = returning(moment(Some(end)), Ok(None));
-        match or(async { self.input().await.map(Some) }, late).await? {
-            Some(input) => self.take(input).await.map(|()| true),
+    async fn step(&mut self, deadline: Instant) -> Result<bool, String> {
+        let timeout = returning(sleep_until(Some(deadline)), Ok(None));
+        match or(async { self.next_input().await.map(Some) }, timeout).await? {
+            Some(input) => self.handle_input(input).await.map(|()| true),
             None => Ok(false),
         }
     }
 
-    pub(super) fn received(&mut self) -> Vec<Received> {
+    pub(super) fn received(&mut self) -> Vec<IncomingMessage> {
         std::mem::take(&mut self.received)
     }
 
@@ -258,49 +256,52 @@ impl Session {
     }
 
     pub(super) async fn send(&mut self, message: &Message, is_retained: bool) -> Result<(), String> {
-        let publish = v3_1_1::Publish::builder().topic_name(&*message.topic).map_err(told)?;
-        let publish = publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.text.as_bytes());
-        let events = self.connection.checked_send(publish.build().map_err(told)?);
-        self.follow(events).await
+        let publish = v3_1_1::Publish::builder().topic_name(&*message.topic).map_err(describe)?;
+        let publish = publish.qos(Qos::AtMostOnce).retain(is_retained).payload(message.payload.as_bytes());
+        let events = self.connection.checked_send(publish.build().map_err(describe)?);
+        self.handle_events(events).await
     }
 
     /// Waits for the next event without processing it. Cancel-safe.
-    pub(super) async fn input(&mut self) -> Result<Input, String> {
-        let probe =
-            (self.responder.is_some() && self.pings.is_empty()).then(|| self.confirmed + PROBE_INTERVAL);
-        let timers = [(probe.or(self.ping), TimerKind::PingreqSend), (self.pong, TimerKind::PingrespRecv)];
+    pub(super) async fn next_input(&mut self) -> Result<SessionInput, String> {
+        let probe = (self.responder.is_some() && self.pings_in_flight.is_empty())
+            .then(|| self.last_acked_ping + PROBE_INTERVAL);
+        let timers =
+            [(probe.or(self.ping_at), TimerKind::PingreqSend), (self.pong_deadline, TimerKind::PingrespRecv)];
         let next = timers.into_iter().filter_map(|(at, kind)| Some((at?, kind))).min_by_key(|(at, _)| *at);
         let mut buffer = [0; 4096];
         let read = async {
             let bytes = self.stream.read(&mut buffer).await?;
-            Ok(Input::Bytes(buffer[..bytes].to_vec()))
+            Ok(SessionInput::Bytes(buffer[..bytes].to_vec()))
         };
         let due = async {
             let Some((at, kind)) = next else { return std::future::pending().await };
-            moment(Some(at)).await;
-            Ok(Input::Due(kind))
+            sleep_until(Some(at)).await;
+            Ok(SessionInput::Timer(kind))
         };
-        or(read, due).await.map_err(|error| wire::told(&error))
+        or(read, due).await.map_err(|error| transport::describe_error(&error))
     }
 
-    pub(super) async fn take(&mut self, input: Input) -> Result<(), String> {
+    pub(super) async fn handle_input(&mut self, input: SessionInput) -> Result<(), String> {
         match input {
-            Input::Bytes(bytes) if bytes.is_empty() => Err("the broker has closed the connection".to_owned()),
-            Input::Bytes(bytes) => self.parse(&bytes).await,
-            Input::Due(kind) => {
+            SessionInput::Bytes(bytes) if bytes.is_empty() => {
+                Err("the broker has closed the connection".to_owned())
+            }
+            SessionInput::Bytes(bytes) => self.handle_bytes(&bytes).await,
+            SessionInput::Timer(kind) => {
                 self.set_timer(kind, None);
                 let events = self.connection.notify_timer_fired(kind);
-                self.follow(events).await
+                self.handle_events(events).await
             }
         }
     }
 
     /// Passes received bytes to the protocol library, and answers queries for the responder.
-    async fn parse(&mut self, bytes: &[u8]) -> Result<(), String> {
+    async fn handle_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
         let mut cursor = Cursor::new(bytes);
         while (cursor.position() as usize) < bytes.len() {
             let events = self.connection.recv(&mut cursor);
-            self.follow(events).await?;
+            self.handle_events(events).await?;
         }
         let Some(responder) = &self.responder else { return Ok(()) };
         let count = self.received.len();
@@ -318,18 +319,19 @@ impl Session {
         };
         // A blocked write also blocks pings, so it needs its own timeout.
         let written = within(KEEP_ALIVE, written).await.ok_or("the broker has taken no message for 30 s")?;
-        written.map_err(|error| wire::told(&error))
+        written.map_err(|error| transport::describe_error(&error))
     }
 
     /// Executes the events that the protocol library has returned.
-    async fn follow(&mut self, events: Vec<Event>) -> Result<(), String> {
+    async fn handle_events(&mut self, events: Vec<Event>) -> Result<(), String> {
         for event in events {
             match event {
                 Event::RequestSendPacket { packet, .. } => {
-                    self.pings.extend(matches!(packet, Packet::V3_1_1Pingreq(_)).then(Instant::now));
+                    self.pings_in_flight
+                        .extend(matches!(packet, Packet::V3_1_1Pingreq(_)).then(Instant::now));
                     self.write(&packet.to_continuous_buffer()).await?;
                 }
-                Event::NotifyPacketReceived(packet) => self.hear(&packet)?,
+                Event::NotifyPacketReceived(packet) => self.handle_packet(&packet)?,
                 Event::RequestTimerReset { kind, duration_ms } => {
                     self.set_timer(kind, Some(Instant::now() + Duration::from_millis(duration_ms)));
                 }
@@ -346,33 +348,35 @@ impl Session {
 
     fn set_timer(&mut self, kind: TimerKind, at: Option<Instant>) {
         match kind {
-            TimerKind::PingreqSend => self.ping = at,
-            TimerKind::PingrespRecv => self.pong = at,
+            TimerKind::PingreqSend => self.ping_at = at,
+            TimerKind::PingrespRecv => self.pong_deadline = at,
             TimerKind::PingreqRecv => {}
         }
     }
 
-    fn hear(&mut self, packet: &Packet) -> Result<(), String> {
+    fn handle_packet(&mut self, packet: &Packet) -> Result<(), String> {
         match packet {
-            Packet::V3_1_1Connack(answer) => match answer.return_code() {
+            Packet::V3_1_1Connack(ack) => match ack.return_code() {
                 code if code.is_success() => self.is_accepted = true,
                 ConnectReturnCode::BadUserNameOrPassword | ConnectReturnCode::NotAuthorized => {
                     return Err(LOGIN_REFUSED.to_owned());
                 }
                 code => return Err(format!("the broker refuses this board: {code:?}")),
             },
-            Packet::V3_1_1Suback(answer) if answer.return_codes().contains(&SubackReturnCode::Failure) => {
+            Packet::V3_1_1Suback(ack) if ack.return_codes().contains(&SubackReturnCode::Failure) => {
                 log::warn!(
                     "the broker does not let the user in `mqtt` read all topics of Solder: commands may be lost, and devices that were \
-                     removed stay there. Allow solder/# and {CONFIGS}"
+                     removed stay there. Allow solder/# and {CONFIG_FILTER}"
                 );
             }
-            Packet::V3_1_1Pingresp(_) => self.confirmed = self.pings.pop_front().unwrap_or(self.confirmed),
-            Packet::V3_1_1Publish(publish) => self.received.push(Received {
+            Packet::V3_1_1Pingresp(_) => {
+                self.last_acked_ping = self.pings_in_flight.pop_front().unwrap_or(self.last_acked_ping)
+            }
+            Packet::V3_1_1Publish(publish) => self.received.push(IncomingMessage {
                 topic: publish.topic_name().to_owned(),
-                text: publish.payload().as_slice().to_vec(),
+                payload: publish.payload().as_slice().to_vec(),
                 is_retained: publish.retain(),
-                not_before: self.confirmed,
+                not_before: self.last_acked_ping,
             }),
             _ => {}
         }
@@ -384,7 +388,7 @@ async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
     let (host, port) = (broker.host.clone(), broker.port);
     let resolved = smol::unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
     let mut last = format!("there is no address for {}", broker.host);
-    for address in resolved.map_err(told)? {
+    for address in resolved.map_err(describe)? {
         match Async::<TcpStream>::connect(address).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error.to_string(),
@@ -393,6 +397,6 @@ async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
     Err(last)
 }
 
-fn told(error: impl ToString) -> String {
+fn describe(error: impl ToString) -> String {
     error.to_string()
 }

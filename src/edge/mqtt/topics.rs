@@ -28,7 +28,7 @@ pub(super) struct Topics {
 
 /// One of a device's topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
+pub(super) enum TopicPart {
     State,
     Level,
     Availability,
@@ -36,18 +36,18 @@ pub(super) enum Part {
     Set,
 }
 
-const PARTS: [(Part, &str); 4] = [
-    (Part::Level, "level"),
-    (Part::Availability, AVAILABILITY),
-    (Part::Attributes, "attributes"),
-    (Part::Set, "set"),
+const PARTS: [(TopicPart, &str); 4] = [
+    (TopicPart::Level, "level"),
+    (TopicPart::Availability, AVAILABILITY),
+    (TopicPart::Attributes, "attributes"),
+    (TopicPart::Set, "set"),
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     /// The availability topic of a board.
     Board(String),
-    Device(DeviceName, Part),
+    Device(DeviceName, TopicPart),
 }
 
 impl Topics {
@@ -63,7 +63,7 @@ impl Topics {
         format!("{}/bridge", self.prefix)
     }
 
-    pub(super) fn cluster(&self) -> String {
+    pub(super) fn owner(&self) -> String {
         format!("{}/cluster", self.prefix)
     }
 
@@ -75,15 +75,16 @@ impl Topics {
         format!("{}/publisher-reply", self.prefix)
     }
 
-    pub(super) fn commands(&self) -> String {
+    pub(super) fn command_filter(&self) -> String {
         format!("{}/+/+/set", self.prefix)
     }
 
     /// Returns filters that together match all retained topics of boards and devices, but no command topic.
-    pub(super) fn retained(&self) -> [String; 4] {
+    pub(super) fn retained_filters(&self) -> [String; 4] {
         let prefix = &self.prefix;
-        let of_devices = [Part::Level, Part::Availability, Part::Attributes].map(Part::name);
-        let [level, availability, attributes] = of_devices.map(|part| format!("{prefix}/+/+/{part}"));
+        let device_parts =
+            [TopicPart::Level, TopicPart::Availability, TopicPart::Attributes].map(TopicPart::name);
+        let [level, availability, attributes] = device_parts.map(|part| format!("{prefix}/+/+/{part}"));
         [format!("{prefix}/+/+"), level, availability, attributes]
     }
 
@@ -91,18 +92,18 @@ impl Topics {
         format!("{}/{}/{AVAILABILITY}", self.prefix, escape(board))
     }
 
-    pub(super) fn device(&self, device: &DeviceName, part: Part) -> String {
+    pub(super) fn device(&self, device: &DeviceName, part: TopicPart) -> String {
         let name = match escape(&device.name) {
             // Escape this name, because the topic would collide with the board's availability.
             name if name == AVAILABILITY => name.replacen('a', ",61", 1),
             name => name,
         };
         let topic = format!("{}/{}/{name}", self.prefix, escape(&device.board));
-        if part == Part::State { topic } else { format!("{topic}/{}", part.name()) }
+        if part == TopicPart::State { topic } else { format!("{topic}/{}", part.name()) }
     }
 
     /// Parses a topic. Returns `None` unless it belongs to a board or device of this cluster.
-    pub(super) fn read(&self, topic: &str) -> Option<Topic> {
+    pub(super) fn parse(&self, topic: &str) -> Option<Topic> {
         let mut levels = topic.strip_prefix(&self.prefix)?.strip_prefix('/')?.split('/');
         let (board, name, part) = (unescape(levels.next()?)?, levels.next()?, levels.next());
         if board.is_empty() || name.is_empty() || levels.next().is_some() {
@@ -110,14 +111,14 @@ impl Topics {
         }
         let part = match part {
             None if name == AVAILABILITY => return Some(Topic::Board(board)),
-            None => Part::State,
+            None => TopicPart::State,
             Some(part) => PARTS.iter().find(|(_, name)| *name == part)?.0,
         };
         Some(Topic::Device(DeviceName { board, name: unescape(name)? }, part))
     }
 }
 
-impl Part {
+impl TopicPart {
     fn name(self) -> &'static str {
         PARTS.iter().find(|(part, _)| *part == self).map_or("", |(_, name)| name)
     }
@@ -130,7 +131,7 @@ fn is_escape(text: &[u8]) -> bool {
 
 /// Tells whether a character must be escaped. Brokers may reject control characters and Unicode noncharacters (MQTT
 /// 3.1.1, 1.5.3).
-fn is_refused(char: char) -> bool {
+fn must_escape(char: char) -> bool {
     let code = u32::from(char);
     "+#/".contains(char)
         || char.is_control()
@@ -140,8 +141,8 @@ fn is_refused(char: char) -> bool {
 
 fn escape(name: &str) -> String {
     let mut level = String::with_capacity(name.len());
-    for (at, char) in name.char_indices() {
-        if is_refused(char) || is_escape(&name.as_bytes()[at..]) {
+    for (index, char) in name.char_indices() {
+        if must_escape(char) || is_escape(&name.as_bytes()[index..]) {
             for byte in char.encode_utf8(&mut [0; 4]).bytes() {
                 let _ = write!(level, ",{byte:02X}");
             }
@@ -188,17 +189,23 @@ mod tests {
             ("set", "set"),
         ] {
             let device = DeviceName::new("kitchen", name);
-            assert_eq!(topics.device(&device, Part::State), format!("solder/kitchen/{level}"));
-            for part in [Part::State, Part::Level, Part::Availability, Part::Attributes, Part::Set] {
+            assert_eq!(topics.device(&device, TopicPart::State), format!("solder/kitchen/{level}"));
+            for part in [
+                TopicPart::State,
+                TopicPart::Level,
+                TopicPart::Availability,
+                TopicPart::Attributes,
+                TopicPart::Set,
+            ] {
                 let topic = topics.device(&device, part);
                 assert!(!topic.contains(['+', '#']), "{topic}");
-                assert_eq!(topics.read(&topic), Some(Topic::Device(device.clone(), part)), "{topic}");
+                assert_eq!(topics.parse(&topic), Some(Topic::Device(device.clone(), part)), "{topic}");
                 assert!(seen.insert(topic));
             }
         }
         let board = topics.board("a#b");
         assert!(seen.insert(board.clone()));
-        assert_eq!(topics.read(&board), Some(Topic::Board("a#b".into())));
+        assert_eq!(topics.parse(&board), Some(Topic::Board("a#b".into())));
     }
 
     #[test]
@@ -212,7 +219,7 @@ mod tests {
             "solder/a/b/set/x",
             "solder//b",
         ] {
-            assert_eq!(topics.read(topic), None, "{topic}");
+            assert_eq!(topics.parse(topic), None, "{topic}");
         }
     }
 }

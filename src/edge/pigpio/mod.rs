@@ -18,28 +18,26 @@ mod pins;
 mod protocol;
 mod session;
 
-use std::{
-    net::{IpAddr, SocketAddr, TcpListener},
-    rc::Rc,
-};
+use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::rc::Rc;
 
 use async_io::Async;
 use smol::LocalExecutor;
 
-pub use self::pins::{Elsewhere, Pins};
-use self::session::Server;
+pub use self::pins::{PinBackend, RemoteBoard};
+use self::session::PigpioServer;
 
 /// The maximum number of concurrent connections. Each client program opens two or three.
 const CONNECTIONS_MAX: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct PigpioSettings {
     /// The addresses to listen on, each with the board whose lines it serves. `None` means this board.
     pub listen: Vec<(SocketAddr, Option<String>)>,
     /// Other machines that may connect.
     pub allow: Vec<IpAddr>,
     /// A connection's first write to a line cannot switch it off, because some programs write zeros when they start.
-    pub keeps_first: bool,
+    pub ignores_first_off: bool,
 }
 
 /// Binds the address. The error is a one-line message for the user.
@@ -50,21 +48,21 @@ pub fn bind(address: SocketAddr) -> Result<TcpListener, String> {
 /// Serves until it is dropped.
 pub async fn serve(
     listener: TcpListener,
-    pins: Pins,
-    settings: Settings,
+    pins: PinBackend,
+    settings: PigpioSettings,
     executor: Rc<LocalExecutor<'static>>,
 ) {
     let listener = match Async::new(listener) {
         Ok(listener) => listener,
         Err(error) => return log::error!("pigpio's protocol is not served any more: {error}"),
     };
-    let server = Rc::new(Server::new(pins, settings.keeps_first));
+    let server = Rc::new(PigpioServer::new(pins, settings.ignores_first_off));
     let _notifying = executor.spawn({
         let server = server.clone();
-        async move { server.notify().await }
+        async move { server.run_notifier().await }
     });
     // Each connection holds a clone, so the reference count is their number.
-    let guests = Rc::new(());
+    let connections = Rc::new(());
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -80,16 +78,16 @@ pub async fn serve(
             log::warn!("{ip} may not use --pigpio: --pigpio-allow {ip} lets it");
             continue;
         }
-        if Rc::strong_count(&guests) > CONNECTIONS_MAX {
+        if Rc::strong_count(&connections) > CONNECTIONS_MAX {
             log::warn!("--pigpio refuses {from}: it has {CONNECTIONS_MAX} clients already");
             continue;
         }
-        let (server, guest) = (server.clone(), guests.clone());
+        let (server, permit) = (server.clone(), connections.clone());
         let serving = async move {
             if let Err(error) = server.serve(stream).await {
                 log::debug!("the connection of {from} with --pigpio ended: {error}");
             }
-            drop(guest);
+            drop(permit);
         };
         executor.spawn(serving).detach();
     }

@@ -7,20 +7,18 @@
 //!
 //! pigpio.py also reads reports in a separate thread. A program that sets a pull resistor and then watches the line is
 //! faster than that thread, which would then mistake the pull for an edge. So if a call that sets up or reads a line
-//! changes a line that a client compares but does not watch yet, its response is delayed by `TAKING`.
+//! changes a line that a client compares but does not watch yet, its response is delayed by `CLIENT_SETTLE_TIME`.
 
-use std::{
-    cell::{OnceCell, RefCell},
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
-use solder_base::signal::{Signal, moment, returning};
+use solder_base::signal::{Signal, returning, sleep_until};
 
-use super::protocol::Report;
-use crate::devices::Levels;
+use super::protocol::Notification;
+use crate::devices::LevelMask;
 
 /// The maximum number of notification handles, matching pigpio's limit.
 const HANDLES_MAX: u32 = 256;
@@ -28,51 +26,51 @@ const HANDLES_MAX: u32 = 256;
 /// The maximum number of unread reports per client. The oldest are dropped first, which the sequence numbers reveal.
 const REPORTS_MAX: usize = 256;
 
-const ALIVE: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The time that a client is given to process a report.
-pub(super) const TAKING: Duration = Duration::from_millis(10);
+pub(super) const CLIENT_SETTLE_TIME: Duration = Duration::from_millis(10);
 
 pub(super) struct Notifier {
-    begun: Instant,
-    state: RefCell<State>,
+    started_at: Instant,
+    state: RefCell<NotifierState>,
     /// Wakes `run` when a watchdog is set.
-    poke: Signal,
+    reschedule: Signal,
     /// Changes that are not in `state` yet.
-    changes: OnceCell<Receiver<Levels>>,
+    changes: OnceCell<Receiver<LevelMask>>,
 }
 
 #[derive(Default)]
-struct State {
-    levels: Levels,
-    handles: BTreeMap<u32, Handle>,
+struct NotifierState {
+    levels: LevelMask,
+    handles: BTreeMap<u32, NotifyHandle>,
     watchdogs: BTreeMap<u32, Watchdog>,
     /// Counts the changes of lines that a client compares but does not watch yet.
     unwatched: u64,
 }
 
 /// A client's subscription to the lines in the bit mask `lines`.
-struct Handle {
-    lines: Levels,
+struct NotifyHandle {
+    lines: LevelMask,
     /// The client compares each report with the levels that it knew before.
     compares: bool,
     /// An unwatched line has changed, and the client has not received a report of that yet.
     is_behind: bool,
-    told: Instant,
-    reports: Sender<(u16, Report)>,
+    last_sent: Instant,
+    reports: Sender<(u16, Notification)>,
     sequence: u16,
 }
 
 struct Watchdog {
     timeout: Duration,
-    changed: Instant,
+    last_change: Instant,
 }
 
-impl Handle {
-    fn tell(&mut self, now: Instant, report: Report) {
+impl NotifyHandle {
+    fn send(&mut self, now: Instant, report: Notification) {
         // Dropped reports still use up a sequence number.
         self.sequence = self.sequence.wrapping_add(1);
-        self.told = now;
+        self.last_sent = now;
         // Clients ignore the levels in watchdog and keep-alive reports.
         self.is_behind &= report.flags != 0;
         let _ = self.reports.force_send((self.sequence, report));
@@ -81,26 +79,37 @@ impl Handle {
 
 impl Notifier {
     pub(super) fn new() -> Notifier {
-        let begun = Instant::now();
-        Notifier { begun, state: RefCell::default(), poke: Signal::new(), changes: OnceCell::new() }
+        let started_at = Instant::now();
+        Notifier {
+            started_at,
+            state: RefCell::default(),
+            reschedule: Signal::new(),
+            changes: OnceCell::new(),
+        }
     }
 
     /// Returns pigpio's tick: a microsecond counter that wraps around every 72 minutes.
     pub(super) fn tick(&self) -> u32 {
-        self.begun.elapsed().as_micros() as u32
+        self.started_at.elapsed().as_micros() as u32
     }
 
-    /// Opens a handle that watches no lines yet. `known` holds the levels that the client last read, if any. The client
+    /// Opens a handle that watches no lines yet. `last_read` holds the levels that the client last read, if any. The client
     /// compares reports with those levels. Returns `None` if all handles are in use.
-    pub(super) fn open(&self, known: Option<Levels>) -> Option<(u32, Receiver<(u16, Report)>)> {
+    pub(super) fn open(&self, last_read: Option<LevelMask>) -> Option<(u32, Receiver<(u16, Notification)>)> {
         let mut state = self.state.borrow_mut();
         let free = (0..HANDLES_MAX).find(|handle| !state.handles.contains_key(handle))?;
         let (reports, receiver) = bounded(REPORTS_MAX);
         let (now, levels) = (Instant::now(), state.levels);
-        let mut handle =
-            Handle { lines: 0, compares: known.is_some(), is_behind: false, told: now, reports, sequence: 0 };
-        if known.is_some_and(|known| known != levels) {
-            handle.tell(now, Report { flags: 0, tick: self.tick(), levels });
+        let mut handle = NotifyHandle {
+            lines: 0,
+            compares: last_read.is_some(),
+            is_behind: false,
+            last_sent: now,
+            reports,
+            sequence: 0,
+        };
+        if last_read.is_some_and(|last_read| last_read != levels) {
+            handle.send(now, Notification { flags: 0, tick: self.tick(), levels });
         }
         state.handles.insert(free, handle);
         Some((free, receiver))
@@ -111,102 +120,108 @@ impl Notifier {
     }
 
     /// Sets the lines that a handle watches. Returns false if there is no such handle.
-    pub(super) fn watch(&self, handle: u32, lines: Levels) -> bool {
+    pub(super) fn watch(&self, handle: u32, lines: LevelMask) -> bool {
         let mut state = self.state.borrow_mut();
         let found = state.handles.get_mut(&handle).map(|handle| {
             handle.lines = lines;
             handle.compares |= lines != 0;
         });
-        self.poke.raise();
+        self.reschedule.notify();
         found.is_some()
     }
 
     /// Sets the watchdog of a line. A timeout of zero removes it.
-    pub(super) fn guard(&self, line: u32, timeout: Duration) {
+    pub(super) fn set_watchdog(&self, line: u32, timeout: Duration) {
         let watchdogs = &mut self.state.borrow_mut().watchdogs;
         if timeout.is_zero() {
             watchdogs.remove(&line);
         } else {
-            watchdogs.insert(line, Watchdog { timeout, changed: Instant::now() });
+            watchdogs.insert(line, Watchdog { timeout, last_change: Instant::now() });
         }
-        self.poke.raise();
+        self.reschedule.notify();
     }
 
     /// Returns the number of changes of lines that a client compares but does not watch yet.
-    pub(super) fn unwatched(&self) -> u64 {
+    pub(super) fn unwatched_changes(&self) -> u64 {
         self.state.borrow().unwatched
     }
 
     /// Reports all changes that have happened already.
-    pub(super) fn catch_up(&self) {
+    pub(super) fn flush(&self) {
         while let Some(Ok(levels)) = self.changes.get().map(Receiver::try_recv) {
-            self.changed(levels);
+            self.apply_levels(levels);
         }
         let (now, tick) = (Instant::now(), self.tick());
-        let State { levels, handles, .. } = &mut *self.state.borrow_mut();
+        let NotifierState { levels, handles, .. } = &mut *self.state.borrow_mut();
         for handle in handles.values_mut().filter(|handle| handle.is_behind) {
-            handle.tell(now, Report { flags: 0, tick, levels: *levels });
+            handle.send(now, Notification { flags: 0, tick, levels: *levels });
         }
     }
 
-    pub(super) async fn run(&self, changes: Receiver<Levels>) {
+    pub(super) async fn run(&self, changes: Receiver<LevelMask>) {
         let changes = self.changes.get_or_init(|| changes);
         loop {
             let changed = async { Some(changes.recv().await) };
-            let due = returning(or(self.poke.raised(), moment(self.next())), None);
+            let due = returning(or(self.reschedule.notified(), sleep_until(self.next_deadline())), None);
             match or(changed, due).await {
                 Some(Ok(levels)) => {
-                    self.changed(levels);
-                    self.catch_up();
+                    self.apply_levels(levels);
+                    self.flush();
                 }
                 Some(Err(_)) => return,
-                None => self.look(),
+                None => self.send_due(),
             }
         }
     }
 
     /// Returns when the next watchdog or keep-alive report is due.
-    fn next(&self) -> Option<Instant> {
+    fn next_deadline(&self) -> Option<Instant> {
         let state = self.state.borrow();
         let watched = state.handles.values().filter(|handle| handle.lines != 0);
-        let alive = watched.map(|handle| handle.told + ALIVE);
-        alive.chain(state.watchdogs.values().map(|dog| dog.changed + dog.timeout)).min()
+        let alive = watched.map(|handle| handle.last_sent + KEEP_ALIVE_INTERVAL);
+        alive.chain(state.watchdogs.values().map(|watchdog| watchdog.last_change + watchdog.timeout)).min()
     }
 
-    fn changed(&self, levels: Levels) {
+    fn apply_levels(&self, levels: LevelMask) {
         let (now, tick) = (Instant::now(), self.tick());
-        let State { levels: current, handles, watchdogs, unwatched } = &mut *self.state.borrow_mut();
-        let moved = std::mem::replace(current, levels) ^ levels;
-        for (line, dog) in watchdogs {
-            if moved >> line & 1 == 1 {
-                dog.changed = now;
+        let NotifierState { levels: current, handles, watchdogs, unwatched } = &mut *self.state.borrow_mut();
+        let toggled = std::mem::replace(current, levels) ^ levels;
+        for (line, watchdog) in watchdogs {
+            if toggled >> line & 1 == 1 {
+                watchdog.last_change = now;
             }
         }
         for handle in handles.values_mut() {
-            if handle.compares && moved & !handle.lines != 0 {
+            if handle.compares && toggled & !handle.lines != 0 {
                 handle.is_behind = true;
                 *unwatched += 1;
             }
-            if moved & handle.lines != 0 {
-                handle.tell(now, Report { flags: 0, tick, levels });
+            if toggled & handle.lines != 0 {
+                handle.send(now, Notification { flags: 0, tick, levels });
             }
         }
     }
 
     /// Sends the watchdog and keep-alive reports that are due.
-    fn look(&self) {
+    fn send_due(&self) {
         let (now, tick) = (Instant::now(), self.tick());
-        let State { levels, handles, watchdogs, .. } = &mut *self.state.borrow_mut();
-        for (line, dog) in watchdogs {
-            if dog.changed + dog.timeout <= now {
-                dog.changed = now;
+        let NotifierState { levels, handles, watchdogs, .. } = &mut *self.state.borrow_mut();
+        for (line, watchdog) in watchdogs {
+            if watchdog.last_change + watchdog.timeout <= now {
+                watchdog.last_change = now;
                 for handle in handles.values_mut().filter(|handle| handle.lines >> line & 1 == 1) {
-                    handle.tell(now, Report { flags: Report::watchdog(*line), tick, levels: *levels });
+                    handle.send(
+                        now,
+                        Notification { flags: Notification::watchdog_flags(*line), tick, levels: *levels },
+                    );
                 }
             }
         }
-        for handle in handles.values_mut().filter(|handle| handle.lines != 0 && handle.told + ALIVE <= now) {
-            handle.tell(now, Report { flags: Report::ALIVE, tick, levels: *levels });
+        for handle in handles
+            .values_mut()
+            .filter(|handle| handle.lines != 0 && handle.last_sent + KEEP_ALIVE_INTERVAL <= now)
+        {
+            handle.send(now, Notification { flags: Notification::KEEP_ALIVE, tick, levels: *levels });
         }
     }
 }
@@ -215,7 +230,7 @@ impl Notifier {
 mod tests {
     use super::*;
 
-    fn levels(reports: &Receiver<(u16, Report)>) -> Vec<Levels> {
+    fn levels(reports: &Receiver<(u16, Notification)>) -> Vec<LevelMask> {
         std::iter::from_fn(|| reports.try_recv().ok()).map(|(_, report)| report.levels).collect()
     }
 
@@ -223,19 +238,19 @@ mod tests {
     #[test]
     fn a_client_that_compares_knows_the_level_before_the_first_edge() {
         let notifier = Notifier::new();
-        notifier.changed(0b001);
+        notifier.apply_levels(0b001);
         let (handle, reports) = notifier.open(Some(0b000)).expect("free");
         assert_eq!(levels(&reports), [0b001], "it has changed since the client has read it");
-        notifier.changed(0b101);
-        notifier.catch_up();
+        notifier.apply_levels(0b101);
+        notifier.flush();
         assert!(notifier.watch(handle, 0b100));
-        notifier.changed(0b001);
+        notifier.apply_levels(0b001);
         assert_eq!(levels(&reports), [0b101, 0b001]);
         // This also holds for a line that is watched later.
-        notifier.changed(0b011);
-        notifier.catch_up();
+        notifier.apply_levels(0b011);
+        notifier.flush();
         assert!(notifier.watch(handle, 0b110));
-        notifier.changed(0b001);
+        notifier.apply_levels(0b001);
         assert_eq!(levels(&reports), [0b011, 0b001]);
     }
 
@@ -244,14 +259,14 @@ mod tests {
     fn other_clients_hear_nothing_before_they_watch() {
         let notifier = Notifier::new();
         let (handle, reports) = notifier.open(None).expect("free");
-        notifier.changed(0b100);
-        notifier.catch_up();
+        notifier.apply_levels(0b100);
+        notifier.flush();
         assert_eq!(levels(&reports), [0; 0]);
         assert!(notifier.watch(handle, 0b100));
         // The other end of a cable changes first.
-        notifier.changed(0b110);
-        notifier.changed(0b010);
-        notifier.catch_up();
+        notifier.apply_levels(0b110);
+        notifier.apply_levels(0b010);
+        notifier.flush();
         assert_eq!(levels(&reports), [0b010]);
     }
 
@@ -259,8 +274,8 @@ mod tests {
     fn a_slow_client_gets_the_newest_levels() {
         let notifier = Notifier::new();
         let (handle, reports) = notifier.open(None).expect("free");
-        assert!(notifier.watch(handle, Levels::MAX));
-        (1..=REPORTS_MAX as Levels + 1).for_each(|levels| notifier.changed(levels));
-        assert_eq!(levels(&reports).last(), Some(&(REPORTS_MAX as Levels + 1)));
+        assert!(notifier.watch(handle, LevelMask::MAX));
+        (1..=REPORTS_MAX as LevelMask + 1).for_each(|levels| notifier.apply_levels(levels));
+        assert_eq!(levels(&reports).last(), Some(&(REPORTS_MAX as LevelMask + 1)));
     }
 }

@@ -12,7 +12,7 @@ pub(super) const EXTENSION_MAX: u32 = 4096;
 /// The highest command number that pigpio defines.
 const COMMAND_MAX: u32 = 119;
 
-pub(super) const CALL_BYTES: usize = 16;
+pub(super) const REQUEST_BYTES: usize = 16;
 
 /// pigpio's errors.
 pub(super) mod errors {
@@ -35,49 +35,49 @@ pub(super) mod errors {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Call {
+pub(super) struct PigpioRequest {
     pub(super) command: u32,
     pub(super) p1: u32,
     pub(super) p2: u32,
     /// The length of the data that follows the request.
-    pub(super) extension: u32,
+    pub(super) extension_bytes: u32,
 }
 
-impl Call {
+impl PigpioRequest {
     /// Returns `None` if the bytes are not a pigpio request.
-    pub(super) fn parse(bytes: &[u8; CALL_BYTES]) -> Option<Call> {
+    pub(super) fn parse(bytes: &[u8; REQUEST_BYTES]) -> Option<PigpioRequest> {
         let word = |index: usize| u32::from_le_bytes(bytes.as_chunks().0[index]);
-        let call = Call { command: word(0), p1: word(1), p2: word(2), extension: word(3) };
-        (call.command <= COMMAND_MAX && call.extension <= EXTENSION_MAX).then_some(call)
+        let request = PigpioRequest { command: word(0), p1: word(1), p2: word(2), extension_bytes: word(3) };
+        (request.command <= COMMAND_MAX && request.extension_bytes <= EXTENSION_MAX).then_some(request)
     }
 
     /// Encodes the response to this request.
-    pub(super) fn answer(&self, result: i32) -> [u8; CALL_BYTES] {
-        let mut bytes = [0; CALL_BYTES];
-        for (place, word) in [self.command, self.p1, self.p2, result as u32].into_iter().enumerate() {
-            bytes[4 * place..4 * place + 4].copy_from_slice(&word.to_le_bytes());
+    pub(super) fn response(&self, result: i32) -> [u8; REQUEST_BYTES] {
+        let mut bytes = [0; REQUEST_BYTES];
+        for (index, word) in [self.command, self.p1, self.p2, result as u32].into_iter().enumerate() {
+            bytes[4 * index..4 * index + 4].copy_from_slice(&word.to_le_bytes());
         }
         bytes
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Report {
+pub(super) struct Notification {
     pub(super) flags: u16,
     pub(super) tick: u32,
     pub(super) levels: u32,
 }
 
-impl Report {
+impl Notification {
     /// The flag of a keep-alive report, which is sent after a minute without reports.
-    pub(super) const ALIVE: u16 = 1 << 6;
+    pub(super) const KEEP_ALIVE: u16 = 1 << 6;
 
     /// Returns the flags of a report that says that this line's watchdog has timed out.
-    pub(super) fn watchdog(line: u32) -> u16 {
+    pub(super) fn watchdog_flags(line: u32) -> u16 {
         1 << 5 | (line & 31) as u16
     }
 
-    pub(super) fn bytes(&self, sequence: u16) -> [u8; 12] {
+    pub(super) fn encode(&self, sequence: u16) -> [u8; 12] {
         let mut bytes = [0; 12];
         bytes[..2].copy_from_slice(&sequence.to_le_bytes());
         bytes[2..4].copy_from_slice(&self.flags.to_le_bytes());
@@ -94,22 +94,22 @@ mod tests {
     #[test]
     fn calls_and_answers() {
         let bytes = [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
-        let call = Call::parse(&bytes).expect("a write");
-        assert_eq!(call, Call { command: 4, p1: 17, p2: 1, extension: 0 });
-        assert_eq!(call.answer(-3), [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0xfd, 0xff, 0xff, 0xff]);
+        let request = PigpioRequest::parse(&bytes).expect("a write");
+        assert_eq!(request, PigpioRequest { command: 4, p1: 17, p2: 1, extension_bytes: 0 });
+        assert_eq!(request.response(-3), [4, 0, 0, 0, 17, 0, 0, 0, 1, 0, 0, 0, 0xfd, 0xff, 0xff, 0xff]);
     }
 
     #[test]
     fn what_is_not_pigpios_protocol() {
-        assert_eq!(Call::parse(b"POST / HTTP/1.1\r"), None);
-        assert_eq!(Call::parse(b"GET /kv/a HTTP/1"), None);
+        assert_eq!(PigpioRequest::parse(b"POST / HTTP/1.1\r"), None);
+        assert_eq!(PigpioRequest::parse(b"GET /kv/a HTTP/1"), None);
         let long = [4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 16, 0, 0];
-        assert_eq!(Call::parse(&long), None);
+        assert_eq!(PigpioRequest::parse(&long), None);
     }
 
     #[test]
     fn reports() {
-        let report = Report { flags: Report::watchdog(17), tick: 1, levels: 1 << 17 };
-        assert_eq!(report.bytes(258), [2, 1, 49, 0, 1, 0, 0, 0, 0, 0, 2, 0]);
+        let report = Notification { flags: Notification::watchdog_flags(17), tick: 1, levels: 1 << 17 };
+        assert_eq!(report.encode(258), [2, 1, 49, 0, 1, 0, 0, 0, 0, 0, 2, 0]);
     }
 }

@@ -1,152 +1,152 @@
 //! Serves one pigpio connection: executes its commands, and sends its notification reports.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    io,
-    net::TcpStream,
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::{cell::RefCell, io, net::TcpStream, time::Duration};
 
 use async_io::{Async, Timer};
-use futures_lite::{
-    AsyncReadExt as _, AsyncWriteExt as _,
-    future::{or, yield_now},
-};
+use futures_lite::future::{or, yield_now};
+use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustix::net::sockopt;
 use smol::channel::Receiver;
 use solder_control::device::Level;
 
-use super::{
-    notifier::{Notifier, TAKING},
-    pins::Pins,
-    protocol::{CALL_BYTES, Call, Report, errors},
-};
-use crate::devices::{Bias, Levels, PinCall, PinError};
+use super::notifier::{CLIENT_SETTLE_TIME, Notifier};
+use super::pins::PinBackend;
+use super::protocol::{Notification, PigpioRequest, REQUEST_BYTES, errors};
+use crate::devices::{Bias, LevelMask, PinCall, PinError};
 
 /// The number of lines that pigpio supports.
 const LINES: u32 = 54;
 /// The number of "user GPIOs": the lines that programs may use, and that reports have bits for.
-const LINES_OF_USERS: u32 = 32;
+const USER_LINES: u32 = 32;
 
 /// The version and hardware revision to report. 79 is pigpio's newest version, and the revision is a Raspberry Pi 4.
 const VERSION: i32 = 79;
-const HARDWARE: i32 = 0x00c0_3111;
+const HARDWARE_REVISION: i32 = 0x00c0_3111;
 
 /// The idle time after which TCP keep-alive probes start.
-const GONE: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(60);
 
 /// The default PWM range, which is the duty cycle value that means fully on.
-const RANGE: u32 = 255;
-const SERVO_PULSES: (u32, u32) = (500, 2500);
+const DEFAULT_RANGE: u32 = 255;
+const SERVO_PULSE_RANGE_US: (u32, u32) = (500, 2500);
 const WATCHDOG_MS_MAX: u32 = 60_000;
 const FILTER_US_MAX: u32 = 300_000;
 
 /// What all connections of a listener share.
-pub(super) struct Server {
-    pins: Pins,
+pub(super) struct PigpioServer {
+    pins: PinBackend,
     notifier: Notifier,
-    /// The PWM ranges that clients have set, by line. All other lines use `RANGE`.
+    /// The PWM ranges that clients have set, by line. All other lines use `DEFAULT_RANGE`.
     ranges: RefCell<BTreeMap<u32, u32>>,
-    keeps_first: bool,
+    ignores_first_off: bool,
 }
 
 /// The state of one connection.
 #[derive(Default)]
-struct Session {
+struct PigpioSession {
     /// The notification handles that the client has opened.
     handles: BTreeSet<u32>,
-    reports: Option<Receiver<(u16, Report)>>,
+    reports: Option<Receiver<(u16, Notification)>>,
     /// The lines that the client has written.
     written: BTreeSet<u32>,
     /// Configured outputs that the client has tried to make inputs, as it does when it closes a line. They are reported
     /// as inputs, so that the client can reuse them like free lines.
     closed: BTreeSet<u32>,
     /// The levels that the client last read.
-    levels: Option<Levels>,
+    levels: Option<LevelMask>,
 }
 
-enum Event {
+enum SessionEvent {
     Read(usize),
-    Report(u16, Report),
+    Report(u16, Notification),
 }
 
-impl Server {
-    pub(super) fn new(pins: Pins, keeps_first: bool) -> Server {
-        Server { pins, notifier: Notifier::new(), ranges: RefCell::default(), keeps_first }
+impl PigpioServer {
+    pub(super) fn new(pins: PinBackend, ignores_first_off: bool) -> PigpioServer {
+        PigpioServer { pins, notifier: Notifier::new(), ranges: RefCell::default(), ignores_first_off }
     }
 
-    pub(super) async fn notify(&self) {
-        self.notifier.run(self.pins.listen().await).await;
+    pub(super) async fn run_notifier(&self) {
+        self.notifier.run(self.pins.subscribe().await).await;
     }
 
     pub(super) async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
         stream.get_ref().set_nodelay(true)?;
         // Without keep-alive, a client that vanished would occupy a connection slot forever.
         sockopt::set_socket_keepalive(&stream, true)?;
-        sockopt::set_tcp_keepidle(&stream, GONE)?;
-        sockopt::set_tcp_keepintvl(&stream, GONE / 6)?;
+        sockopt::set_tcp_keepidle(&stream, KEEP_ALIVE_IDLE)?;
+        sockopt::set_tcp_keepintvl(&stream, KEEP_ALIVE_IDLE / 6)?;
         // Probes are not sent while notifications are unacknowledged.
-        sockopt::set_tcp_user_timeout(&stream, 2 * GONE.as_millis() as u32)?;
-        let mut session = Session::default();
-        let ended = self.converse(stream, &mut session).await;
+        sockopt::set_tcp_user_timeout(&stream, 2 * KEEP_ALIVE_IDLE.as_millis() as u32)?;
+        let mut session = PigpioSession::default();
+        let result = self.serve_requests(stream, &mut session).await;
         for handle in session.handles {
             self.notifier.close(handle);
         }
-        ended
+        result
     }
 
-    async fn converse(&self, mut stream: Async<TcpStream>, session: &mut Session) -> io::Result<()> {
-        let (mut head, mut filled) = ([0; CALL_BYTES], 0);
+    async fn serve_requests(
+        &self,
+        mut stream: Async<TcpStream>,
+        session: &mut PigpioSession,
+    ) -> io::Result<()> {
+        let (mut head, mut filled) = ([0; REQUEST_BYTES], 0);
         loop {
             let event = {
                 // This is cancel-safe: unread bytes stay in the socket.
-                let read = async { stream.read(&mut head[filled..]).await.map(Event::Read) };
+                let read = async { stream.read(&mut head[filled..]).await.map(SessionEvent::Read) };
                 let report = async {
                     if let Some(reports) = &session.reports
                         && let Ok((sequence, report)) = reports.recv().await
                     {
-                        return Ok(Event::Report(sequence, report));
+                        return Ok(SessionEvent::Report(sequence, report));
                     }
                     std::future::pending().await
                 };
                 or(read, report).await?
             };
             match event {
-                Event::Read(0) => return Ok(()),
-                Event::Read(bytes) => filled += bytes,
-                Event::Report(sequence, report) => stream.write_all(&report.bytes(sequence)).await?,
+                SessionEvent::Read(0) => return Ok(()),
+                SessionEvent::Read(bytes) => filled += bytes,
+                SessionEvent::Report(sequence, report) => stream.write_all(&report.encode(sequence)).await?,
             }
-            if filled < CALL_BYTES {
+            if filled < REQUEST_BYTES {
                 continue;
             }
             filled = 0;
-            let Some(call) = Call::parse(&head) else {
+            let Some(call) = PigpioRequest::parse(&head) else {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "that is not pigpio's protocol"));
             };
-            let mut extension = vec![0; call.extension as usize];
+            let mut extension = vec![0; call.extension_bytes as usize];
             stream.read_exact(&mut extension).await?;
-            let unwatched = self.notifier.unwatched();
-            let result = self.answer(&call, &extension, session).await.unwrap_or_else(|error| error);
+            let unwatched = self.notifier.unwatched_changes();
+            let result = self.execute(&call, &extension, session).await.unwrap_or_else(|error| error);
             // Report the call's changes before responding, because the caller may watch the same line next.
-            self.notifier.catch_up();
+            self.notifier.flush();
             yield_now().await;
             // These commands set the mode, pull or filter of a line, or read it.
             let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
-            if may_watch_next && self.notifier.unwatched() != unwatched {
-                Timer::after(TAKING).await;
+            if may_watch_next && self.notifier.unwatched_changes() != unwatched {
+                Timer::after(CLIENT_SETTLE_TIME).await;
             }
-            stream.write_all(&call.answer(result)).await?;
+            stream.write_all(&call.response(result)).await?;
         }
     }
 
     /// Executes a request. Returns its result, or a pigpio error code. Comments give the command names from `pigpio.h`.
-    async fn answer(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
-        let Call { command, p1, p2, .. } = *call;
+    async fn execute(
+        &self,
+        call: &PigpioRequest,
+        extension: &[u8],
+        session: &mut PigpioSession,
+    ) -> Result<i32, i32> {
+        let PigpioRequest { command, p1, p2, .. } = *call;
         // Check the line number of the commands that take one.
         match command {
             0..=4 if p1 >= LINES => return Err(errors::BAD_GPIO),
-            5..=9 | 22..=24 | 37 | 83 | 84 | 97 | 98 if p1 >= LINES_OF_USERS => {
+            5..=9 | 22..=24 | 37 | 83 | 84 | 97 | 98 if p1 >= USER_LINES => {
                 return Err(errors::BAD_USER_GPIO);
             }
             _ => {}
@@ -156,15 +156,15 @@ impl Server {
             0 => self.set_mode(p1, p2, session).await,
             // MODEG: get the mode
             1 if session.closed.contains(&p1) => Ok(0),
-            1 => self.pin(PinCall::IsOutput(p1)).await,
+            1 => self.call_pin(PinCall::IsOutput(p1)).await,
             // PUD: set the pull resistor
             2 => {
                 let bias = [Bias::None, Bias::PullDown, Bias::PullUp];
                 let bias = bias.get(p2 as usize).ok_or(errors::BAD_PUD)?;
-                self.pin(PinCall::Pull(p1, *bias)).await
+                self.call_pin(PinCall::Pull(p1, *bias)).await
             }
             // READ
-            3 => self.pin(PinCall::Read(p1)).await,
+            3 => self.call_pin(PinCall::Read(p1)).await,
             // WRITE
             4 if p2 > 1 => Err(errors::BAD_LEVEL),
             4 => self.write(p1, (p2 == 1).into(), session).await,
@@ -177,34 +177,34 @@ impl Server {
                 Ok(p2 as i32)
             }
             // PFS: set the PWM frequency
-            7 => self.pin(PinCall::SetFrequency(p1, p2)).await,
+            7 => self.call_pin(PinCall::SetFrequency(p1, p2)).await,
             // SERVO: set the pulse width
             8 => self.set_servo(p1, p2, session).await,
             // WDOG: set a watchdog
             9 if p2 > WATCHDOG_MS_MAX => Err(errors::BAD_WDOG_TIMEOUT),
             9 => {
-                self.notifier.guard(p1, Duration::from_millis(p2.into()));
+                self.notifier.set_watchdog(p1, Duration::from_millis(p2.into()));
                 Ok(0)
             }
             // BR1: read lines 0 to 31
             10 => {
-                let levels = self.pin(PinCall::Levels).await?;
-                session.levels = Some(levels as Levels);
+                let levels = self.call_pin(PinCall::LevelMask).await?;
+                session.levels = Some(levels as LevelMask);
                 Ok(levels)
             }
             // BR2: lines from 32 upwards are internal to the board.
             11 => Ok(0),
             // BC1, BS1: clear or set lines 0 to 31
-            12 | 14 => self.bank(p1, (command == 14).into(), session).await,
+            12 | 14 => self.write_bank(p1, (command == 14).into(), session).await,
             // BC2, BS2: clear or set the lines from 32 upwards
             13 | 15 => Err(errors::NOT_PERMITTED),
             // TICK
             16 => Ok(self.notifier.tick() as i32),
             // HWVER
-            17 => Ok(HARDWARE),
+            17 => Ok(HARDWARE_REVISION),
             // NB: begin notifications
             19 => {
-                self.take_edges().await;
+                self.flush_edges().await;
                 handle_result(self.notifier.watch(p1, p2))
             }
             // NP: pause notifications
@@ -217,30 +217,31 @@ impl Server {
             // PRG: get the PWM range
             22 => Ok(self.range(p1) as i32),
             // PFG: get the PWM frequency
-            23 => self.pin(PinCall::Frequency(p1)).await,
+            23 => self.call_pin(PinCall::Frequency(p1)).await,
             // PRRG: get the real PWM range
-            24 => Ok(RANGE as i32),
+            24 => Ok(DEFAULT_RANGE as i32),
             // PIGPV: get the version
             26 => Ok(VERSION),
             // TRIG: send a trigger pulse
             37 => self.trigger(call, extension, session).await,
             // GDC: get the duty cycle
             83 => {
-                let share = u64::from(self.pin(PinCall::Share(p1)).await? as u32) * u64::from(self.range(p1));
-                let whole = u64::from(Level::ON.as_millionths());
-                Ok(((share + whole / 2) / whole) as i32)
+                let fraction = u64::from(self.call_pin(PinCall::DutyCycle(p1)).await? as u32)
+                    * u64::from(self.range(p1));
+                let full_scale = u64::from(Level::ON.as_millionths());
+                Ok(((fraction + full_scale / 2) / full_scale) as i32)
             }
             // GPW: get the servo pulse width
-            84 => match self.pin(PinCall::Servo(p1)).await {
+            84 => match self.call_pin(PinCall::Servo(p1)).await {
                 Err(errors::NOT_PWM_GPIO) => Err(errors::NOT_SERVO_GPIO),
                 pulse => pulse,
             },
             // FG, FN: set the glitch or noise filter. The noise filter is not supported.
             97 | 98 if p2 > FILTER_US_MAX => Err(errors::BAD_FILTER),
-            97 => self.pin(PinCall::Filter(p1, p2)).await,
+            97 => self.call_pin(PinCall::Filter(p1, p2)).await,
             // NOIB: open a notification handle on this connection
             99 => {
-                self.take_edges().await;
+                self.flush_edges().await;
                 let (handle, reports) = self.notifier.open(session.levels).ok_or(errors::NO_HANDLE)?;
                 session.handles.insert(handle);
                 session.reports = Some(reports);
@@ -251,23 +252,23 @@ impl Server {
     }
 
     /// Reports pending edges now, so that a client does not receive edges from before its current request.
-    async fn take_edges(&self) {
+    async fn flush_edges(&self) {
         // The call makes the agent process pending edges. If it fails, there are no edges to report.
-        let _ = self.pin(PinCall::Levels).await;
-        self.notifier.catch_up();
+        let _ = self.call_pin(PinCall::LevelMask).await;
+        self.notifier.flush();
     }
 
-    async fn set_mode(&self, line: u32, mode: u32, session: &mut Session) -> Result<i32, i32> {
+    async fn set_mode(&self, line: u32, mode: u32, session: &mut PigpioSession) -> Result<i32, i32> {
         match mode {
             0 => {
-                if self.pin(PinCall::MakeInput(line)).await? == 1 {
+                if self.call_pin(PinCall::MakeInput(line)).await? == 1 {
                     session.closed.insert(line);
                 }
                 Ok(0)
             }
             1 => {
                 session.closed.remove(&line);
-                self.pin(PinCall::MakeOutput(line)).await
+                self.call_pin(PinCall::MakeOutput(line)).await
             }
             // The kernel decides which lines have other uses.
             2..=7 => Err(errors::NOT_PERMITTED),
@@ -276,52 +277,58 @@ impl Server {
     }
 
     fn range(&self, line: u32) -> u32 {
-        self.ranges.borrow().get(&line).copied().unwrap_or(RANGE)
+        self.ranges.borrow().get(&line).copied().unwrap_or(DEFAULT_RANGE)
     }
 
-    async fn pin(&self, call: PinCall) -> Result<i32, i32> {
+    async fn call_pin(&self, call: PinCall) -> Result<i32, i32> {
         match self.pins.call(call).await {
             Ok(value) => Ok(value as i32),
-            Err(PinError::Missing) => Err(errors::BAD_GPIO),
-            Err(PinError::Refused) => Err(errors::NOT_PERMITTED),
+            Err(PinError::NoSuchLine) => Err(errors::BAD_GPIO),
+            Err(PinError::NotPermitted) => Err(errors::NOT_PERMITTED),
             Err(PinError::NoPulses) => Err(errors::NOT_PWM_GPIO),
         }
     }
 
-    async fn write(&self, line: u32, level: Level, session: &mut Session) -> Result<i32, i32> {
+    async fn write(&self, line: u32, level: Level, session: &mut PigpioSession) -> Result<i32, i32> {
         self.switch(line, level.is_on(), PinCall::Write(line, level), session).await
     }
 
     /// Executes a call that switches an output. `is_on` says whether the output would be on afterwards.
-    async fn switch(&self, line: u32, is_on: bool, call: PinCall, session: &mut Session) -> Result<i32, i32> {
+    async fn switch(
+        &self,
+        line: u32,
+        is_on: bool,
+        call: PinCall,
+        session: &mut PigpioSession,
+    ) -> Result<i32, i32> {
         session.closed.remove(&line);
         let is_first = session.written.insert(line);
-        if self.keeps_first && is_first && !is_on {
+        if self.ignores_first_off && is_first && !is_on {
             log::debug!("--pigpio-first-write keep: GPIO{line} stays as it is");
-            return self.pin(PinCall::MakeOutput(line)).await;
+            return self.call_pin(PinCall::MakeOutput(line)).await;
         }
-        self.pin(call).await
+        self.call_pin(call).await
     }
 
-    async fn bank(&self, lines: u32, level: Level, session: &mut Session) -> Result<i32, i32> {
-        for line in (0..LINES_OF_USERS).filter(|line| lines >> line & 1 == 1) {
+    async fn write_bank(&self, lines: u32, level: Level, session: &mut PigpioSession) -> Result<i32, i32> {
+        for line in (0..USER_LINES).filter(|line| lines >> line & 1 == 1) {
             self.write(line, level, session).await?;
         }
         Ok(0)
     }
 
-    async fn set_duty(&self, line: u32, duty: u32, session: &mut Session) -> Result<i32, i32> {
+    async fn set_duty(&self, line: u32, duty: u32, session: &mut PigpioSession) -> Result<i32, i32> {
         let range = self.range(line);
         if duty > range {
             return Err(errors::BAD_DUTYCYCLE);
         }
-        let share = u64::from(duty) * u64::from(Level::ON.as_millionths()) / u64::from(range);
-        let share = Level::millionths(share as u32);
-        self.switch(line, share.is_on(), PinCall::SetShare(line, share), session).await
+        let fraction = u64::from(duty) * u64::from(Level::ON.as_millionths()) / u64::from(range);
+        let fraction = Level::from_millionths(fraction as u32);
+        self.switch(line, fraction.is_on(), PinCall::SetDutyCycle(line, fraction), session).await
     }
 
-    async fn set_servo(&self, line: u32, microseconds: u32, session: &mut Session) -> Result<i32, i32> {
-        let (shortest, longest) = SERVO_PULSES;
+    async fn set_servo(&self, line: u32, microseconds: u32, session: &mut PigpioSession) -> Result<i32, i32> {
+        let (shortest, longest) = SERVO_PULSE_RANGE_US;
         if microseconds != 0 && !(shortest..=longest).contains(&microseconds) {
             return Err(errors::BAD_PULSEWIDTH);
         }
@@ -330,8 +337,13 @@ impl Server {
     }
 
     /// Sends a trigger pulse of up to 100 microseconds.
-    async fn trigger(&self, call: &Call, extension: &[u8], session: &mut Session) -> Result<i32, i32> {
-        let Call { p1: line, p2: microseconds, .. } = *call;
+    async fn trigger(
+        &self,
+        call: &PigpioRequest,
+        extension: &[u8],
+        session: &mut PigpioSession,
+    ) -> Result<i32, i32> {
+        let PigpioRequest { p1: line, p2: microseconds, .. } = *call;
         let Ok(level) = <[u8; 4]>::try_from(extension) else { return Err(errors::BAD_LEVEL) };
         let level: Level = (u32::from_le_bytes(level) == 1).into();
         self.write(line, level, session).await?;

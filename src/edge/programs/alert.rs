@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Program, run::run_with};
+use super::{Program, run::run_with_env};
 
 /// Identifies the alert program where a device name is expected. A device's name on its own board has no slash.
 pub const NAME: &str = "alert/send";
@@ -47,5 +47,6 @@ pub async fn run(program: &Program, json: &str) -> Result<String, String> {
         ("SOLDER_ALERT_BOARD", &board),
     ];
     // Replace control characters. Scripts put these values in mail and HTTP headers, where a line break adds a header.
-    run_with(program, None, &variables.map(|(name, text)| (name, text.replace(char::is_control, " ")))).await
+    run_with_env(program, None, &variables.map(|(name, text)| (name, text.replace(char::is_control, " "))))
+        .await
 }

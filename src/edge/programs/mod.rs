@@ -3,20 +3,18 @@
 //! Only this board's own configuration can specify a program. A key, a request or another board never can.
 
 pub mod alert;
-mod place;
 mod run;
+mod runner;
 
 use std::time::Duration;
 
-pub use self::{
-    place::{Place, UNIT, write_answer},
-    run::run,
-};
+pub use self::run::run;
+pub use self::runner::{ProgramRunner, UNIT_GRACE_PERIOD, encode_response};
 
 /// A program's path and fixed arguments. The program is killed if it exceeds the time limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
-    pub words: Vec<String>,
+    pub argv: Vec<String>,
     pub time_limit: Duration,
 }
 
@@ -24,26 +22,26 @@ impl Program {
     /// Parses a command line by splitting it at whitespace. No shell is involved, so shell syntax such as quotes and
     /// pipes is rejected. The error is a message for the user.
     pub fn parse(text: &str, time_limit: Duration) -> Result<Program, String> {
-        let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-        let is_for_shell = |word: &&String| {
+        let argv: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
+        let is_shell_syntax = |word: &&String| {
             word.starts_with(['"', '\'', '|', '>', '<', ';', '&', '`', '$']) || word.ends_with(';')
         };
-        match words.first() {
+        match argv.first() {
             None => return Err("it names no program".to_owned()),
             Some(first) if !first.starts_with('/') => {
-                let (what, name) = match first.rsplit_once('/') {
+                let (problem, name) = match first.rsplit_once('/') {
                     Some((_, name)) => ("is no whole path", name),
                     None => ("has no folder", &**first),
                 };
-                return Err(format!("{first:?} {what}: write for example /usr/local/bin/{name}"));
+                return Err(format!("{first:?} {problem}: write for example /usr/local/bin/{name}"));
             }
             _ => {}
         }
-        if let Some(word) = words.iter().find(is_for_shell) {
+        if let Some(word) = argv.iter().find(is_shell_syntax) {
             return Err(format!(
                 "{word:?} is for a shell, which does not read this: put it into a script, and name the script here"
             ));
         }
-        Ok(Program { words, time_limit })
+        Ok(Program { argv, time_limit })
     }
 }

@@ -13,37 +13,37 @@ const OUTPUT_BYTES_MAX: u64 = 4096;
 
 /// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish after the
 /// "off" that follows the crash.
-struct Guard(smol::process::Child);
+struct GroupKiller(smol::process::Child);
 
-impl Guard {
+impl GroupKiller {
     /// Returns `None` on a system without a shell.
-    fn start() -> Option<Guard> {
+    fn start() -> Option<GroupKiller> {
         let mut shell = std::process::Command::new("/bin/sh");
         // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
         // all processes of a service.
         shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
         let mut shell = smol::process::Command::from(shell);
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok().map(Guard)
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok().map(GroupKiller)
     }
 }
 
-/// Runs a program without a shell, with `last` as its final argument. Returns its output, or a message for the user.
-pub async fn run(program: &Program, last: Option<&str>) -> Result<String, String> {
-    run_with(program, last, &[]).await
+/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a message for the user.
+pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, String> {
+    run_with_env(program, last_arg, &[]).await
 }
 
 /// Like `run`, but also sets environment variables.
-pub(super) async fn run_with(
+pub(super) async fn run_with_env(
     program: &Program,
-    last: Option<&str>,
+    last_arg: Option<&str>,
     variables: &[(&str, String)],
 ) -> Result<String, String> {
-    let Some((name, words)) = program.words.split_first() else { return Err("it has no program".to_owned()) };
+    let Some((name, args)) = program.argv.split_first() else { return Err("it has no program".to_owned()) };
     let mut command = std::process::Command::new(name);
-    command.args(words).args(last).envs(variables.iter().cloned());
+    command.args(args).args(last_arg).envs(variables.iter().cloned());
     // Use a separate process group, so that the program can be killed together with its descendants.
-    let guard = last.and_then(|_| Guard::start());
-    let leader = guard.as_ref().map(|guard| guard.0.id());
+    let killer = last_arg.and_then(|_| GroupKiller::start());
+    let leader = killer.as_ref().map(|killer| killer.0.id());
     command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
     let mut child = smol::process::Command::from(command)
         .stdin(Stdio::null())
@@ -56,7 +56,7 @@ pub(super) async fn run_with(
         return Err(format!("{name} has no output"));
     };
     let ended = within(program.time_limit, async {
-        let printed = zip(text_of(output), text_of(errors)).await;
+        let printed = zip(read_output(output), read_output(errors)).await;
         (child.status().await, printed)
     });
     let Some((status, (output, errors))) = ended.await else {
@@ -68,8 +68,8 @@ pub(super) async fn run_with(
         return Err(format!("{name} was killed: its time limit is {:?}", program.time_limit));
     };
     // The program has exited normally, so let any background processes that it started keep running.
-    if let Some(mut guard) = guard {
-        drop(guard.0.kill());
+    if let Some(mut killer) = killer {
+        drop(killer.0.kill());
     }
     let status = status.map_err(|error| format!("{name} cannot be waited for: {error}"))?;
     if status.success() {
@@ -81,7 +81,7 @@ pub(super) async fn run_with(
 }
 
 /// Reads `source` to its end, and returns the first `OUTPUT_BYTES_MAX` bytes as text.
-pub(super) async fn text_of(mut source: impl AsyncRead + Unpin) -> io::Result<String> {
+pub(super) async fn read_output(mut source: impl AsyncRead + Unpin) -> io::Result<String> {
     let mut bytes = Vec::new();
     (&mut source).take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).await?;
     io::copy(source, io::sink()).await?;
@@ -94,13 +94,13 @@ mod tests {
 
     use super::*;
 
-    fn ran_within(time_limit: Duration, words: &[&str], level: Option<&str>) -> Result<String, String> {
-        let words = words.iter().map(|word| (*word).to_owned()).collect();
-        smol::block_on(run(&Program { words, time_limit }, level))
+    fn ran_within(time_limit: Duration, args: &[&str], level: Option<&str>) -> Result<String, String> {
+        let args = args.iter().map(|word| (*word).to_owned()).collect();
+        smol::block_on(run(&Program { argv: args, time_limit }, level))
     }
 
-    fn ran(words: &[&str], level: Option<&str>) -> Result<String, String> {
-        ran_within(Duration::from_secs(60), words, level)
+    fn ran(args: &[&str], level: Option<&str>) -> Result<String, String> {
+        ran_within(Duration::from_secs(60), args, level)
     }
 
     #[test]

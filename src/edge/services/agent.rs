@@ -6,259 +6,263 @@
 //!                                                                    '--> SharedNames  web.local
 //! ```
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::poll_fn,
-    net::{IpAddr, Ipv4Addr},
-    path::PathBuf,
-    rc::Rc,
-    task::Poll,
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::{Duration, Instant};
+use std::{future::poll_fn, path::PathBuf, rc::Rc, task::Poll};
 
 use futures_lite::future::or;
-use solder_base::{
-    logging,
-    signal::{Job, moment, returning},
-};
+use solder_base::logging;
+use solder_base::signal::{Job, returning, sleep_until};
 use solder_client::rpc::conditions::SERVICES_MISSING;
-use solder_node::{
-    mdns::Network,
-    member::{Cluster, address_outward, networks},
-};
+use solder_node::mdns::Network;
+use solder_node::member::{Cluster, networks, primary_address};
 
-use super::{
-    announce::OwnNames,
-    checking::check,
-    handle::{Denied, Request, Requests, Wish},
-    health::{Health, State},
-    instance::Instance,
-    kept::{self, Described},
-    names::plain_name,
-    publisher::{Publisher, REGISTRATION, Values},
-    settings::{Check, Service, Settings},
-};
-use crate::programs::Place;
+use super::handle::{QueuedRequest, ServiceError, ServiceRequest, ServiceRequests};
+use super::health::{HealthState, HealthTracker};
+use super::publisher::{REGISTRATION_MARK, ServicePublisher, ServiceValues};
+use super::saved::{self, ServiceDefinitions};
+use super::settings::{HealthCheck, Service, ServiceSettings};
+use super::{announce::HealthyNames, checks::check, instance::Instance, names::validate_name};
+use crate::programs::ProgramRunner;
 
 /// More services would use up a small board's memory and its clients' timeouts.
 const SERVICES_MAX: usize = 100;
 
 /// How often to reread this board's addresses, which may change.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A service on this board, with the state of its health check.
-struct Served {
+struct LocalService {
     service: Service,
-    health: Health,
+    health: HealthTracker,
     /// When the next check is due. All times count from the start of the agent.
-    next: Duration,
-    checking: Option<Job<Result<(), String>>>,
+    next_check: Duration,
+    running_check: Option<Job<Result<(), String>>>,
     /// A heartbeat has arrived since the last check.
-    has_passed: bool,
+    has_heartbeat: bool,
     /// When the service became unhealthy. It stays fixed while the service is failing, because every change would be
     /// written to all boards' disks.
-    since: String,
+    failing_since: String,
 }
 
-enum Event {
-    Asked(Request),
+enum AgentEvent {
+    Request(QueuedRequest),
     Checked(String, Result<(), String>),
     /// The cluster has gained or lost its leader.
-    Majority,
+    LeaderChanged,
     /// A timer has expired, or the publisher has finished an operation.
     Due,
-    Gone,
+    Stopped,
 }
 
-struct Agent {
+struct ServiceAgent {
     cluster: Cluster,
-    folder: PathBuf,
-    place: Place,
-    begun: Instant,
-    all: BTreeMap<String, Served>,
+    data_dir: PathBuf,
+    runner: ProgramRunner,
+    started_at: Instant,
+    services: BTreeMap<String, LocalService>,
     /// The services that were added by requests, in the form stored in `services.toml`.
-    described: Described,
+    saved: ServiceDefinitions,
     /// The address at which most machines reach this board.
-    own: Option<IpAddr>,
+    primary_ip: Option<IpAddr>,
     networks: Vec<Network>,
-    looked: Duration,
+    addresses_read_at: Duration,
     /// The keys that should be in the store. `publisher` writes the differences.
-    values: Values,
-    publisher: Publisher,
+    desired: ServiceValues,
+    publisher: ServicePublisher,
     has_leader: bool,
-    names: Rc<OwnNames>,
+    names: Rc<HealthyNames>,
 }
 
 /// Runs the agent until the member stops. Without services, it only waits for requests.
 pub async fn run(
     cluster: Cluster,
-    settings: Settings,
-    folder: PathBuf,
-    requests: Requests,
-    names: Rc<OwnNames>,
+    settings: ServiceSettings,
+    data_dir: PathBuf,
+    requests: ServiceRequests,
+    names: Rc<HealthyNames>,
 ) {
-    cluster.replayed().await;
-    let (publisher, values) = Publisher::new(cluster.clone()).await;
-    let mut agent = Agent {
-        folder,
-        place: Place(settings.command_socket),
-        begun: Instant::now(),
-        all: BTreeMap::new(),
-        described: Described::new(),
-        own: None,
+    cluster.wait_replayed().await;
+    let (publisher, desired) = ServicePublisher::new(cluster.clone()).await;
+    let mut agent = ServiceAgent {
+        data_dir,
+        runner: ProgramRunner(settings.command_socket),
+        started_at: Instant::now(),
+        services: BTreeMap::new(),
+        saved: ServiceDefinitions::new(),
+        primary_ip: None,
         networks: Vec::new(),
-        looked: Duration::ZERO,
-        values,
+        addresses_read_at: Duration::ZERO,
+        desired,
         publisher,
         has_leader: false,
         names,
         cluster,
     };
     settings.services.into_iter().for_each(|(name, service)| agent.add(name, service));
-    agent.add_kept();
+    agent.load_saved();
     agent.serve(requests).await;
 }
 
-impl Agent {
+impl ServiceAgent {
     fn now(&self) -> Duration {
-        self.begun.elapsed()
+        self.started_at.elapsed()
     }
 
     fn add(&mut self, name: String, service: Service) {
-        let next =
-            self.now() + if service.check == Check::Heartbeat { service.interval } else { Duration::ZERO };
-        let mut health = Health::new(service.failures);
+        let next_check = self.now()
+            + if service.check == HealthCheck::Heartbeat { service.interval } else { Duration::ZERO };
+        let mut health = HealthTracker::new(service.failures);
         // A service with a heartbeat check or no check starts out healthy, since it has just been registered.
-        if matches!(service.check, Check::Off | Check::Heartbeat) {
-            health.seen(next, Ok(()));
+        if matches!(service.check, HealthCheck::Off | HealthCheck::Heartbeat) {
+            health.record(next_check, Ok(()));
         }
-        let served =
-            Served { service, health, next, checking: None, has_passed: false, since: String::new() };
-        self.all.insert(name, served);
+        let local = LocalService {
+            service,
+            health,
+            next_check,
+            running_check: None,
+            has_heartbeat: false,
+            failing_since: String::new(),
+        };
+        self.services.insert(name, local);
     }
 
     /// Adds the services that are saved in `services.toml`.
-    fn add_kept(&mut self) {
-        let described = kept::read(&self.folder).unwrap_or_else(|error| {
+    fn load_saved(&mut self) {
+        let saved = saved::read(&self.data_dir).unwrap_or_else(|error| {
             let details = format!("{error}: services that were added by requests are missing");
             self.cluster.warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
-            Described::new()
+            ServiceDefinitions::new()
         });
-        for (name, pairs) in described {
-            match Service::read(&pairs, false) {
+        for (name, pairs) in saved {
+            match Service::parse(&pairs, false) {
                 // The config file takes precedence.
-                Ok(_) if self.all.contains_key(&name) => {}
+                Ok(_) if self.services.contains_key(&name) => {}
                 Ok(service) => {
                     self.add(name.clone(), service);
-                    self.described.insert(name, pairs);
+                    self.saved.insert(name, pairs);
                 }
-                Err(wrong) => log::warn!("the service {name} is left out: {wrong}"),
+                Err(invalid) => log::warn!("the service {name} is left out: {invalid}"),
             }
         }
     }
 
-    async fn serve(&mut self, requests: Requests) {
+    async fn serve(&mut self, requests: ServiceRequests) {
         loop {
             self.start_checks();
             self.update();
             if self.has_leader {
-                self.publisher.start(&self.values);
+                self.publisher.start(&self.desired);
             }
-            match self.next(&requests).await {
-                Event::Asked(request) => {
-                    let done = self.carry_out(&request).await;
+            match self.next_event(&requests).await {
+                AgentEvent::Request(request) => {
+                    let outcome = self.handle_request(&request).await;
                     // The client may have disconnected.
-                    let _ = request.answer.try_send(done);
+                    let _ = request.reply.try_send(outcome);
                 }
-                Event::Checked(name, result) => self.seen(&name, result),
-                Event::Majority => {
+                AgentEvent::Checked(name, result) => self.record_check(&name, result),
+                AgentEvent::LeaderChanged => {
                     self.has_leader = !self.has_leader;
-                    self.publisher.hurry();
+                    self.publisher.retry_now();
                 }
-                Event::Due => {}
-                Event::Gone => return,
+                AgentEvent::Due => {}
+                AgentEvent::Stopped => return,
             }
         }
     }
 
-    async fn next(&mut self, requests: &Requests) -> Event {
-        let asked = async { requests.0.recv().await.map_or(Event::Gone, Event::Asked) };
-        if self.all.is_empty() && self.publisher.is_idle(&self.values) {
-            return asked.await;
+    async fn next_event(&mut self, requests: &ServiceRequests) -> AgentEvent {
+        let request = async { requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request) };
+        if self.services.is_empty() && self.publisher.is_idle(&self.desired) {
+            return request.await;
         }
-        let checks = self.all.values().filter(|served| served.checking.is_none()).map(|served| served.next);
+        let checks = self
+            .services
+            .values()
+            .filter(|local| local.running_check.is_none())
+            .map(|local| local.next_check);
         // There may be no services left, with only a key deletion still waiting for quorum.
-        let look = (!self.all.is_empty()).then_some(self.looked + LOOK_EVERY);
-        let due = checks.chain(look).min().map(|due| self.begun + due);
-        let publish = self.publisher.due(&self.values).filter(|_| self.has_leader);
+        let address_poll =
+            (!self.services.is_empty()).then_some(self.addresses_read_at + ADDRESS_POLL_INTERVAL);
+        let due = checks.chain(address_poll).min().map(|due| self.started_at + due);
+        let publish = self.publisher.due(&self.desired).filter(|_| self.has_leader);
         let due = due.into_iter().chain(publish).min();
         let publisher = &mut self.publisher;
-        let due = returning(or(publisher.done(), moment(due)), Event::Due);
-        let (cluster, had) = (&self.cluster, self.has_leader);
-        let majority = returning(cluster.leader_change(had), Event::Majority);
-        let all = &mut self.all;
+        let due = returning(or(publisher.finish_pending(), sleep_until(due)), AgentEvent::Due);
+        let (cluster, had_leader) = (&self.cluster, self.has_leader);
+        let leader_change = returning(cluster.wait_leader_changed(had_leader), AgentEvent::LeaderChanged);
+        let services = &mut self.services;
         let checked = poll_fn(|context| {
-            for (name, served) in all.iter_mut() {
-                let Some(checking) = &mut served.checking else { continue };
+            for (name, local) in services.iter_mut() {
+                let Some(checking) = &mut local.running_check else { continue };
                 if let Poll::Ready(result) = checking.as_mut().poll(context) {
-                    served.checking = None;
-                    return Poll::Ready(Event::Checked(name.clone(), result));
+                    local.running_check = None;
+                    return Poll::Ready(AgentEvent::Checked(name.clone(), result));
                 }
             }
             Poll::Pending
         });
-        or(majority, or(asked, or(checked, due))).await
+        or(leader_change, or(request, or(checked, due))).await
     }
 
     fn start_checks(&mut self) {
         let now = self.now();
-        if !self.all.is_empty() && (self.own.is_none() || now >= self.looked + LOOK_EVERY) {
+        if !self.services.is_empty()
+            && (self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL)
+        {
             // Fall back to localhost, so that programs on this board find each other without a network.
-            let own = address_outward().unwrap_or(Ipv4Addr::LOCALHOST.into());
-            (self.own, self.networks, self.looked) = (Some(own), networks(), now);
+            let primary_ip = primary_address().unwrap_or(Ipv4Addr::LOCALHOST.into());
+            (self.primary_ip, self.networks, self.addresses_read_at) = (Some(primary_ip), networks(), now);
         }
-        for (name, served) in &mut self.all {
-            if served.next > now || served.checking.is_some() {
+        for (name, local) in &mut self.services {
+            if local.next_check > now || local.running_check.is_some() {
                 continue;
             }
-            served.next = now + served.health.pause(served.service.interval);
-            let interval = served.service.interval;
-            served.checking = Some(match served.service.check {
-                Check::Heartbeat if std::mem::take(&mut served.has_passed) => Box::pin(async { Ok(()) }),
-                Check::Heartbeat => {
+            local.next_check = now + local.health.next_check_delay(local.service.interval);
+            let interval = local.service.interval;
+            local.running_check = Some(match local.service.check {
+                HealthCheck::Heartbeat if std::mem::take(&mut local.has_heartbeat) => {
+                    Box::pin(async { Ok(()) })
+                }
+                HealthCheck::Heartbeat => {
                     Box::pin(async move { Err(format!("it has not said that it is well for {interval:?}")) })
                 }
-                _ => Box::pin(check(name.clone(), served.service.clone(), self.own, self.place.clone())),
+                _ => {
+                    Box::pin(check(name.clone(), local.service.clone(), self.primary_ip, self.runner.clone()))
+                }
             });
         }
     }
 
     /// Records the result of a finished check.
-    fn seen(&mut self, name: &str, result: Result<(), String>) {
+    fn record_check(&mut self, name: &str, result: Result<(), String>) {
         let now = self.now();
-        let Some(served) = self.all.get_mut(name) else { return };
-        let was = served.health.state.clone();
-        served.health.seen(now, result);
-        served.note(name, &was);
+        let Some(local) = self.services.get_mut(name) else { return };
+        let previous = local.health.state.clone();
+        local.health.record(now, result);
+        local.record_transition(name, &previous);
         // Recheck sooner after a failure.
-        served.next = served.next.min(now + served.health.pause(served.service.interval));
+        local.next_check = local.next_check.min(now + local.health.next_check_delay(local.service.interval));
     }
 
     /// Recomputes the values to publish and the multicast DNS names from the services' health.
     fn update(&mut self) {
-        let (mut values, mut names) = (Values::new(), BTreeSet::new());
-        for (name, Served { service, health, since, .. }) in &self.all {
-            let registration = format!("{REGISTRATION}{name}");
+        let (mut values, mut names) = (ServiceValues::new(), BTreeSet::new());
+        for (name, LocalService { service, health, failing_since, .. }) in &self.services {
+            let registration = format!("{REGISTRATION_MARK}{name}");
             let error = match &health.state {
-                State::Unknown => {
-                    values.extend(self.values.remove_entry(&registration));
+                HealthState::Unknown => {
+                    values.extend(self.desired.remove_entry(&registration));
                     continue;
                 }
-                State::Healthy => String::new(),
-                State::Failing(error) => error.clone(),
+                HealthState::Healthy => String::new(),
+                HealthState::Failing(error) => error.clone(),
             };
             let healthy = error.is_empty();
-            let mut instance = Instance { healthy, error, since: since.clone(), ..service.instance.clone() };
+            let mut instance =
+                Instance { healthy, error, since: failing_since.clone(), ..service.instance.clone() };
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses();
                 // Only announce services that use this board's addresses, not those on other machines.
@@ -266,118 +270,130 @@ impl Agent {
                     names.insert(name.clone());
                 }
             }
-            let place = instance.place().map(|place| place.to_string()).unwrap_or_default();
-            values.insert(registration, place.into_bytes());
-            values.insert(name.clone(), instance.write());
+            let address = instance.socket_addr().map(|address| address.to_string()).unwrap_or_default();
+            values.insert(registration, address.into_bytes());
+            values.insert(name.clone(), instance.to_json());
         }
-        self.values = values;
+        self.desired = values;
         self.names.set(names, self.networks.clone());
     }
 
     /// This board's addresses, starting with the one that most machines can reach.
     fn addresses(&self) -> Vec<IpAddr> {
         let others = self.networks.iter().map(|network| network.address);
-        let others = others.filter(|address| Some(*address) != self.own);
-        self.own.into_iter().chain(others).collect()
+        let others = others.filter(|address| Some(*address) != self.primary_ip);
+        self.primary_ip.into_iter().chain(others).collect()
     }
 
-    async fn carry_out(&mut self, request: &Request) -> Result<(), Denied> {
-        let name = plain_name(&request.name).map_err(Denied::Wrong)?;
-        if let Wish::Add(pairs) = &request.wish {
-            return self.add_described(name, pairs).await;
+    async fn handle_request(&mut self, request: &QueuedRequest) -> Result<(), ServiceError> {
+        let name = validate_name(&request.name).map_err(ServiceError::Invalid)?;
+        if let ServiceRequest::Add(pairs) = &request.action {
+            return self.add_from_request(name, pairs).await;
         }
         let now = self.now();
-        let missing = || Denied::Missing(format!("{} serves no {name}", self.cluster.name()));
-        let served = self.all.get_mut(&name).ok_or_else(missing)?;
-        let was = served.health.state.clone();
-        match &request.wish {
-            Wish::Add(_) => unreachable!("it was added above"),
-            Wish::Remove | Wish::End if served.service.is_trusted => {
-                return Err(Denied::Wrong(format!("{name} is in this board's settings: remove it there")));
+        let missing = || ServiceError::NotFound(format!("{} serves no {name}", self.cluster.name()));
+        let local = self.services.get_mut(&name).ok_or_else(missing)?;
+        let previous = local.health.state.clone();
+        match &request.action {
+            ServiceRequest::Add(_) => unreachable!("it was added above"),
+            ServiceRequest::Remove | ServiceRequest::RemoveTemporary if local.service.is_trusted => {
+                return Err(ServiceError::Invalid(format!(
+                    "{name} is in this board's settings: remove it there"
+                )));
             }
-            Wish::End if !served.service.is_temporary => {
-                return Err(Denied::Wrong(format!(
+            ServiceRequest::RemoveTemporary if !local.service.is_temporary => {
+                return Err(ServiceError::Invalid(format!(
                     "{name} is not temporary: `solder service rm {name}` removes it"
                 )));
             }
-            Wish::Remove | Wish::End => {
-                self.all.remove(&name);
-                if self.described.remove(&name).is_some() {
-                    self.keep().await.map_err(Denied::Wrong)?;
+            ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
+                self.services.remove(&name);
+                if self.saved.remove(&name).is_some() {
+                    self.save().await.map_err(ServiceError::Invalid)?;
                 }
                 return Ok(());
             }
             // The next check would override the reported state.
-            Wish::Pass | Wish::Fail(_) if served.service.check != Check::Heartbeat => {
-                return Err(Denied::Wrong(format!(
+            ServiceRequest::Heartbeat | ServiceRequest::Fail(_)
+                if local.service.check != HealthCheck::Heartbeat =>
+            {
+                return Err(ServiceError::Invalid(format!(
                     "this board checks {name} itself: only a service with the check 'heartbeat' says how it is"
                 )));
             }
-            Wish::Pass => {
-                served.has_passed = true;
-                served.health.seen(now, Ok(()));
+            ServiceRequest::Heartbeat => {
+                local.has_heartbeat = true;
+                local.health.record(now, Ok(()));
             }
-            Wish::Fail(error) => {
-                served.has_passed = false;
+            ServiceRequest::Fail(error) => {
+                local.has_heartbeat = false;
                 let error = if error.is_empty() { "it says that it fails" } else { error };
-                served.health.fail(now, error.to_owned());
+                local.health.fail(now, error.to_owned());
             }
         }
-        served.note(&name, &was);
+        local.record_transition(&name, &previous);
         Ok(())
     }
 
-    async fn add_described(&mut self, name: String, pairs: &BTreeMap<String, String>) -> Result<(), Denied> {
-        let service = Service::read(pairs, false).map_err(|wrong| Denied::Wrong(wrong.to_string()))?;
-        match self.all.get(&name) {
-            Some(known) if known.service.is_trusted => {
-                return Err(Denied::Wrong(format!("{name} is in this board's settings: change it there")));
+    async fn add_from_request(
+        &mut self,
+        name: String,
+        pairs: &BTreeMap<String, String>,
+    ) -> Result<(), ServiceError> {
+        let service =
+            Service::parse(pairs, false).map_err(|invalid| ServiceError::Invalid(invalid.to_string()))?;
+        match self.services.get(&name) {
+            Some(existing) if existing.service.is_trusted => {
+                return Err(ServiceError::Invalid(format!(
+                    "{name} is in this board's settings: change it there"
+                )));
             }
-            Some(known) if known.service == service => return Ok(()),
+            Some(existing) if existing.service == service => return Ok(()),
             // A temporary service must not replace a permanent one, which would be lost when the command exits.
-            Some(known) if service.is_temporary && !known.service.is_temporary => {
-                return Err(Denied::Wrong(format!(
+            Some(existing) if service.is_temporary && !existing.service.is_temporary => {
+                return Err(ServiceError::Invalid(format!(
                     "this board serves {name} already: use another name, or remove it with `solder service rm {name}`"
                 )));
             }
-            None if self.all.len() >= SERVICES_MAX => {
-                return Err(Denied::Wrong(format!("a board serves at most {SERVICES_MAX} services")));
+            None if self.services.len() >= SERVICES_MAX => {
+                return Err(ServiceError::Invalid(format!("a board serves at most {SERVICES_MAX} services")));
             }
             _ => {}
         }
         let is_temporary = service.is_temporary;
         self.add(name.clone(), service);
-        let was = if is_temporary {
-            self.described.remove(&name)
+        let previous =
+            if is_temporary { self.saved.remove(&name) } else { self.saved.insert(name, pairs.clone()) };
+        if is_temporary && previous.is_none() {
+            Ok(())
         } else {
-            self.described.insert(name, pairs.clone())
-        };
-        if is_temporary && was.is_none() { Ok(()) } else { self.keep().await.map_err(Denied::Wrong) }
+            self.save().await.map_err(ServiceError::Invalid)
+        }
     }
 
     /// Writes `services.toml`.
-    async fn keep(&self) -> Result<(), String> {
-        let (folder, described) = (self.folder.clone(), self.described.clone());
-        smol::unblock(move || kept::write(&folder, &described)).await?;
+    async fn save(&self) -> Result<(), String> {
+        let (data_dir, saved) = (self.data_dir.clone(), self.saved.clone());
+        smol::unblock(move || saved::write(&data_dir, &saved)).await?;
         self.cluster.clear(SERVICES_MISSING);
         Ok(())
     }
 }
 
-impl Served {
-    /// Logs a change of the health state from `was`, and updates `since`. The error of a failing service never changes.
-    fn note(&mut self, name: &str, was: &State) {
+impl LocalService {
+    /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of a failing service never changes.
+    fn record_transition(&mut self, name: &str, previous: &HealthState) {
         match &self.health.state {
-            state if state == was => {}
-            State::Failing(error) => {
-                self.since = logging::now_utc().unwrap_or_default();
+            state if state == previous => {}
+            HealthState::Failing(error) => {
+                self.failing_since = logging::now_utc().unwrap_or_default();
                 log::warn!("the service {name} is not healthy: {error}");
             }
-            State::Healthy => {
-                self.since.clear();
+            HealthState::Healthy => {
+                self.failing_since.clear();
                 log::info!("the service {name} is healthy");
             }
-            State::Unknown => {}
+            HealthState::Unknown => {}
         }
     }
 }

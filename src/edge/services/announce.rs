@@ -3,65 +3,56 @@
 //! Each board announces its own addresses, so this works without a leader. A name that another machine already uses is
 //! not announced.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use solder_base::{
-    signal::{join_all, moment},
-    system::is_own_address,
-    types::KeyRange,
-};
-use solder_node::{
-    mdns::{self, SharedNames},
-    member::{Cluster, addresses_towards_neighbours},
-};
+use solder_base::signal::{join_all, sleep_until};
+use solder_base::{system::is_own_address, types::KeyRange};
+use solder_node::mdns::{self, SharedNames};
+use solder_node::member::{Cluster, mdns_source_addresses};
 
-use super::{
-    instance::Instance,
-    names::{SERVICES, label},
-};
+use super::instance::Instance;
+use super::names::{SERVICES_PREFIX, dns_label};
 
 /// How often to recheck a conflicting name. The name may become free, or its owner may be a board that has just started
 /// the same service and is not in this board's store yet.
-const AGAIN_AFTER: Duration = Duration::from_secs(20);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The maximum number of concurrent lookups. Each needs its own sockets.
 const LOOKUPS_MAX: usize = 8;
 
 /// The names of this board's healthy services. [announce] publishes those that no other host has taken.
-pub type OwnNames = SharedNames;
+pub type HealthyNames = SharedNames;
 
 /// Announces the names for as long as the future is polled.
-pub async fn announce(cluster: Cluster, own: &OwnNames) {
+pub async fn announce(cluster: Cluster, healthy: &HealthyNames) {
     let published = SharedNames::default();
-    or(decide(&cluster, own, &published), mdns::publish_names(&published)).await;
+    or(filter_conflicts(&cluster, healthy, &published), mdns::publish_names(&published)).await;
 }
 
-/// Copies the names from `own` to `published`, except for those that another machine uses.
-async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
+/// Copies the names from `healthy` to `published`, except for those that another machine uses.
+async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: &SharedNames) {
     let mut free = BTreeSet::new();
     // Each conflicting name, with the machine that uses it.
-    let mut taken: BTreeMap<String, String> = BTreeMap::new();
+    let mut conflicts: BTreeMap<String, String> = BTreeMap::new();
     loop {
-        let wanted = own.wanted();
+        let wanted = healthy.desired();
         free.retain(|name| wanted.names.contains(name));
-        taken.retain(|name, _| wanted.names.contains(name));
+        conflicts.retain(|name, _| wanted.names.contains(name));
         // Publish the names known to be free first, so that a recovered service can be found immediately.
-        published.set(names_of(&free), wanted.networks.clone());
+        published.set(mdns_names(&free), wanted.networks.clone());
         let unchecked: Vec<String> = wanted.names.difference(&free).cloned().collect();
         for (name, owner) in owners(cluster, &unchecked).await {
             let Some(owner) = owner else {
-                taken.remove(name);
+                conflicts.remove(name);
                 free.insert(name.clone());
                 continue;
             };
-            if taken.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
+            if conflicts.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
                 continue;
             }
-            if *name == label(&cluster.name()) {
+            if *name == dns_label(&cluster.name()) {
                 log::info!("{name}.local leads to this board in any case");
             } else {
                 log::warn!(
@@ -70,12 +61,16 @@ async fn decide(cluster: &Cluster, own: &OwnNames, published: &SharedNames) {
                 );
             }
         }
-        published.set(names_of(&free), wanted.networks);
-        or(own.changed(), moment((!taken.is_empty()).then(|| Instant::now() + AGAIN_AFTER))).await;
+        published.set(mdns_names(&free), wanted.networks);
+        or(
+            healthy.changed(),
+            sleep_until((!conflicts.is_empty()).then(|| Instant::now() + RECHECK_INTERVAL)),
+        )
+        .await;
     }
 }
 
-fn names_of(services: &BTreeSet<String>) -> BTreeSet<String> {
+fn mdns_names(services: &BTreeSet<String>) -> BTreeSet<String> {
     services.iter().map(|name| format!("{name}.local")).collect()
 }
 
@@ -90,15 +85,15 @@ async fn owners<'a>(cluster: &Cluster, names: &'a [String]) -> Vec<(&'a String, 
 
 /// Returns the machine that already uses this name, unless it is an instance of the same service.
 async fn owner(cluster: &Cluster, name: &str) -> Option<String> {
-    if let Some(board) = cluster.named_members().values().find(|board| label(board) == name) {
+    if let Some(board) = cluster.named_members().values().find(|board| dns_label(board) == name) {
         return Some(format!("the board {board}"));
     }
-    let found = mdns::addresses_of(&format!("{name}.local"), &addresses_towards_neighbours()).await;
+    let found = mdns::resolve(&format!("{name}.local"), &mdns_source_addresses()).await;
     if found.is_empty() {
         return None;
     }
-    let range = KeyRange::prefix(format!("{SERVICES}{name}/").as_bytes());
-    let rows = cluster.read_here(range).await.map_or(Vec::new(), |(rows, _)| rows);
+    let range = KeyRange::prefix(format!("{SERVICES_PREFIX}{name}/").as_bytes());
+    let rows = cluster.read_local(range).await.map_or(Vec::new(), |(rows, _)| rows);
     let instances = rows.iter().filter_map(|row| Instance::parse(&row.value));
     let known: Vec<_> = instances.flat_map(|instance| instance.addresses).collect();
     let foreign = found.iter().find(|address| !is_own_address(**address) && !known.contains(address));

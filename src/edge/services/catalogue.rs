@@ -3,62 +3,54 @@
 //! A board that is not receiving the cluster's changes does not learn when instances fail. In that case it probes the
 //! instances itself, and returns only those that respond.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-    io,
-    net::{SocketAddr, TcpStream},
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::cell::{Cell, RefCell};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, io, rc::Rc};
 
 use async_io::{Async, Timer};
-use solder_base::{
-    signal::{Signal, join_all, within},
-    types::{Error, KeyRange, NodeId},
-};
+use solder_base::signal::{Signal, join_all, within};
+use solder_base::types::{Error, KeyRange, NodeId};
 use solder_core::store::RevRecord;
-use solder_node::member::{Cluster, changes_in};
+use solder_node::member::{Cluster, into_events};
 
-use super::{
-    instance::Instance,
-    names::{REGISTERED, SERVICES, key, of_key},
-};
+use super::instance::Instance;
+use super::names::{REGISTRY_PREFIX, SERVICES_PREFIX, key, parse_key};
 
 /// The delay before reloading the cache after an error. Until then, every lookup reads the store.
-const RETRY: Duration = Duration::from_secs(30);
+const RELOAD_DELAY: Duration = Duration::from_secs(30);
 
 /// Enough for a hundred boards with forty services each. Any client can write more, which disables the cache.
 const INSTANCES_MAX: usize = 4000;
 
 /// The maximum number of instances probed for one lookup.
-const TRIED_MAX: usize = 100;
+const PROBES_MAX: usize = 100;
 
 /// The probe timeout. Instances on a local network respond much sooner, and DNS clients wait longer than this.
-const ANSWER: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a probe result is cached.
-const TRIED: Duration = Duration::from_secs(5);
+const PROBE_CACHE_TTL: Duration = Duration::from_secs(5);
 
 /// Instances by service and board.
-type Services = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
+type InstanceMap = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
 
 /// Instances by service and board, as `GET /services` returns them.
-pub type Listing = BTreeMap<String, BTreeMap<String, Instance>>;
+pub type ServiceListing = BTreeMap<String, BTreeMap<String, Instance>>;
 
 pub struct Catalogue {
     cluster: Cluster,
-    services: RefCell<Services>,
+    services: RefCell<InstanceMap>,
     is_loaded: Cell<bool>,
     /// Raised by the first lookup, which starts loading the cache.
-    wanted: Signal,
+    load_requested: Signal,
     /// The time and result of recent probes, by address. Only used while this board is not current.
-    tried: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
+    probes: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
 }
 
 /// A lookup result: one instance of a service, and the board that it runs on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct BoardInstance {
     pub board: Rc<str>,
     pub instance: Rc<Instance>,
 }
@@ -69,45 +61,45 @@ impl Catalogue {
             cluster,
             services: RefCell::default(),
             is_loaded: Cell::new(false),
-            wanted: Signal::new(),
-            tried: RefCell::default(),
+            load_requested: Signal::new(),
+            probes: RefCell::default(),
         }
     }
 
     /// Keeps the cache up to date for as long as the future is polled.
     pub async fn follow(&self) {
-        self.wanted.raised().await;
+        self.load_requested.notified().await;
         loop {
-            let ended = self.follow_store().await;
+            let result = self.follow_store().await;
             self.is_loaded.set(false);
             self.services.take();
-            if let Err(error) = ended {
+            if let Err(error) = result {
                 log::warn!("the services are not held in memory now: {error}");
-                Timer::after(RETRY).await;
+                Timer::after(RELOAD_DELAY).await;
             }
         }
     }
 
     async fn follow_store(&self) -> Result<(), Error> {
-        let (rows, mut stream) = self.cluster.follow(KeyRange::prefix(SERVICES.as_bytes())).await?;
+        let (rows, mut stream) = self.cluster.follow(KeyRange::prefix(SERVICES_PREFIX.as_bytes())).await?;
         self.services.replace(services(&rows));
         self.is_loaded.set(true);
         loop {
             if self.services.borrow().values().map(BTreeMap::len).sum::<usize>() > INSTANCES_MAX {
                 return Err(Error::RequestTooLarge);
             }
-            let Some(events) = changes_in(stream.next().await?.what) else { return Ok(()) };
+            let Some(events) = into_events(stream.next().await?.payload) else { return Ok(()) };
             let mut services = self.services.borrow_mut();
-            events.iter().for_each(|event| change(&mut services, &event.record));
+            events.iter().for_each(|event| apply_record(&mut services, &event.record));
         }
     }
 
     /// Returns all instances of a service, including unhealthy ones. The list is empty if there is no such service.
-    pub async fn all(&self, service: &str) -> Result<Vec<Found>, Error> {
+    pub async fn instances(&self, service: &str) -> Result<Vec<BoardInstance>, Error> {
         if !self.is_loaded.get() {
-            self.wanted.raise();
-            let range = KeyRange::prefix(format!("{SERVICES}{service}/").as_bytes());
-            let (rows, _) = self.cluster.read_here(range).await?;
+            self.load_requested.notify();
+            let range = KeyRange::prefix(format!("{SERVICES_PREFIX}{service}/").as_bytes());
+            let (rows, _) = self.cluster.read_local(range).await?;
             return Ok(instances_of(&services(&rows), service));
         }
         Ok(instances_of(&self.services.borrow(), service))
@@ -115,15 +107,15 @@ impl Catalogue {
 
     /// All instances whose keys begin with `prefix`, by service and board. Those of offline boards are included as
     /// unhealthy.
-    pub async fn list(&self, prefix: &[u8]) -> Result<Listing, Error> {
-        let mut listing = Listing::new();
-        for (service, instances) in services(&self.cluster.read_here(KeyRange::prefix(prefix)).await?.0) {
+    pub async fn list(&self, prefix: &[u8]) -> Result<ServiceListing, Error> {
+        let mut listing = ServiceListing::new();
+        for (service, instances) in services(&self.cluster.read_local(KeyRange::prefix(prefix)).await?.0) {
             let owned = |(board, instance): (Rc<str>, _)| (board.to_string(), Rc::unwrap_or_clone(instance));
             listing.insert(service, instances.into_iter().map(owned).collect());
         }
         if !self.cluster.is_current() {
             let mut healthy: Vec<_> =
-                listing.values_mut().flat_map(BTreeMap::values_mut).filter(|one| one.healthy).collect();
+                listing.values_mut().flat_map(BTreeMap::values_mut).filter(|entry| entry.healthy).collect();
             self.probe(healthy.iter().map(|instance| &**instance)).await;
             for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
                 (instance.healthy, instance.error) = (false, "it does not respond to this board".to_owned());
@@ -138,13 +130,16 @@ impl Catalogue {
     /// Returns the instances that members have registered, marked as down. They are shown in place of instances whose
     /// leased keys have expired.
     pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
-        let path = prefix.get(SERVICES.len()..).unwrap_or_default();
+        let path = prefix.get(SERVICES_PREFIX.len()..).unwrap_or_default();
         let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
-        let rows =
-            self.cluster.read_hidden(KeyRange::prefix(&[REGISTERED.as_bytes(), service].concat())).await?;
+        let rows = self
+            .cluster
+            .read_hidden(KeyRange::prefix(&[REGISTRY_PREFIX.as_bytes(), service].concat()))
+            .await?;
         let boards = self.cluster.named_members();
         let registered = rows.iter().filter_map(|row| {
-            let (service, id) = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTERED)?.split_once('/')?;
+            let (service, id) =
+                str::from_utf8(&row.key).ok()?.strip_prefix(REGISTRY_PREFIX)?.split_once('/')?;
             // Just after its first start, a member may not have published its name yet.
             let board =
                 boards.get(&NodeId(u64::from_str_radix(id, 16).ok()?)).filter(|name| !name.is_empty())?;
@@ -157,10 +152,10 @@ impl Catalogue {
     }
 
     /// Filters instances down to those that are healthy and reachable from this board.
-    pub async fn usable(&self, mut all: Vec<Found>) -> Vec<Found> {
+    pub async fn usable(&self, mut all: Vec<BoardInstance>) -> Vec<BoardInstance> {
         all.retain(|found| found.instance.healthy && !found.instance.addresses.is_empty());
         if self.cluster.is_current() {
-            self.tried.borrow_mut().clear();
+            self.probes.borrow_mut().clear();
             return all;
         }
         self.probe(all.iter().map(|found| &*found.instance)).await;
@@ -169,34 +164,40 @@ impl Catalogue {
     }
 
     fn has_responded(&self, instance: &Instance) -> bool {
-        let tried = self.tried.borrow();
-        instance.place().and_then(|place| tried.get(&place)).is_some_and(|(_, responded)| *responded)
+        let probes = self.probes.borrow();
+        instance
+            .socket_addr()
+            .and_then(|address| probes.get(&address))
+            .is_some_and(|(_, responded)| *responded)
     }
 
     async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
         let now = Instant::now();
-        self.tried.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < TRIED);
-        let untried = |place: &SocketAddr| !self.tried.borrow().contains_key(place);
-        let places = instances.filter_map(|instance| Some((instance.place().filter(untried)?, instance.udp)));
-        let probe = async |(place, udp)| (place, (now, answers(place, udp).await));
-        let results = join_all(places.take(TRIED_MAX).map(&probe)).await;
-        self.tried.borrow_mut().extend(results);
+        self.probes.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < PROBE_CACHE_TTL);
+        let is_unprobed = |address: &SocketAddr| !self.probes.borrow().contains_key(address);
+        let targets = instances
+            .filter_map(|instance| Some((instance.socket_addr().filter(is_unprobed)?, instance.udp)));
+        let probe = async |(address, udp)| (address, (now, is_reachable(address, udp).await));
+        let results = join_all(targets.take(PROBES_MAX).map(&probe)).await;
+        self.probes.borrow_mut().extend(results);
     }
 }
 
-fn instances_of(services: &Services, service: &str) -> Vec<Found> {
+fn instances_of(services: &InstanceMap, service: &str) -> Vec<BoardInstance> {
     let instances = services.get(service).into_iter().flatten();
-    instances.map(|(board, instance)| Found { board: board.clone(), instance: instance.clone() }).collect()
+    instances
+        .map(|(board, instance)| BoardInstance { board: board.clone(), instance: instance.clone() })
+        .collect()
 }
 
-fn services(rows: &[RevRecord]) -> Services {
-    let mut services = Services::new();
-    rows.iter().for_each(|row| change(&mut services, row));
+fn services(rows: &[RevRecord]) -> InstanceMap {
+    let mut services = InstanceMap::new();
+    rows.iter().for_each(|row| apply_record(&mut services, row));
     services
 }
 
-fn change(services: &mut Services, record: &RevRecord) {
-    let Some((service, board)) = of_key(&record.key) else { return };
+fn apply_record(services: &mut InstanceMap, record: &RevRecord) {
+    let Some((service, board)) = parse_key(&record.key) else { return };
     let instance = Instance::parse(&record.value).filter(|_| !record.tombstone);
     let instances = services.entry(service.to_owned()).or_default();
     match instance {
@@ -210,8 +211,8 @@ fn change(services: &mut Services, record: &RevRecord) {
 
 /// Probes an address by TCP. For a UDP service, a refused connection counts as success: it shows that the machine is
 /// up, which is all that can be checked.
-async fn answers(place: SocketAddr, udp: bool) -> bool {
-    let connected = within(ANSWER, Async::<TcpStream>::connect(place)).await;
+async fn is_reachable(address: SocketAddr, udp: bool) -> bool {
+    let connected = within(PROBE_TIMEOUT, Async::<TcpStream>::connect(address)).await;
     let is_up = |error: io::Error| udp && error.kind() == io::ErrorKind::ConnectionRefused;
     connected.is_some_and(|result| result.err().is_none_or(is_up))
 }
@@ -243,23 +244,23 @@ mod tests {
             row("services/web/note", "for people"),
             row("services/readme", "10.0.0.8:80"),
         ]);
-        let boards = |all: &Services| {
+        let boards = |all: &InstanceMap| {
             instances_of(all, "web").iter().map(|found| found.board.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(boards(&all), ["hall", "kitchen"]);
-        change(&mut all, &row("services/web/hall", ""));
+        apply_record(&mut all, &row("services/web/hall", ""));
         assert_eq!(boards(&all), ["kitchen"]);
-        change(&mut all, &row("services/web/kitchen", ""));
+        apply_record(&mut all, &row("services/web/kitchen", ""));
         assert!(all.is_empty(), "a service without instances is none");
     }
 
     #[test]
     fn what_answers() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let place = listener.local_addr().expect("bound");
-        assert!(smol::block_on(answers(place, false)));
+        let address = listener.local_addr().expect("bound");
+        assert!(smol::block_on(is_reachable(address, false)));
         // No test listens at this address.
-        let closed = SocketAddr::from(([127, 0, 0, 7], place.port()));
-        assert_eq!([false, true].map(|udp| smol::block_on(answers(closed, udp))), [false, true]);
+        let closed = SocketAddr::from(([127, 0, 0, 7], address.port()));
+        assert_eq!([false, true].map(|udp| smol::block_on(is_reachable(closed, udp))), [false, true]);
     }
 }

@@ -9,47 +9,47 @@ const REQUESTS_MAX: usize = 64;
 
 /// A client's request about one of this board's services.
 #[derive(Clone, Debug)]
-pub enum Wish {
+pub enum ServiceRequest {
     /// Adds or replaces a service, described by the same keys and values as in the config file.
     Add(BTreeMap<String, String>),
     Remove,
     /// Removes a temporary service, because its command has exited. A permanent service is not removed.
-    End,
+    RemoveTemporary,
     /// A heartbeat.
-    Pass,
+    Heartbeat,
     /// The service reports a failure, with the reason.
     Fail(String),
 }
 
 /// Why a request was rejected: the service does not exist, or the request is invalid. Holds the message for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Denied {
-    Missing(String),
-    Wrong(String),
+pub enum ServiceError {
+    NotFound(String),
+    Invalid(String),
 }
 
-pub(super) struct Request {
+pub(super) struct QueuedRequest {
     pub(super) name: String,
-    pub(super) wish: Wish,
-    pub(super) answer: Sender<Result<(), Denied>>,
+    pub(super) action: ServiceRequest,
+    pub(super) reply: Sender<Result<(), ServiceError>>,
 }
 
-/// The receiving end of a `Handle`.
-pub struct Requests(pub(super) Receiver<Request>);
+/// The receiving end of a `ServicesHandle`.
+pub struct ServiceRequests(pub(super) Receiver<QueuedRequest>);
 
 #[derive(Clone)]
-pub struct Handle(Sender<Request>);
+pub struct ServicesHandle(Sender<QueuedRequest>);
 
-impl Handle {
-    pub fn new() -> (Handle, Requests) {
+impl ServicesHandle {
+    pub fn new() -> (ServicesHandle, ServiceRequests) {
         let (sender, receiver) = bounded(REQUESTS_MAX);
-        (Handle(sender), Requests(receiver))
+        (ServicesHandle(sender), ServiceRequests(receiver))
     }
 
-    pub async fn ask(&self, name: &str, wish: Wish) -> Result<(), Denied> {
-        let (answer, answered) = bounded(1);
-        let gone = || Denied::Wrong("this board is stopping".to_owned());
-        self.0.send(Request { name: name.to_owned(), wish, answer }).await.map_err(|_| gone())?;
-        answered.recv().await.unwrap_or_else(|_| Err(gone()))
+    pub async fn send(&self, name: &str, action: ServiceRequest) -> Result<(), ServiceError> {
+        let (reply, response) = bounded(1);
+        let stopping = || ServiceError::Invalid("this board is stopping".to_owned());
+        self.0.send(QueuedRequest { name: name.to_owned(), action, reply }).await.map_err(|_| stopping())?;
+        response.recv().await.unwrap_or_else(|_| Err(stopping()))
     }
 }

@@ -1,9 +1,7 @@
 //! The value stored at `services/<service>/<board>`, which tells clients where a service instance listens.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
-};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +19,7 @@ pub struct Instance {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tags: Vec<String>,
     /// The relative probability that DNS lists this instance first.
-    #[serde(skip_serializing_if = "is_usual")]
+    #[serde(skip_serializing_if = "is_default_weight")]
     pub weight: u16,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub meta: BTreeMap<String, String>,
@@ -39,10 +37,10 @@ pub struct Instance {
 /// Longer values are ignored, because every board holds all instances in memory.
 const VALUE_BYTES_MAX: usize = 4096;
 
-pub(super) const USUAL_WEIGHT: u16 = 1;
+pub(super) const DEFAULT_WEIGHT: u16 = 1;
 
-fn is_usual(weight: &u16) -> bool {
-    *weight == USUAL_WEIGHT
+fn is_default_weight(weight: &u16) -> bool {
+    *weight == DEFAULT_WEIGHT
 }
 
 impl Default for Instance {
@@ -53,7 +51,7 @@ impl Default for Instance {
             udp: false,
             healthy: true,
             tags: Vec::new(),
-            weight: USUAL_WEIGHT,
+            weight: DEFAULT_WEIGHT,
             meta: BTreeMap::new(),
             error: String::new(),
             since: String::new(),
@@ -69,17 +67,17 @@ impl Instance {
         if text.starts_with('{') {
             return serde_json::from_str(text).ok();
         }
-        let place = text.parse::<SocketAddr>().map(|place| (place.ip(), place.port()));
-        let (address, port) = place.or_else(|_| text.parse().map(|address| (address, 0))).ok()?;
+        let parsed = text.parse::<SocketAddr>().map(|parsed| (parsed.ip(), parsed.port()));
+        let (address, port) = parsed.or_else(|_| text.parse().map(|address| (address, 0))).ok()?;
         Some(Instance { addresses: vec![address], port, ..Instance::default() })
     }
 
-    pub fn write(&self) -> Vec<u8> {
+    pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("texts and numbers")
     }
 
     /// The instance's primary socket address, which most machines can reach.
-    pub fn place(&self) -> Option<SocketAddr> {
+    pub fn socket_addr(&self) -> Option<SocketAddr> {
         self.addresses.first().map(|address| SocketAddr::new(*address, self.port))
     }
 }
@@ -91,13 +89,16 @@ mod tests {
     #[test]
     fn values() {
         let plain = Instance::parse(b"10.0.0.7:8080\n").expect("an address");
-        assert_eq!((plain.place(), plain.healthy), ("10.0.0.7:8080".parse().ok(), true));
-        assert_eq!(Instance::parse(b"fd00::7").and_then(|found| found.place()), "[fd00::7]:0".parse().ok());
+        assert_eq!((plain.socket_addr(), plain.healthy), ("10.0.0.7:8080".parse().ok(), true));
+        assert_eq!(
+            Instance::parse(b"fd00::7").and_then(|found| found.socket_addr()),
+            "[fd00::7]:0".parse().ok()
+        );
         let short =
             Instance::parse(br#"{"addresses": ["10.0.0.7"], "owner": "me"}"#).expect("the rest is usual");
         assert_eq!((short.port, short.weight, short.healthy), (0, 1, true));
-        assert_eq!(Instance::parse(&plain.write()), Some(plain.clone()));
-        let text = String::from_utf8(plain.write()).expect("JSON");
+        assert_eq!(Instance::parse(&plain.to_json()), Some(plain.clone()));
+        let text = String::from_utf8(plain.to_json()).expect("JSON");
         assert_eq!(text, r#"{"addresses":["10.0.0.7"],"port":8080,"healthy":true}"#);
         for bad in [
             "",

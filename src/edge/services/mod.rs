@@ -16,22 +16,18 @@
 mod agent;
 mod announce;
 mod catalogue;
-mod checking;
+mod checks;
 mod handle;
 mod health;
 mod instance;
-mod kept;
 mod names;
 mod publisher;
+mod saved;
 mod settings;
 
-pub use self::{
-    agent::run,
-    announce::{OwnNames, announce},
-    catalogue::{Catalogue, Found, Listing},
-    handle::{Denied, Handle, Requests, Wish},
-    instance::Instance,
-    kept::FILE as KEPT_FILE,
-    names::{SERVICES, TROUBLES, key, label, of_key, plain_name},
-    settings::{Check, KEYS, Service, Settings, Wrong},
-};
+pub use self::announce::{HealthyNames, announce};
+pub use self::catalogue::{BoardInstance, Catalogue, ServiceListing};
+pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
+pub use self::names::{SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_key, validate_name};
+pub use self::settings::{DefinitionError, HealthCheck, KEYS, Service, ServiceSettings};
+pub use self::{agent::run, instance::Instance, saved::FILE as KEPT_FILE};

@@ -3,14 +3,14 @@
 use solder_base::{input, types::Bytes};
 
 /// The key prefix of all service instances.
-pub const SERVICES: &str = "services/";
+pub const SERVICES_PREFIX: &str = "services/";
 
 /// `/_solder/services/web/MEMBER-ID` holds the address of an instance. Unlike the instance's key, it has no lease, so
 /// the services of an offline board can be shown as down. Clients do not see it.
-pub(super) const REGISTERED: &str = "/_solder/services/";
+pub(super) const REGISTRY_PREFIX: &str = "/_solder/services/";
 
 /// The key `solder/trouble/HOST/TASK` holds the current error of a long-running command such as `solder render`.
-pub const TROUBLES: &str = "solder/trouble/";
+pub const TASK_ERRORS_PREFIX: &str = "solder/trouble/";
 
 /// The maximum length of a DNS label.
 const LABEL_BYTES_MAX: usize = 63;
@@ -20,22 +20,22 @@ const RESERVED: [&str; 2] = ["board", "addr"];
 
 /// `services/web/kitchen`: the instance of the service `web` on the board `kitchen`.
 pub fn key(service: &str, board: &str) -> Bytes {
-    format!("{SERVICES}{service}/{board}").into_bytes().into()
+    format!("{SERVICES_PREFIX}{service}/{board}").into_bytes().into()
 }
 
 /// Splits an instance's key into service and board. Returns `None` for any other key.
-pub fn of_key(key: &[u8]) -> Option<(&str, &str)> {
-    let path = std::str::from_utf8(key).ok()?.strip_prefix(SERVICES)?;
+pub fn parse_key(key: &[u8]) -> Option<(&str, &str)> {
+    let path = std::str::from_utf8(key).ok()?.strip_prefix(SERVICES_PREFIX)?;
     let (service, board) = path.split_once('/')?;
     (!service.is_empty() && !board.is_empty() && !board.contains('/')).then_some((service, board))
 }
 
 /// Validates the name of a service or tag, and converts it to lower case. The error is a message for the user.
-pub fn plain_name(given: &str) -> Result<String, String> {
-    let name = input::bare(given).to_ascii_lowercase();
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+pub fn validate_name(text: &str) -> Result<String, String> {
+    let name = input::unquote(text).to_ascii_lowercase();
+    let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let is_label = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
-    if !is_plain || !is_label {
+    if !has_valid_chars || !is_label {
         Err(format!("{name:?} cannot be a name: use letters, digits and '-', as in web or hot-water"))
     } else if name.len() > LABEL_BYTES_MAX {
         Err(format!("{name:?} is too long: a name has at most {LABEL_BYTES_MAX} letters"))
@@ -47,10 +47,10 @@ pub fn plain_name(given: &str) -> Result<String, String> {
 }
 
 /// Converts a board's name into a DNS label, in which only letters, digits and '-' are safe.
-pub fn label(board: &str) -> String {
+pub fn dns_label(board: &str) -> String {
     let safe = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let label: String = board.chars().map(safe).take(LABEL_BYTES_MAX).collect();
-    label.trim_matches('-').to_owned()
+    let dns_label: String = board.chars().map(safe).take(LABEL_BYTES_MAX).collect();
+    dns_label.trim_matches('-').to_owned()
 }
 
 #[cfg(test)]
@@ -60,20 +60,23 @@ mod tests {
     #[test]
     fn keys() {
         assert_eq!(key("web", "kitchen")[..], *b"services/web/kitchen");
-        assert_eq!(of_key(b"services/web/kitchen"), Some(("web", "kitchen")));
+        assert_eq!(parse_key(b"services/web/kitchen"), Some(("web", "kitchen")));
         for other in ["services/web", "services/web/", "services//kitchen", "services/web/a/b", "web/kitchen"]
         {
-            assert_eq!(of_key(other.as_bytes()), None, "{other}");
+            assert_eq!(parse_key(other.as_bytes()), None, "{other}");
         }
     }
 
     #[test]
     fn names() {
-        assert_eq!(plain_name(" \"Web\" ").as_deref(), Ok("web"));
-        assert_eq!(plain_name("hot-water2").as_deref(), Ok("hot-water2"));
+        assert_eq!(validate_name(" \"Web\" ").as_deref(), Ok("web"));
+        assert_eq!(validate_name("hot-water2").as_deref(), Ok("hot-water2"));
         for bad in ["", "-web", "web-", "hot_water", "a.b", "a/b", "küche", "board", &"x".repeat(64)] {
-            assert!(plain_name(bad).is_err(), "{bad}");
+            assert!(validate_name(bad).is_err(), "{bad}");
         }
-        assert_eq!([label("Kitchen"), label("Küche 1.OG"), label("-a_")], ["kitchen", "k-che-1-og", "a"]);
+        assert_eq!(
+            [dns_label("Kitchen"), dns_label("Küche 1.OG"), dns_label("-a_")],
+            ["kitchen", "k-che-1-og", "a"]
+        );
     }
 }

@@ -1,100 +1,98 @@
 //! Writes the keys of this board's services to the cluster, one transaction at a time and only when they change.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use solder_base::{
-    signal::{Job, finished},
-    types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled},
-};
+use solder_base::signal::{Job, finished};
+use solder_base::types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled_timeout};
 use solder_client::rpc::conditions::SERVICES_NOT_RUNNING;
-use solder_node::member::{Cluster, LeaseNews, OwnLease};
+use solder_node::member::{Cluster, LeaseOutcome, OwnLease};
 
-use super::names::{REGISTERED, key};
+use super::names::{REGISTRY_PREFIX, key};
 
 /// The services of an offline board expire after this time. It is long enough to ride out a brief Wi-Fi dropout.
-const LEASE: Duration = Duration::from_secs(15);
+const LEASE_TTL: Duration = Duration::from_secs(15);
 
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The published keys are verified once in this many lease renewals, which is once a minute.
-const LOOK_EVERY: u32 = 12;
+const RENEWALS_PER_VERIFY: u32 = 12;
 
 /// Up to this many consecutive failures are normal during an election, and are not reported.
-const FAILURES_QUIET: u32 = 5;
+const UNREPORTED_FAILURES_MAX: u32 = 5;
 
 /// The maximum changes per transaction, to stay within the limit on operations.
 const CHANGES_MAX: usize = 100;
 
-/// In `Values`, a service name with this prefix stands for its key under `REGISTERED`. Names cannot contain it.
-pub(super) const REGISTRATION: char = '~';
+/// In `ServiceValues`, a service name with this prefix stands for its key under `REGISTRY_PREFIX`. Names cannot contain it.
+pub(super) const REGISTRATION_MARK: char = '~';
 
 /// The value of each service's key.
-pub(super) type Values = BTreeMap<String, Vec<u8>>;
+pub(super) type ServiceValues = BTreeMap<String, Vec<u8>>;
 
 /// New values by service name. `None` deletes the key.
-type Changes = Vec<(String, Option<Vec<u8>>)>;
+type ValueChanges = Vec<(String, Option<Vec<u8>>)>;
 
-pub(super) struct Publisher {
+pub(super) struct ServicePublisher {
     cluster: Cluster,
     lease: OwnLease,
     /// The keys as this board has written them.
-    published: Values,
-    retry: Instant,
-    writing: Option<Job<Written>>,
+    published: ServiceValues,
+    retry_at: Instant,
+    writing: Option<Job<WriteOutcome>>,
     renewals: u32,
     /// It is time to verify that the published keys are still intact.
-    is_look_due: bool,
+    is_verify_due: bool,
     /// Consecutive attempts to publish that have failed.
     failures: u32,
 }
 
-struct Written {
+struct WriteOutcome {
     lease: LeaseId,
-    changes: Changes,
+    changes: ValueChanges,
     result: Result<(), Error>,
 }
 
-impl Publisher {
+impl ServicePublisher {
     /// Returns the publisher, and the registrations that an earlier process has left.
-    pub(super) async fn new(cluster: Cluster) -> (Publisher, Values) {
-        let rows = cluster.read_hidden(KeyRange::prefix(REGISTERED.as_bytes())).await.unwrap_or_default();
+    pub(super) async fn new(cluster: Cluster) -> (ServicePublisher, ServiceValues) {
+        let rows =
+            cluster.read_hidden(KeyRange::prefix(REGISTRY_PREFIX.as_bytes())).await.unwrap_or_default();
         let suffix = format!("/{}", cluster.id());
         let own = rows.iter().filter_map(|row| {
-            let service = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTERED)?.strip_suffix(&suffix)?;
-            Some((format!("{REGISTRATION}{service}"), row.value.to_vec()))
+            let service =
+                str::from_utf8(&row.key).ok()?.strip_prefix(REGISTRY_PREFIX)?.strip_suffix(&suffix)?;
+            Some((format!("{REGISTRATION_MARK}{service}"), row.value.to_vec()))
         });
-        let registered: Values = own.collect();
-        let publisher = Publisher {
-            lease: cluster.own_lease(scaled(LEASE)),
+        let registered: ServiceValues = own.collect();
+        let publisher = ServicePublisher {
+            lease: cluster.own_lease(scaled_timeout(LEASE_TTL)),
             cluster,
             published: registered.clone(),
-            retry: Instant::now(),
+            retry_at: Instant::now(),
             writing: None,
             renewals: 0,
-            is_look_due: false,
+            is_verify_due: false,
             failures: 0,
         };
         (publisher, registered)
     }
 
     /// Returns whether nothing is published, wanted or being written.
-    pub(super) fn is_idle(&self, wanted: &Values) -> bool {
-        wanted.is_empty() && self.published.is_empty() && self.writing.is_none()
+    pub(super) fn is_idle(&self, desired: &ServiceValues) -> bool {
+        desired.is_empty() && self.published.is_empty() && self.writing.is_none()
     }
 
     /// Starts any lease operation or write that is due. Only call this while the cluster has a leader.
-    pub(super) fn start(&mut self, wanted: &Values) {
-        if self.is_idle(wanted) {
+    pub(super) fn start(&mut self, desired: &ServiceValues) {
+        if self.is_idle(desired) {
             return;
         }
         self.lease.start();
-        let may_write = self.writing.is_none() && Instant::now() >= self.retry;
+        let may_write = self.writing.is_none() && Instant::now() >= self.retry_at;
         let Some(lease) = self.lease.id().filter(|_| may_write) else { return };
-        let changes = self.changes(wanted);
+        let changes = self.changes(desired);
         if changes.is_empty() {
             return;
         }
@@ -103,60 +101,63 @@ impl Publisher {
             let operations =
                 changes.iter().map(|(service, value)| operation(&cluster, service, value.as_deref(), lease));
             let result = cluster.write_hidden(operations.collect()).await;
-            Written { lease, changes, result }
+            WriteOutcome { lease, changes, result }
         }));
     }
 
-    fn changes(&self, wanted: &Values) -> Changes {
-        let gone = self.published.keys().filter(|service| !wanted.contains_key(*service));
-        let new = wanted.iter().filter(|(service, value)| self.published.get(*service) != Some(value));
-        let gone = gone.map(|service| (service.clone(), None));
+    fn changes(&self, desired: &ServiceValues) -> ValueChanges {
+        let removed = self.published.keys().filter(|service| !desired.contains_key(*service));
+        let new = desired.iter().filter(|(service, value)| self.published.get(*service) != Some(value));
+        let removed = removed.map(|service| (service.clone(), None));
         let new = new.map(|(service, value)| (service.clone(), Some(value.clone())));
-        gone.chain(new).take(CHANGES_MAX).collect()
+        removed.chain(new).take(CHANGES_MAX).collect()
     }
 
     /// The next time at which `start` has something to do.
-    pub(super) fn due(&self, wanted: &Values) -> Option<Instant> {
-        if self.is_idle(wanted) {
+    pub(super) fn due(&self, desired: &ServiceValues) -> Option<Instant> {
+        if self.is_idle(desired) {
             return None;
         }
         let is_waiting =
-            self.lease.id().is_some() && self.writing.is_none() && !self.changes(wanted).is_empty();
-        self.lease.due().into_iter().chain(is_waiting.then_some(self.retry)).min()
+            self.lease.id().is_some() && self.writing.is_none() && !self.changes(desired).is_empty();
+        self.lease.due().into_iter().chain(is_waiting.then_some(self.retry_at)).min()
     }
 
     /// Retries immediately instead of waiting, because the cluster may have regained quorum.
-    pub(super) fn hurry(&mut self) {
-        self.retry = Instant::now();
-        self.lease.hurry();
+    pub(super) fn retry_now(&mut self) {
+        self.retry_at = Instant::now();
+        self.lease.renew_now();
     }
 
     /// Waits until an operation begun by `start` has finished. Cancel-safe.
-    pub(super) async fn done(&mut self) {
-        enum Done {
-            Leased(LeaseNews),
-            Written(Written),
+    pub(super) async fn finish_pending(&mut self) {
+        enum Completion {
+            Leased(LeaseOutcome),
+            WriteOutcome(WriteOutcome),
         }
-        if self.is_look_due {
-            self.look_for_deleted().await;
-            self.is_look_due = false;
+        if self.is_verify_due {
+            self.verify_published().await;
+            self.is_verify_due = false;
             return;
         }
-        let leased = async { Done::Leased(self.lease.news().await) };
-        let written = async { Done::Written(finished(&mut self.writing).await) };
+        let leased = async { Completion::Leased(self.lease.outcome().await) };
+        let written = async { Completion::WriteOutcome(finished(&mut self.writing).await) };
         match or(leased, written).await {
-            Done::Leased(LeaseNews::New) => self.published.retain(|name, _| name.starts_with(REGISTRATION)),
-            Done::Leased(LeaseNews::Renewed) => {
+            Completion::Leased(LeaseOutcome::New) => {
+                self.published.retain(|name, _| name.starts_with(REGISTRATION_MARK))
+            }
+            Completion::Leased(LeaseOutcome::Renewed) => {
                 self.renewals += 1;
-                self.is_look_due |= self.renewals.is_multiple_of(LOOK_EVERY);
+                self.is_verify_due |= self.renewals.is_multiple_of(RENEWALS_PER_VERIFY);
             }
-            Done::Leased(LeaseNews::Failed) if self.lease.id().is_none() => {
-                self.fail("the cluster grants no lease")
+            Completion::Leased(LeaseOutcome::Failed) if self.lease.id().is_none() => {
+                self.record_failure("the cluster grants no lease")
             }
-            Done::Leased(LeaseNews::Failed) => {}
+            Completion::Leased(LeaseOutcome::Failed) => {}
             // The write used a previous lease, so its keys are gone.
-            Done::Written(Written { lease, result: Ok(()), .. }) if self.lease.id() != Some(lease) => {}
-            Done::Written(Written { changes, result: Ok(()), .. }) => {
+            Completion::WriteOutcome(WriteOutcome { lease, result: Ok(()), .. })
+                if self.lease.id() != Some(lease) => {}
+            Completion::WriteOutcome(WriteOutcome { changes, result: Ok(()), .. }) => {
                 self.failures = 0;
                 self.cluster.clear(SERVICES_NOT_RUNNING);
                 for (service, value) in changes {
@@ -166,17 +167,17 @@ impl Publisher {
                     }
                 }
             }
-            Done::Written(Written { result: Err(error), .. }) => {
-                self.fail(&error.to_string());
-                self.lease.failed(&error);
-                self.retry = Instant::now() + RETRY;
+            Completion::WriteOutcome(WriteOutcome { result: Err(error), .. }) => {
+                self.record_failure(&error.to_string());
+                self.lease.on_failure(&error);
+                self.retry_at = Instant::now() + RETRY_DELAY;
             }
         }
     }
 
-    fn fail(&mut self, error: &str) {
+    fn record_failure(&mut self, error: &str) {
         self.failures = self.failures.saturating_add(1);
-        if self.failures > FAILURES_QUIET {
+        if self.failures > UNREPORTED_FAILURES_MAX {
             let details = format!("this board cannot publish its services: {error}");
             let fix = "make the cluster accept writes again. Solder keeps retrying";
             self.cluster.report(SERVICES_NOT_RUNNING.with(details, fix));
@@ -184,16 +185,16 @@ impl Publisher {
     }
 
     /// Finds published keys that a client has deleted or changed by mistake, and schedules them to be written again.
-    async fn look_for_deleted(&mut self) {
+    async fn verify_published(&mut self) {
         let board = self.cluster.name();
-        let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION));
+        let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION_MARK));
         for service in Vec::from_iter(services.cloned()) {
-            let Ok((rows, _)) = self.cluster.read_here(KeyRange::single(key(&service, &board))).await else {
+            let Ok((rows, _)) = self.cluster.read_local(KeyRange::single(key(&service, &board))).await else {
                 return;
             };
-            let is_there =
+            let is_intact =
                 rows.first().is_some_and(|row| self.published.get(&service) == Some(&row.value.to_vec()));
-            if !is_there {
+            if !is_intact {
                 log::info!("the key of the service {service} was deleted or changed: it is written again");
                 self.published.remove(&service);
             }
@@ -202,9 +203,9 @@ impl Publisher {
 }
 
 fn operation(cluster: &Cluster, name: &str, value: Option<&[u8]>, lease: LeaseId) -> TxnOp {
-    let (key, lease) = match name.strip_prefix(REGISTRATION) {
+    let (key, lease) = match name.strip_prefix(REGISTRATION_MARK) {
         Some(service) => {
-            (format!("{REGISTERED}{service}/{}", cluster.id()).into_bytes().into(), LeaseId::NONE)
+            (format!("{REGISTRY_PREFIX}{service}/{}", cluster.id()).into_bytes().into(), LeaseId::NONE)
         }
         None => (key(name, &cluster.name()), lease),
     };

@@ -1,24 +1,18 @@
 //! Parses the definition of a service from the key-value pairs in the config file or in a request.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    time::Duration,
-};
+use std::net::{IpAddr, SocketAddr};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use solder_base::input;
 use solder_client::client::Endpoint;
 
-use super::{
-    instance::{Instance, USUAL_WEIGHT},
-    names::plain_name,
-};
+use super::instance::{DEFAULT_WEIGHT, Instance};
+use super::names::validate_name;
 use crate::programs::Program;
 
-const INTERVAL: Duration = Duration::from_secs(10);
-const TIMEOUT: Duration = Duration::from_secs(5);
-const FAILURES: u32 = 2;
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const DEFAULT_FAILURES: u32 = 2;
 
 /// More frequent checks would use too much of a small board's CPU time.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -27,7 +21,7 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 /// The maximum length of one `meta` pair. Longer data belongs in its own key.
 const META_BYTES_MAX: usize = 200;
 
-const CHECKS: &str =
+const CHECK_EXAMPLES: &str =
     "write for example http://localhost:8080/health, /health, tcp, unit:nginx.service, heartbeat or off";
 
 const NO_PORT: &str = "the service has no port: give it one";
@@ -49,7 +43,7 @@ pub const KEYS: [&str; 12] = [
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settings {
+pub struct ServiceSettings {
     pub services: BTreeMap<String, Service>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
@@ -58,7 +52,7 @@ pub struct Settings {
     /// `dns` is the default address. If another program already listens there, this board serves no DNS.
     pub dns_is_optional: bool,
     /// Healthy services are published as `web.local`.
-    pub announces: bool,
+    pub mdns_enabled: bool,
 }
 
 /// A service of this board.
@@ -66,7 +60,7 @@ pub struct Settings {
 pub struct Service {
     /// The instance to publish while the service is healthy. If it has no address, this board's addresses are used.
     pub instance: Instance,
-    pub check: Check,
+    pub check: HealthCheck,
     pub interval: Duration,
     pub timeout: Duration,
     /// The number of consecutive failed checks after which the service is unhealthy.
@@ -78,7 +72,7 @@ pub struct Service {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Check {
+pub enum HealthCheck {
     /// No check: the service always counts as healthy.
     Off,
     /// The service's own port must accept TCP connections.
@@ -94,26 +88,28 @@ pub enum Check {
 
 /// An error in a service definition.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("{key}{}{what}", if key.is_empty() { "" } else { ": " })]
-pub struct Wrong {
+#[display("{key}{}{message}", if key.is_empty() { "" } else { ": " })]
+pub struct DefinitionError {
     /// The invalid key. Empty if the error is not about a single key.
     pub key: String,
     /// The message for the user.
-    pub what: String,
+    pub message: String,
 }
 
 impl Service {
     /// Parses a service definition. `is_trusted` means that it comes from the board's config file, which is the only
     /// place that may name a check program.
-    pub fn read(pairs: &BTreeMap<String, String>, is_trusted: bool) -> Result<Service, Wrong> {
+    pub fn parse(pairs: &BTreeMap<String, String>, is_trusted: bool) -> Result<Service, DefinitionError> {
         let pairs = Pairs(pairs);
         if let Some(unknown) = pairs.0.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            let what = format!("there is no such key: there are {}", KEYS.join(", "));
-            return Err(Wrong { key: unknown.clone(), what });
+            let message = format!("there is no such key: there are {}", KEYS.join(", "));
+            return Err(DefinitionError { key: unknown.clone(), message });
         }
-        let interval = pairs.get("interval", |text| time(text, INTERVAL_MIN))?.unwrap_or(INTERVAL);
-        let timeout = pairs.get("timeout", |text| time(text, TIMEOUT_MIN))?.unwrap_or(TIMEOUT);
-        let udp = pairs.get("udp", switch)?.unwrap_or_default();
+        let interval =
+            pairs.get("interval", |text| parse_duration(text, INTERVAL_MIN))?.unwrap_or(DEFAULT_INTERVAL);
+        let timeout =
+            pairs.get("timeout", |text| parse_duration(text, TIMEOUT_MIN))?.unwrap_or(DEFAULT_TIMEOUT);
+        let udp = pairs.get("udp", parse_bool)?.unwrap_or_default();
         let port = pairs.get("port", port)?.unwrap_or_default();
         let program = pairs.get("check-command", |text| {
             if is_trusted {
@@ -122,31 +118,34 @@ impl Service {
                 Err("only the settings of the board can name a program: see [service.NAME] there".to_owned())
             }
         })?;
-        let check = pairs.get("check", |text| Check::parse(text, port))?;
+        let check = pairs.get("check", |text| HealthCheck::parse(text, port))?;
         let check = match (check, program) {
             (Some(_), Some(_)) => {
-                let what = "it has both a `check` and a `check-command`".to_owned();
-                return Err(Wrong { key: String::new(), what });
+                let message = "it has both a `check` and a `check-command`".to_owned();
+                return Err(DefinitionError { key: String::new(), message });
             }
-            (None, Some(program)) => Check::Program(program),
+            (None, Some(program)) => HealthCheck::Program(program),
             (Some(check), None) => check,
-            (None, None) if udp || port == 0 => Check::Off,
-            (None, None) => Check::Port,
+            (None, None) if udp || port == 0 => HealthCheck::Off,
+            (None, None) => HealthCheck::Port,
         };
-        let whole = |text: &str| Ok(input::whole(text, 0..=65_535)? as u16);
+        let parse_u16 = |text: &str| Ok(input::parse_integer(text, 0..=65_535)? as u16);
         let instance = Instance {
             addresses: pairs.get("address", address)?.into_iter().collect(),
-            tags: pairs.get("tags", |text| input::items(text).map(plain_name).collect())?.unwrap_or_default(),
-            weight: pairs.get("weight", whole)?.unwrap_or(USUAL_WEIGHT),
+            tags: pairs
+                .get("tags", |text| input::split_commas(text).map(validate_name).collect())?
+                .unwrap_or_default(),
+            weight: pairs.get("weight", parse_u16)?.unwrap_or(DEFAULT_WEIGHT),
             meta: pairs.get("meta", meta)?.unwrap_or_default(),
             port,
             udp,
-            web: matches!(check, Check::Http(..)) && !udp,
+            web: matches!(check, HealthCheck::Http(..)) && !udp,
             ..Instance::default()
         };
-        let failures =
-            pairs.get("failures", |text| Ok(input::whole(text, 1..=1000)? as u32))?.unwrap_or(FAILURES);
-        let is_temporary = pairs.get("temporary", switch)?.unwrap_or_default();
+        let failures = pairs
+            .get("failures", |text| Ok(input::parse_integer(text, 1..=1000)? as u32))?
+            .unwrap_or(DEFAULT_FAILURES);
+        let is_temporary = pairs.get("temporary", parse_bool)?.unwrap_or_default();
         Ok(Service { instance, check, interval, timeout, failures, is_temporary, is_trusted })
     }
 }
@@ -154,23 +153,29 @@ impl Service {
 struct Pairs<'a>(&'a BTreeMap<String, String>);
 
 impl Pairs<'_> {
-    fn get<T>(&self, key: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, Wrong> {
+    fn get<T>(
+        &self,
+        key: &str,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Result<Option<T>, DefinitionError> {
         let value = self.0.get(key).map(|text| read(text)).transpose();
-        value.map_err(|what| Wrong { key: key.to_owned(), what })
+        value.map_err(|message| DefinitionError { key: key.to_owned(), message })
     }
 }
 
-impl Check {
+impl HealthCheck {
     /// Parses the value of `check`. `port` is the service's own port, or 0 if it has none.
-    fn parse(text: &str, port: u16) -> Result<Check, String> {
-        let text = input::bare(text);
+    fn parse(text: &str, port: u16) -> Result<HealthCheck, String> {
+        let text = input::unquote(text);
         let lower = text.to_ascii_lowercase();
         match lower.as_str() {
-            "off" | "none" | "no" | "false" => return Ok(Check::Off),
-            "heartbeat" => return Ok(Check::Heartbeat),
-            "tcp" | "port" if port > 0 => return Ok(Check::Port),
+            "off" | "none" | "no" | "false" => return Ok(HealthCheck::Off),
+            "heartbeat" => return Ok(HealthCheck::Heartbeat),
+            "tcp" | "port" if port > 0 => return Ok(HealthCheck::Port),
             "tcp" | "port" | "http" | "https" if port == 0 => return Err(NO_PORT.to_owned()),
-            "http" | "https" => return Check::page(&format!("{lower}://localhost:{port}/"), port),
+            "http" | "https" => {
+                return HealthCheck::parse_http(&format!("{lower}://localhost:{port}/"), port);
+            }
             _ => {}
         }
         if text.starts_with('/') && port == 0 {
@@ -179,32 +184,32 @@ impl Check {
             ));
         }
         if text.starts_with('/') {
-            return Check::page(&format!("http://localhost:{port}{text}"), port);
+            return HealthCheck::parse_http(&format!("http://localhost:{port}{text}"), port);
         }
         if lower.starts_with("unit:") || lower.ends_with(".service") {
             let unit = if lower.starts_with("unit:") { &text["unit:".len()..] } else { text };
-            return unit_name(unit).map(Check::Unit);
+            return unit_name(unit).map(HealthCheck::Unit);
         }
-        let wrong = || format!("{text:?} is no check: {CHECKS}");
-        if let Some(place) = lower.strip_prefix("tcp:") {
-            return tcp(place.trim_start_matches('/')).ok_or_else(wrong);
+        let invalid = || format!("{text:?} is no check: {CHECK_EXAMPLES}");
+        if let Some(target) = lower.strip_prefix("tcp:") {
+            return parse_tcp(target.trim_start_matches('/')).ok_or_else(invalid);
         }
         if lower.starts_with("http://") || lower.starts_with("https://") {
-            return Check::page(text, port);
+            return HealthCheck::parse_http(text, port);
         }
         match text.split_once('/') {
-            _ if text.contains("://") => Err(wrong()),
+            _ if text.contains("://") => Err(invalid()),
             // A URL without its scheme.
-            Some((place, _)) if place.contains([':', '.']) || place.eq_ignore_ascii_case("localhost") => {
-                Check::page(&format!("http://{text}"), port)
+            Some((target, _)) if target.contains([':', '.']) || target.eq_ignore_ascii_case("localhost") => {
+                HealthCheck::parse_http(&format!("http://{text}"), port)
             }
-            Some(_) => Err(wrong()),
-            None => tcp(text).ok_or_else(wrong),
+            Some(_) => Err(invalid()),
+            None => parse_tcp(text).ok_or_else(invalid),
         }
     }
 
     /// Parses the URL of an HTTP check. A URL without a port uses its scheme's default port.
-    fn page(url: &str, own_port: u16) -> Result<Check, String> {
+    fn parse_http(url: &str, own_port: u16) -> Result<HealthCheck, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
@@ -219,22 +224,22 @@ impl Check {
             return Err(NO_PORT.to_owned());
         }
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        Ok(Check::Http(endpoint, path))
+        Ok(HealthCheck::Http(endpoint, path))
     }
 }
 
 /// Parses a port, written as `8080` or `:8080`.
 fn port(text: &str) -> Result<u16, String> {
-    let text = input::bare(text);
-    Ok(input::whole(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
+    let text = input::unquote(text);
+    Ok(input::parse_integer(text.strip_prefix(':').unwrap_or(text), 1..=65_535)? as u16)
 }
 
 /// Parses the target of a TCP check, such as `localhost:5432`. A bare port means this board. The port is required,
 /// because `Endpoint` would otherwise default to Solder's own port.
-fn tcp(place: &str) -> Option<Check> {
-    let place = port(place).map_or(place.to_owned(), |port| format!("localhost:{port}"));
-    let (_, port) = place.rsplit_once(':')?;
-    self::port(port).ok().and(place.parse().ok()).map(Check::Tcp)
+fn parse_tcp(target: &str) -> Option<HealthCheck> {
+    let target = port(target).map_or(target.to_owned(), |port| format!("localhost:{port}"));
+    let (_, port) = target.rsplit_once(':')?;
+    self::port(port).ok().and(target.parse().ok()).map(HealthCheck::Tcp)
 }
 
 fn unit_name(text: &str) -> Result<String, String> {
@@ -247,20 +252,20 @@ fn unit_name(text: &str) -> Result<String, String> {
     }
 }
 
-fn switch(text: &str) -> Result<bool, String> {
-    input::switch(text).ok_or_else(|| format!("{text:?} is neither true nor false"))
+fn parse_bool(text: &str) -> Result<bool, String> {
+    input::parse_bool(text).ok_or_else(|| format!("{text:?} is neither true nor false"))
 }
 
-fn time(text: &str, least: Duration) -> Result<Duration, String> {
-    let duration = input::duration(text, input::SECOND)?;
-    if duration < least {
-        return Err(format!("{text:?} is too short, the least is {}", input::write_duration(least)));
+fn parse_duration(text: &str, min: Duration) -> Result<Duration, String> {
+    let duration = input::parse_duration(text, input::SECOND)?;
+    if duration < min {
+        return Err(format!("{text:?} is too short, the least is {}", input::write_duration(min)));
     }
     Ok(duration)
 }
 
 fn address(text: &str) -> Result<IpAddr, String> {
-    let text = input::bare(text);
+    let text = input::unquote(text);
     let address: IpAddr =
         text.parse().map_err(|_| format!("{text:?} is no IP address such as 192.168.1.20"))?;
     if address.is_loopback() || address.is_unspecified() {
@@ -277,19 +282,19 @@ fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
         Some((key, _)) if pair.len() > META_BYTES_MAX => {
             Err(format!("{key:?} is too long: at most {META_BYTES_MAX} bytes"))
         }
-        Some((key, value)) => Ok((input::bare(key).to_owned(), input::bare(value).to_owned())),
+        Some((key, value)) => Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned())),
     };
-    let text = input::bare(text);
+    let text = input::unquote(text);
     let mut quote = None;
-    let mut before = ' ';
+    let mut previous = ' ';
     let pairs = text.split(|char| {
         match quote {
             // Not the apostrophe in `Ann's`.
-            None if before == '=' && ['"', '\''].contains(&char) => quote = Some(char),
+            None if previous == '=' && ['"', '\''].contains(&char) => quote = Some(char),
             Some(open) if open == char => quote = None,
             _ => {}
         }
-        before = char;
+        previous = char;
         char == ',' && quote.is_none()
     });
     pairs.map(str::trim).filter(|pair| !pair.is_empty()).map(pair).collect()
@@ -308,7 +313,7 @@ mod tests {
     }
 
     fn read(text: &str) -> Result<Service, String> {
-        Service::read(&pairs(text), true).map_err(|wrong| format!("{}: {}", wrong.key, wrong.what))
+        Service::parse(&pairs(text), true).map_err(|invalid| format!("{}: {}", invalid.key, invalid.message))
     }
 
     #[test]
@@ -323,16 +328,16 @@ mod tests {
         assert_eq!(quoted, ["owner:Ann's", "path:/shop", "text:a, b", "x:"]);
         assert_eq!((service.interval.as_secs(), service.timeout.as_secs(), service.failures), (30, 2, 3));
         let address = "10.0.0.7".parse().expect("an address");
-        assert_eq!((&service.check, &instance.addresses), (&Check::Port, &vec![address]));
-        assert_eq!(read("").expect("nothing is needed").check, Check::Off);
-        assert_eq!(read("port=53;udp=yes").expect("right").check, Check::Off);
+        assert_eq!((&service.check, &instance.addresses), (&HealthCheck::Port, &vec![address]));
+        assert_eq!(read("").expect("nothing is needed").check, HealthCheck::Off);
+        assert_eq!(read("port=53;udp=yes").expect("right").check, HealthCheck::Off);
     }
 
     #[test]
     fn checks() {
         let check = |text: &str| match read(&format!("port=8080;check={text}")).map(|service| service.check) {
-            Ok(Check::Http(endpoint, path)) => format!("{endpoint} {path}"),
-            Ok(Check::Tcp(endpoint)) => format!("tcp {endpoint}"),
+            Ok(HealthCheck::Http(endpoint, path)) => format!("{endpoint} {path}"),
+            Ok(HealthCheck::Tcp(endpoint)) => format!("tcp {endpoint}"),
             other => format!("{other:?}"),
         };
         for (text, expected) in [
@@ -398,7 +403,7 @@ mod tests {
             assert!(error.starts_with(expected), "{error}");
         }
         let by_request =
-            Service::read(&pairs("check-command=/bin/x"), false).expect_err("no program by request");
-        assert!(by_request.what.contains("only the settings of the board"), "{by_request:?}");
+            Service::parse(&pairs("check-command=/bin/x"), false).expect_err("no program by request");
+        assert!(by_request.message.contains("only the settings of the board"), "{by_request:?}");
     }
 }

@@ -1,14 +1,9 @@
 //! The secret of an access token, and the formats in which clients send it.
 
-use base64::{
-    Engine,
-    alphabet::STANDARD,
-    engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
-};
-use solder_base::{
-    tls::sha256,
-    types::{from_hex, hex},
-};
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet::STANDARD};
+use solder_base::tls::sha256;
+use solder_base::types::{from_hex, hex};
 
 pub const SECRET_BYTES: usize = 16;
 
@@ -28,7 +23,7 @@ impl Secret {
 }
 
 /// The prefix of a credential's name if the secret belongs to a browser that uses the named access token.
-pub const BROWSER: &str = "~browser.";
+pub const BROWSER_PREFIX: &str = "~browser.";
 
 /// The name and the secret of an access token.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +44,7 @@ pub fn is_basic(header: &[u8]) -> bool {
 }
 
 /// Decodes the name and the password from a Basic authentication header.
-pub fn basic(header: &[u8]) -> Option<(String, String)> {
+pub fn parse_basic(header: &[u8]) -> Option<(String, String)> {
     let encoded = header.get(6..).filter(|_| is_basic(header))?;
     let pair = String::from_utf8(BASE64.decode(encoded.trim_ascii()).ok()?).ok()?;
     let (name, password) = pair.split_once(':')?;
@@ -57,11 +52,11 @@ pub fn basic(header: &[u8]) -> Option<(String, String)> {
 }
 
 /// The token of a header, with or without `Bearer` before it.
-pub fn token(header: &[u8]) -> Option<&str> {
+pub fn parse_bearer(header: &[u8]) -> Option<&str> {
     let text = str::from_utf8(header).ok()?.trim();
     match text.split_once(' ') {
         None => Some(text),
-        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Some(token.trim()),
+        Some((scheme, bearer)) if scheme.eq_ignore_ascii_case("bearer") => Some(bearer.trim()),
         Some(_) => None,
     }
 }
@@ -74,23 +69,23 @@ impl Credential {
     ///   Bearer laptop.0123..           the token, as most programs send it
     ///   laptop.0123..                  the token, as etcd's clients send it
     /// ```
-    pub fn read(header: &[u8]) -> Option<Credential> {
+    pub fn from_header(header: &[u8]) -> Option<Credential> {
         let text = str::from_utf8(header).ok()?.trim();
-        if let Some((name, secret)) = basic(text.as_bytes()) {
-            return Credential::of(name, &secret);
+        if let Some((name, secret)) = parse_basic(text.as_bytes()) {
+            return Credential::from_parts(name, &secret);
         }
-        let (name, secret) = token(text.as_bytes())?.rsplit_once('.')?;
-        Credential::of(name.to_owned(), secret)
+        let (name, secret) = parse_bearer(text.as_bytes())?.rsplit_once('.')?;
+        Credential::from_parts(name.to_owned(), secret)
     }
 
     /// Returns `None` if `secret` does not have the format of an access token's secret.
-    pub fn of(name: String, secret: &str) -> Option<Credential> {
+    pub fn from_parts(name: String, secret: &str) -> Option<Credential> {
         Some(Credential { name, secret: Secret(from_hex(&secret.trim().to_ascii_lowercase())?) })
     }
 
     /// Returns the name of the access token that the secret belongs to.
-    pub fn access(&self) -> &str {
-        self.name.strip_prefix(BROWSER).unwrap_or(&self.name)
+    pub fn token_name(&self) -> &str {
+        self.name.strip_prefix(BROWSER_PREFIX).unwrap_or(&self.name)
     }
 
     /// Returns whether this is the credential of another board.
@@ -100,12 +95,12 @@ impl Credential {
     }
 
     /// Returns the value for the browser's cookie, or `None` if this is not a browser's credential.
-    pub fn of_cookie(&self) -> Option<String> {
-        Some(format!("{}.{}", self.name.strip_prefix(BROWSER)?, self.secret))
+    pub fn cookie_value(&self) -> Option<String> {
+        Some(format!("{}.{}", self.name.strip_prefix(BROWSER_PREFIX)?, self.secret))
     }
 
     /// The form for `Authorization: Bearer` and for etcd's clients.
-    pub fn token(&self) -> String {
+    pub fn to_token(&self) -> String {
         format!("{}.{}", self.name, self.secret)
     }
 }
@@ -118,41 +113,41 @@ mod tests {
     fn forms_of_a_credential() {
         let secret = "0f".repeat(16);
         let good = Some(Credential { name: "my.laptop".into(), secret: Secret([15; 16]) });
-        let basic = |text: String| format!("Basic {}", BASE64.encode(text));
+        let encode = |text: String| format!("Basic {}", BASE64.encode(text));
         for header in [
-            basic(format!("my.laptop:{secret}")),
-            basic(format!("my.laptop:{secret}")).replace('=', ""),
-            basic(format!("my.laptop:{}", secret.to_uppercase())).replace("Basic", "basic"),
+            encode(format!("my.laptop:{secret}")),
+            encode(format!("my.laptop:{secret}")).replace('=', ""),
+            encode(format!("my.laptop:{}", secret.to_uppercase())).replace("Basic", "basic"),
             format!("Bearer my.laptop.{secret}"),
             format!("my.laptop.{secret}"),
         ] {
-            assert_eq!(Credential::read(header.as_bytes()), good, "{header}");
+            assert_eq!(Credential::from_header(header.as_bytes()), good, "{header}");
         }
-        assert_eq!(good.map(|good| good.token()), Some(format!("my.laptop.{secret}")));
+        assert_eq!(good.map(|good| good.to_token()), Some(format!("my.laptop.{secret}")));
         let short = &secret[1..];
         for header in [
             String::new(),
             secret.clone(),
-            basic("my.laptop".into()),
-            basic(format!("my.laptop:{short}")),
+            encode("my.laptop".into()),
+            encode(format!("my.laptop:{short}")),
             format!("Bearer my.laptop.{short}x"),
             format!("Digest my.laptop.{secret}"),
             "Basic %%%".into(),
         ] {
-            assert_eq!(Credential::read(header.as_bytes()), None, "{header}");
+            assert_eq!(Credential::from_header(header.as_bytes()), None, "{header}");
         }
-        assert_eq!(Credential::read(b"\xff\xfe"), None);
+        assert_eq!(Credential::from_header(b"\xff\xfe"), None);
     }
 
     #[test]
     fn passwords_and_tokens_of_users() {
         let header = format!("basic  {}", BASE64.encode("al:a:b "));
-        assert_eq!(basic(header.as_bytes()), Some(("al".into(), "a:b ".into())));
-        assert_eq!(basic(b"Basic %"), None);
-        assert_eq!(basic(b"abc.1"), None);
-        assert_eq!(token(b" abc.1 "), Some("abc.1"));
-        assert_eq!(token(b"bearer abc.1"), Some("abc.1"));
-        assert_eq!(token(b"Digest abc.1"), None);
+        assert_eq!(parse_basic(header.as_bytes()), Some(("al".into(), "a:b ".into())));
+        assert_eq!(parse_basic(b"Basic %"), None);
+        assert_eq!(parse_basic(b"abc.1"), None);
+        assert_eq!(parse_bearer(b" abc.1 "), Some("abc.1"));
+        assert_eq!(parse_bearer(b"bearer abc.1"), Some("abc.1"));
+        assert_eq!(parse_bearer(b"Digest abc.1"), None);
     }
 
     #[test]

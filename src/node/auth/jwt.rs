@@ -3,18 +3,14 @@
 
 use std::{sync::Once, time::Duration};
 
+use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::errors::Error;
 use jsonwebtoken::{
-    Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation,
-    crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils},
-    dangerous::insecure_decode_claims,
-    decode, encode,
-    errors::Error,
+    Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation, decode, encode,
 };
-use ring::{
-    hmac,
-    rand::SystemRandom,
-    signature::{self as ring_signature, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey},
-};
+use ring::signature::{EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
+use ring::{hmac, rand::SystemRandom, signature as ring_signature};
 use serde::{Deserialize, Serialize};
 use signature::{Signer, Verifier};
 
@@ -36,8 +32,8 @@ pub struct JwtKeys {
 /// Issues and verifies tokens.
 pub struct Jwt {
     method: Algorithm,
-    signs: Option<EncodingKey>,
-    checks: DecodingKey,
+    encoding_key: Option<EncodingKey>,
+    decoding_key: DecodingKey,
     ttl: Duration,
 }
 
@@ -57,16 +53,16 @@ impl Jwt {
         INSTALLED.call_once(|| RING.install_default().expect("nothing else in this process uses the crate"));
         let method = parse_method(&keys.method)?;
         let private = keys.private.as_deref();
-        let (signs, checks) = match method.family() {
+        let (encoding_key, decoding_key) = match method.family() {
             AlgorithmFamily::Hmac => {
                 let secret = private.ok_or("priv-key is missing: it names a file with the secret")?;
                 let text = |error: Error| error.to_string();
-                let signs = EncodingKey::from_secret(secret).map_err(text)?;
-                (Some(signs), DecodingKey::from_secret(secret).map_err(text)?)
+                let encoding_key = EncodingKey::from_secret(secret).map_err(text)?;
+                (Some(encoding_key), DecodingKey::from_secret(secret).map_err(text)?)
             }
             family => {
-                let own = private.map(|private| public_of(method, private)).transpose()?;
-                let public = keys.public.clone().or(own);
+                let derived = private.map(|private| derive_public_key(method, private)).transpose()?;
+                let public = keys.public.clone().or(derived);
                 let public = public.ok_or("pub-key is missing: it names a file with the public key")?;
                 match family {
                     AlgorithmFamily::Rsa => {
@@ -76,89 +72,94 @@ impl Jwt {
                 }
             }
         };
-        let jwt = Jwt { method, signs, checks, ttl: keys.ttl };
-        if jwt.signs.is_some() {
-            let far = Duration::from_secs(u64::from(u32::MAX));
-            let token = jwt.make("", 0, far).map_err(|error| format!("priv-key cannot sign: {error}"))?;
-            jwt.read(&token).ok_or("priv-key and pub-key do not belong together")?;
+        let jwt = Jwt { method, encoding_key, decoding_key, ttl: keys.ttl };
+        if jwt.encoding_key.is_some() {
+            let far_future = Duration::from_secs(u64::from(u32::MAX));
+            let token =
+                jwt.issue("", 0, far_future).map_err(|error| format!("priv-key cannot sign: {error}"))?;
+            jwt.verify(&token).ok_or("priv-key and pub-key do not belong together")?;
         }
         Ok(jwt)
     }
 
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
-    pub fn make(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
-        let signs =
-            self.signs.as_ref().ok_or("this board has no priv-key for tokens: log in at another member")?;
+    pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
+        let encoding_key = self
+            .encoding_key
+            .as_ref()
+            .ok_or("this board has no priv-key for tokens: log in at another member")?;
         let claims = Claims { username: user.to_owned(), revision, exp: (now + self.ttl).as_secs() };
-        encode(&Header::new(self.method), &claims, signs).map_err(|error| error.to_string())
+        encode(&Header::new(self.method), &claims, encoding_key).map_err(|error| error.to_string())
     }
 
     /// Verifies a token and returns its user and auth revision. Returns `None` if it is invalid or has expired.
-    pub fn read(&self, token: &str) -> Option<(String, u64)> {
+    pub fn verify(&self, token: &str) -> Option<(String, u64)> {
         let validation = Validation { leeway: 0, ..Validation::new(self.method) };
-        let claims = decode::<Claims>(token, &self.checks, &validation).ok()?.claims;
+        let claims = decode::<Claims>(token, &self.decoding_key, &validation).ok()?.claims;
         Some((claims.username, claims.revision))
     }
 
-    /// Like `read`, but skips the signature check, which takes a small board milliseconds.
-    /// Use it only for a token that `read` has already verified.
-    pub fn read_again(token: &str, now: Duration) -> Option<(String, u64)> {
+    /// Like `verify`, but skips the signature check, which takes a small board milliseconds.
+    /// Use it only for a token that `verify` has already verified.
+    pub fn decode_verified(token: &str, now: Duration) -> Option<(String, u64)> {
         let claims: Claims = insecure_decode_claims(token).ok()?;
         (claims.exp > now.as_secs()).then_some((claims.username, claims.revision))
     }
 }
 
-const METHODS: &str = "use ES256, or RS, PS, HS with 256, 384 or 512, or ES384";
+const METHOD_ADVICE: &str = "use ES256, or RS, PS, HS with 256, 384 or 512, or ES384";
 
 fn parse_method(name: &str) -> Result<Algorithm, String> {
     match name.parse() {
         Ok(method) if method != Algorithm::EdDSA => Ok(method),
-        _ if name.is_empty() => Err(format!("sign-method is missing: {METHODS}")),
-        _ => Err(format!("unknown sign-method {name:?}: {METHODS}")),
+        _ if name.is_empty() => Err(format!("sign-method is missing: {METHOD_ADVICE}")),
+        _ => Err(format!("unknown sign-method {name:?}: {METHOD_ADVICE}")),
     }
 }
 
-fn rsa(private: &[u8]) -> Result<RsaKeyPair, String> {
+fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, String> {
     RsaKeyPair::from_pkcs8(private)
         .or_else(|_| RsaKeyPair::from_der(private))
         .map_err(|error| format!("priv-key is no RSA key that can be used: {error}"))
 }
 
-fn ecdsa(method: Algorithm, private: &[u8]) -> Result<EcdsaKeyPair, String> {
-    let kind = match method {
+fn ecdsa_key_pair(method: Algorithm, private: &[u8]) -> Result<EcdsaKeyPair, String> {
+    let algorithm = match method {
         Algorithm::ES256 => &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING,
         _ => &ring_signature::ECDSA_P384_SHA384_FIXED_SIGNING,
     };
-    EcdsaKeyPair::from_pkcs8(kind, private, &SystemRandom::new()).map_err(|error| {
+    EcdsaKeyPair::from_pkcs8(algorithm, private, &SystemRandom::new()).map_err(|error| {
         format!("priv-key is no key for {method:?} in PKCS #8 (`openssl pkcs8 -topk8 -nocrypt`): {error}")
     })
 }
 
-fn public_of(method: Algorithm, private: &[u8]) -> Result<Vec<u8>, String> {
+fn derive_public_key(method: Algorithm, private: &[u8]) -> Result<Vec<u8>, String> {
     Ok(match method.family() {
-        AlgorithmFamily::Rsa => rsa(private)?.public_key().as_ref().to_vec(),
-        _ => ecdsa(method, private)?.public_key().as_ref().to_vec(),
+        AlgorithmFamily::Rsa => rsa_key_pair(private)?.public_key().as_ref().to_vec(),
+        _ => ecdsa_key_pair(method, private)?.public_key().as_ref().to_vec(),
     })
 }
 
 static RING: CryptoProvider = CryptoProvider {
-    signer_factory: |method, key| Ok(Box::new(Signing(*method, key.clone()))),
-    verifier_factory: |method, key| Ok(Box::new(Checking(*method, key.try_get_as_bytes()?.to_vec()))),
+    signer_factory: |method, key| Ok(Box::new(RingSigner(*method, key.clone()))),
+    verifier_factory: |method, key| Ok(Box::new(RingVerifier(*method, key.try_get_as_bytes()?.to_vec()))),
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-struct Signing(Algorithm, EncodingKey);
+struct RingSigner(Algorithm, EncodingKey);
 
-impl Signing {
+impl RingSigner {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, String> {
         let (method, key) = (self.0, self.1.as_bytes());
         let random = SystemRandom::new();
         let padding: &dyn ring_signature::RsaEncoding = match method {
             Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
-                return Ok(hmac::sign(&hmac::Key::new(hash(method), key), message).as_ref().to_vec());
+                return Ok(hmac::sign(&hmac::Key::new(hmac_algorithm(method), key), message)
+                    .as_ref()
+                    .to_vec());
             }
             Algorithm::ES256 | Algorithm::ES384 => {
-                let signed = ecdsa(method, key)?.sign(&random, message);
+                let signed = ecdsa_key_pair(method, key)?.sign(&random, message);
                 return signed.map(|signed| signed.as_ref().to_vec()).map_err(|_| "no random numbers".into());
             }
             Algorithm::RS256 => &ring_signature::RSA_PKCS1_SHA256,
@@ -169,14 +170,14 @@ impl Signing {
             Algorithm::PS512 => &ring_signature::RSA_PSS_SHA512,
             method => return Err(format!("{method:?} is not supported")),
         };
-        let key = rsa(key)?;
+        let key = rsa_key_pair(key)?;
         let mut signed = vec![0; key.public().modulus_len()];
         key.sign(padding, &random, message, &mut signed).map_err(|_| "the RSA key is too small")?;
         Ok(signed)
     }
 }
 
-fn hash(method: Algorithm) -> hmac::Algorithm {
+fn hmac_algorithm(method: Algorithm) -> hmac::Algorithm {
     match method {
         Algorithm::HS384 => hmac::HMAC_SHA384,
         Algorithm::HS512 => hmac::HMAC_SHA512,
@@ -184,25 +185,25 @@ fn hash(method: Algorithm) -> hmac::Algorithm {
     }
 }
 
-impl Signer<Vec<u8>> for Signing {
+impl Signer<Vec<u8>> for RingSigner {
     fn try_sign(&self, message: &[u8]) -> Result<Vec<u8>, signature::Error> {
         self.sign(message).map_err(signature::Error::from_source)
     }
 }
 
-impl JwtSigner for Signing {
+impl JwtSigner for RingSigner {
     fn algorithm(&self) -> Algorithm {
         self.0
     }
 }
 
-struct Checking(Algorithm, Vec<u8>);
+struct RingVerifier(Algorithm, Vec<u8>);
 
-impl Verifier<Vec<u8>> for Checking {
+impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), signature::Error> {
-        let kind: &'static dyn ring_signature::VerificationAlgorithm = match self.0 {
+        let algorithm: &'static dyn ring_signature::VerificationAlgorithm = match self.0 {
             method @ (Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) => {
-                let key = hmac::Key::new(hash(method), &self.1);
+                let key = hmac::Key::new(hmac_algorithm(method), &self.1);
                 return hmac::verify(&key, message, signed).map_err(|_| signature::Error::new());
             }
             Algorithm::ES256 => &ring_signature::ECDSA_P256_SHA256_FIXED,
@@ -215,11 +216,13 @@ impl Verifier<Vec<u8>> for Checking {
             Algorithm::PS512 => &ring_signature::RSA_PSS_2048_8192_SHA512,
             _ => return Err(signature::Error::new()),
         };
-        UnparsedPublicKey::new(kind, &self.1).verify(message, signed).map_err(|_| signature::Error::new())
+        UnparsedPublicKey::new(algorithm, &self.1)
+            .verify(message, signed)
+            .map_err(|_| signature::Error::new())
     }
 }
 
-impl JwtVerifier for Checking {
+impl JwtVerifier for RingVerifier {
     fn algorithm(&self) -> Algorithm {
         self.0
     }
@@ -243,32 +246,32 @@ mod tests {
             &SystemRandom::new(),
         );
         let private = pkcs8.expect("a key").as_ref().to_vec();
-        let makes = Jwt::new(&keys("ES256", Some(&private), None)).expect("a good key");
-        let token = makes.make("alice", 7, NOW).expect("a token");
-        let public = public_of(Algorithm::ES256, &private).expect("it follows");
-        let reads = Jwt::new(&keys("ES256", None, Some(public))).expect("a good key");
-        assert_eq!(reads.read(&token), Some(("alice".into(), 7)));
-        assert!(reads.make("alice", 7, NOW).is_err(), "it has no private key");
+        let issuer = Jwt::new(&keys("ES256", Some(&private), None)).expect("a good key");
+        let token = issuer.issue("alice", 7, NOW).expect("a token");
+        let public = derive_public_key(Algorithm::ES256, &private).expect("it follows");
+        let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a good key");
+        assert_eq!(verifier.verify(&token), Some(("alice".into(), 7)));
+        assert!(verifier.issue("alice", 7, NOW).is_err(), "it has no private key");
         assert_eq!(
-            reads.read(&makes.make("alice", 7, Duration::ZERO).expect("a token")),
+            verifier.verify(&issuer.issue("alice", 7, Duration::ZERO).expect("a token")),
             None,
             "its time is over"
         );
         let (body, _) = token.rsplit_once('.').expect("three parts");
-        assert_eq!(reads.read(&format!("{body}.AAAA")), None);
-        assert_eq!(reads.read(""), None);
-        assert_eq!(Jwt::read_again(&token, NOW), Some(("alice".into(), 7)));
-        assert_eq!(Jwt::read_again(&token, NOW + Duration::from_secs(60)), None);
+        assert_eq!(verifier.verify(&format!("{body}.AAAA")), None);
+        assert_eq!(verifier.verify(""), None);
+        assert_eq!(Jwt::decode_verified(&token, NOW), Some(("alice".into(), 7)));
+        assert_eq!(Jwt::decode_verified(&token, NOW + Duration::from_secs(60)), None);
     }
 
     #[test]
     fn a_secret_shared_by_all_members() {
         let jwt = Jwt::new(&keys("HS256", Some(b"secret"), None)).expect("a secret");
-        assert_eq!(jwt.read(&jwt.make("a", 1, NOW).expect("a token")), Some(("a".into(), 1)));
+        assert_eq!(jwt.verify(&jwt.issue("a", 1, NOW).expect("a token")), Some(("a".into(), 1)));
         let other = Jwt::new(&keys("HS256", Some(b"other"), None)).expect("a secret");
-        assert_eq!(other.read(&jwt.make("a", 1, NOW).expect("a token")), None);
+        assert_eq!(other.verify(&jwt.issue("a", 1, NOW).expect("a token")), None);
         let more = Jwt::new(&keys("HS512", Some(b"secret"), None)).expect("a secret");
-        assert_eq!(more.read(&jwt.make("a", 1, NOW).expect("a token")), None, "another method");
+        assert_eq!(more.verify(&jwt.issue("a", 1, NOW).expect("a token")), None, "another method");
     }
 
     #[test]

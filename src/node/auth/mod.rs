@@ -6,28 +6,28 @@
 //!                          '--> bearer token ----------------> a user's login
 //! ```
 //!
-//! An access token (`Access`) belongs to one laptop, phone or program. `Rights` can limit it to reading, and to keys
+//! An access token (`AccessToken`) belongs to one laptop, phone or program. `Rights` can limit it to reading, and to keys
 //! with a given prefix. Users and roles work as in etcd, and every member stores them (`types::AuthState`). A request
 //! states its required permissions in the same way for access tokens and for users.
 //!
 //! Other modules store access tokens and users, determine what each request needs, and handle HTTP.
 
-mod attempts;
 mod credential;
 mod jwt;
+mod login_limiter;
 pub mod password;
-mod remembered;
+mod password_cache;
 mod rights;
 
 use std::time::Duration;
 
-pub use self::{
-    attempts::{Attempts, network},
-    credential::{BROWSER, Credential, SECRET_BYTES, Secret, basic, is_basic, token},
-    jwt::{Jwt, JwtKeys},
-    remembered::Remembered,
-    rights::{Access, MIRRORS, Need, Rights},
+pub use self::credential::{
+    BROWSER_PREFIX, Credential, SECRET_BYTES, Secret, is_basic, parse_basic, parse_bearer,
 };
+pub use self::jwt::{Jwt, JwtKeys};
+pub use self::login_limiter::{LoginLimiter, client_network};
+pub use self::password_cache::PasswordCache;
+pub use self::rights::{AccessToken, MIRROR_PREFIX, Need, Rights};
 
 /// How users log in.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,24 +2,24 @@
 
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
-/// A mirror stores its position in the key `MIRRORS` + its prefix. An access token for the prefix has the same rights
+/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the prefix has the same rights
 /// on that key.
-pub const MIRRORS: &str = "solder/mirror/";
+pub const MIRROR_PREFIX: &str = "solder/mirror/";
 
 /// A permission that a request needs. A request is allowed only if it has all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Any valid credential is enough.
-    Known,
+    Authenticated,
     Read(KeyRange),
     Write(KeyRange),
     Delete(KeyRange),
     /// To change something that is not a key, such as a lease.
-    Change,
+    Mutate,
     /// To change members, settings, access tokens or a board itself.
-    Manage,
+    Admin,
     /// To read the whole store, including password hashes and data that is hidden from clients.
-    Everything,
+    ReadAll,
 }
 
 /// What an access token may do.
@@ -32,7 +32,7 @@ pub struct Rights {
 
 /// An access token as the cluster stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct AccessToken {
     /// SHA-256 of the secret.
     pub hash: [u8; 32],
     pub rights: Rights,
@@ -40,7 +40,7 @@ pub struct Access {
 
 impl Rights {
     /// Returns whether the rights are unrestricted.
-    pub fn are_full(&self) -> bool {
+    pub fn is_unrestricted(&self) -> bool {
         *self == Rights::default()
     }
 
@@ -49,25 +49,25 @@ impl Rights {
         !self.read_only && !self.prefix.is_empty()
     }
 
-    pub fn allows(&self, need: &Need) -> bool {
-        match need {
-            Need::Known => true,
+    pub fn allows(&self, required: &Need) -> bool {
+        match required {
+            Need::Authenticated => true,
             Need::Read(range) => self.covers(range),
             Need::Write(range) | Need::Delete(range) => !self.read_only && self.covers(range),
-            Need::Change => !self.read_only,
-            Need::Manage | Need::Everything => self.are_full(),
+            Need::Mutate => !self.read_only,
+            Need::Admin | Need::ReadAll => self.is_unrestricted(),
         }
     }
 
     fn covers(&self, range: &KeyRange) -> bool {
         self.prefix.is_empty()
-            || is_below(range, &self.prefix)
-            || is_below(range, &[MIRRORS.as_bytes(), &self.prefix].concat())
+            || is_within_prefix(range, &self.prefix)
+            || is_within_prefix(range, &[MIRROR_PREFIX.as_bytes(), &self.prefix].concat())
     }
 }
 
 /// Returns whether every possible key in `range` starts with `prefix`, including keys that do not exist yet.
-fn is_below(range: &KeyRange, prefix: &[u8]) -> bool {
+fn is_within_prefix(range: &KeyRange, prefix: &[u8]) -> bool {
     let all = KeyRange::prefix(prefix);
     let ends_within = match (range.end(), all.end()) {
         (RangeEnd::Single, _) | (_, RangeEnd::Open) => true,
@@ -115,7 +115,7 @@ mod tests {
                 "{key} {end}"
             );
         }
-        assert!(rights.allows(&Need::Known) && !rights.allows(&Need::Manage));
+        assert!(rights.allows(&Need::Authenticated) && !rights.allows(&Need::Admin));
     }
 
     /// No key sorts after the keys that start with 0xff.
@@ -129,9 +129,9 @@ mod tests {
     #[test]
     fn reading_only() {
         let rights = Rights { read_only: true, ..Rights::default() };
-        assert!(rights.allows(&Need::Read(KeyRange::all())) && rights.allows(&Need::Known));
-        assert!(!rights.allows(&Need::Write(range("a", ""))) && !rights.allows(&Need::Change));
+        assert!(rights.allows(&Need::Read(KeyRange::all())) && rights.allows(&Need::Authenticated));
+        assert!(!rights.allows(&Need::Write(range("a", ""))) && !rights.allows(&Need::Mutate));
         let full = Rights::default();
-        assert!([Need::Manage, Need::Write(KeyRange::all())].iter().all(|need| full.allows(need)));
+        assert!([Need::Admin, Need::Write(KeyRange::all())].iter().all(|required| full.allows(required)));
     }
 }

@@ -6,52 +6,52 @@ use async_io::Timer;
 use futures_lite::future::{or, pending};
 use log::Level;
 
-use super::{Service, avahi::Avahi, responder::Responder};
+use super::{MdnsService, avahi::Avahi, responder::Responder};
 
 /// How long to wait for avahi to restart, as it does during an upgrade. Two responders would steal each other's
 /// packets.
-const RESTART_MAX: Duration = Duration::from_secs(10);
+const RESTART_GRACE: Duration = Duration::from_secs(10);
 
 /// The retry delay after a failure, which may be persistent.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// Announces the service on the local network for as long as the future is polled.
-pub async fn announce<T>(service: &Service) -> T {
-    let (mut avahi, told) = (Avahi::default(), Told::default());
+pub async fn announce<T>(service: &MdnsService) -> T {
+    let (mut avahi, logger) = (Avahi::default(), DedupLog::default());
     loop {
-        let ended = avahi.publish(service, &told).await;
-        let pause = if ended.was_published { RESTART_MAX } else { Duration::ZERO };
-        or(avahi.starts(), async {
+        let stopped = avahi.publish(service, &logger).await;
+        let pause = if stopped.was_published { RESTART_GRACE } else { Duration::ZERO };
+        or(avahi.wait_for_start(), async {
             Timer::after(pause).await;
-            answer(service, &ended.why, &told).await
+            run_responder(service, &stopped.reason, &logger).await
         })
         .await;
     }
 }
 
-async fn answer<T>(service: &Service, why: &str, told: &Told) -> T {
+async fn run_responder<T>(service: &MdnsService, reason: &str, logger: &DedupLog) -> T {
     let _responder = loop {
         match Responder::start(service) {
             Ok(responder) => break responder,
             Err(error) => {
-                told.say(Level::Warn, format!("boards cannot find this one by mDNS: {why}, and {error}"))
+                logger.log(Level::Warn, format!("boards cannot find this one by mDNS: {reason}, and {error}"))
             }
         }
-        Timer::after(AGAIN_AFTER).await;
+        Timer::after(RETRY_DELAY).await;
     };
-    told.say(
+    logger.log(
         Level::Info,
-        format!("boards find this one by mDNS as {:?}, answered by Solder itself: {why}", service.name),
+        format!("boards find this one by mDNS as {:?}, answered by Solder itself: {reason}", service.name),
     );
     pending().await
 }
 
 /// The last logged message, so that it is not repeated.
 #[derive(Default)]
-pub(super) struct Told(RefCell<String>);
+pub(super) struct DedupLog(RefCell<String>);
 
-impl Told {
-    pub(super) fn say(&self, level: Level, text: String) {
+impl DedupLog {
+    pub(super) fn log(&self, level: Level, text: String) {
         if *self.0.borrow() != text {
             log::log!(level, "{text}");
             self.0.replace(text);

@@ -14,7 +14,7 @@ use async_io::Timer;
 use log::Level;
 use solder_base::dbus::{Body, Bus, Error, Message, Method};
 
-use super::{SERVICE_TYPE, Service, announce::Told};
+use super::{MdnsService, SERVICE_TYPE, announce::DedupLog};
 
 pub(super) const AVAHI: &str = "org.freedesktop.Avahi";
 const SERVER: &str = "org.freedesktop.Avahi.Server";
@@ -23,13 +23,13 @@ const GROUP: &str = "org.freedesktop.Avahi.EntryGroup";
 const NAME_TAKEN: &str = "org.freedesktop.Avahi.CollisionError";
 
 /// The retry delay if D-Bus is unavailable. It may be restarting, or be installed later.
-const BUS_AGAIN_AFTER: Duration = Duration::from_secs(5);
+const BUS_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The most names to try after collisions. A cluster has fewer members, so more collisions are not accidental.
 const NAMES_MAX: usize = 100;
 
 /// On all interfaces, by IPv4 and IPv6.
-pub(super) const ALL: i32 = -1;
+pub(super) const UNSPECIFIED: i32 = -1;
 
 /// States of avahi, and of a group of records.
 const RUNNING: u32 = 2;
@@ -44,64 +44,65 @@ pub(super) struct Avahi {
 }
 
 /// Why avahi does not publish the service, or no longer does.
-pub(super) struct Ended {
-    pub(super) why: String,
+pub(super) struct Unpublished {
+    pub(super) reason: String,
     pub(super) was_published: bool,
 }
 
 impl Avahi {
     /// Publishes the service, and returns when avahi stops or fails.
-    pub(super) async fn publish(&mut self, service: &Service, told: &Told) -> Ended {
-        let mut publishing = Publishing { service, name: service.name.clone(), was_published: false, told };
-        let why = match self.try_publish(&mut publishing).await {
+    pub(super) async fn publish(&mut self, service: &MdnsService, logger: &DedupLog) -> Unpublished {
+        let mut publisher =
+            AvahiPublisher { service, name: service.name.clone(), was_published: false, logger };
+        let reason = match self.try_publish(&mut publisher).await {
             Ok(()) => "avahi is not running".into(),
-            Err(Error::Refused { text, .. }) => format!("avahi refuses it: {text}"),
-            Err(Error::Lost(error)) => {
+            Err(Error::Remote { text, .. }) => format!("avahi refuses it: {text}"),
+            Err(Error::Connection(error)) => {
                 self.bus = None;
                 format!("avahi cannot be reached by D-Bus: {error}")
             }
         };
-        Ended { why, was_published: publishing.was_published }
+        Unpublished { reason, was_published: publisher.was_published }
     }
 
-    async fn try_publish(&mut self, publishing: &mut Publishing<'_>) -> Result<(), Error> {
+    async fn try_publish(&mut self, publisher: &mut AvahiPublisher<'_>) -> Result<(), Error> {
         let bus = self.connect().await?;
-        while bus.has(AVAHI).await? {
-            let group = bus.call(of_server("EntryGroupNew"), Body::default()).await?.body().text()?;
-            let ended = publishing.hold(bus, &group).await;
-            if let Err(Error::Refused { .. }) = &ended {
+        while bus.name_has_owner(AVAHI).await? {
+            let group = bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
+            let result = publisher.maintain(bus, &group).await;
+            if let Err(Error::Remote { .. }) = &result {
                 // Free the group, or its leftover records would coexist with those of the built-in responder.
-                bus.call(of_group(&group, "Free"), Body::default()).await?;
+                bus.call(group_method(&group, "Free"), Body::default()).await?;
             }
-            ended?;
+            result?;
         }
         Ok(())
     }
 
     pub(super) async fn connect(&mut self) -> Result<&mut Bus, Error> {
         if self.bus.is_none() {
-            let mut bus = Bus::open().await?;
-            bus.listen(&format!("type='signal',sender='{AVAHI}'")).await?;
-            bus.listen(&format!("type='signal',member='NameOwnerChanged',arg0='{AVAHI}'")).await?;
+            let mut bus = Bus::connect().await?;
+            bus.add_match(&format!("type='signal',sender='{AVAHI}'")).await?;
+            bus.add_match(&format!("type='signal',member='NameOwnerChanged',arg0='{AVAHI}'")).await?;
             self.bus = Some(bus);
         }
         Ok(self.bus.as_mut().expect("it is connected"))
     }
 
     /// Waits until avahi starts.
-    pub(super) async fn starts(&mut self) {
+    pub(super) async fn wait_for_start(&mut self) {
         loop {
             if let Some(bus) = &mut self.bus {
-                while let Ok(signal) = bus.signal().await {
+                while let Ok(signal) = bus.next_signal().await {
                     if new_owner(&signal).is_some_and(|owner| !owner.is_empty()) {
                         return;
                     }
                 }
                 self.bus = None;
             }
-            Timer::after(BUS_AGAIN_AFTER).await;
+            Timer::after(BUS_RETRY_DELAY).await;
             if let Ok(bus) = self.connect().await
-                && let Ok(true) = bus.has(AVAHI).await
+                && let Ok(true) = bus.name_has_owner(AVAHI).await
             {
                 return;
             }
@@ -109,22 +110,22 @@ impl Avahi {
     }
 }
 
-struct Publishing<'a> {
-    service: &'a Service,
+struct AvahiPublisher<'a> {
+    service: &'a MdnsService,
     /// The service's name, or another one if that is taken.
     name: String,
     was_published: bool,
-    told: &'a Told,
+    logger: &'a DedupLog,
 }
 
-impl Publishing<'_> {
+impl AvahiPublisher<'_> {
     /// Keeps an entry group up to date. Returns when avahi exits or restarts.
-    async fn hold(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
-        if bus.call(of_server("GetState"), Body::default()).await?.body().u32()? == RUNNING {
-            self.add(bus, group).await?;
+    async fn maintain(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
+        if bus.call(server_method("GetState"), Body::default()).await?.body().u32()? == RUNNING {
+            self.add_service(bus, group).await?;
         }
         loop {
-            let signal = bus.signal().await?;
+            let signal = bus.next_signal().await?;
             if new_owner(&signal).is_some() {
                 return Ok(());
             }
@@ -134,15 +135,15 @@ impl Publishing<'_> {
             let (mut body, is_group) = (signal.body(), signal.path == group);
             match body.u32()? {
                 // The records must point to avahi's new host name.
-                RUNNING if signal.interface == SERVER => self.add(bus, group).await?,
+                RUNNING if signal.interface == SERVER => self.add_service(bus, group).await?,
                 ESTABLISHED if is_group => {
                     self.was_published = true;
                     let text = format!("boards find this one by mDNS as {:?}, through avahi", self.name);
-                    self.told.say(Level::Info, text);
+                    self.logger.log(Level::Info, text);
                 }
                 COLLISION if is_group => {
                     self.rename(bus).await?;
-                    self.add(bus, group).await?;
+                    self.add_service(bus, group).await?;
                 }
                 FAILURE if is_group => return Err(refused(body.text()?)),
                 _ => {}
@@ -150,16 +151,17 @@ impl Publishing<'_> {
         }
     }
 
-    async fn add(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
+    async fn add_service(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
         for _ in 0..NAMES_MAX {
-            bus.call(of_group(group, "Reset"), Body::default()).await?;
+            bus.call(group_method(group, "Reset"), Body::default()).await?;
             // Domain and host are empty, so avahi uses its own and this board claims no host name.
-            let record = Body::default().i32(ALL).i32(ALL).u32(0).text(&self.name).text(SERVICE_TYPE);
-            let record = record.text("").text("").u16(self.service.port).no_bytes();
-            match bus.call(of_group(group, "AddService"), record).await {
-                Err(Error::Refused { name, .. }) if name == NAME_TAKEN => self.rename(bus).await?,
+            let record =
+                Body::default().i32(UNSPECIFIED).i32(UNSPECIFIED).u32(0).text(&self.name).text(SERVICE_TYPE);
+            let record = record.text("").text("").u16(self.service.port).empty_byte_arrays();
+            match bus.call(group_method(group, "AddService"), record).await {
+                Err(Error::Remote { name, .. }) if name == NAME_TAKEN => self.rename(bus).await?,
                 Err(error) => return Err(error),
-                Ok(_) => return bus.call(of_group(group, "Commit"), Body::default()).await.map(drop),
+                Ok(_) => return bus.call(group_method(group, "Commit"), Body::default()).await.map(drop),
             }
         }
         Err(refused(format!("{NAMES_MAX} names are taken, the last was {:?}", self.name)))
@@ -167,20 +169,20 @@ impl Publishing<'_> {
 
     async fn rename(&mut self, bus: &mut Bus) -> Result<(), Error> {
         let taken = Body::default().text(&self.name);
-        self.name = bus.call(of_server("GetAlternativeServiceName"), taken).await?.body().text()?;
+        self.name = bus.call(server_method("GetAlternativeServiceName"), taken).await?.body().text()?;
         Ok(())
     }
 }
 
 fn refused(text: String) -> Error {
-    Error::Refused { name: String::new(), text }
+    Error::Remote { name: String::new(), text }
 }
 
-pub(super) fn of_server(name: &str) -> Method<'_> {
+pub(super) fn server_method(name: &str) -> Method<'_> {
     Method { service: AVAHI, path: "/", interface: SERVER, name }
 }
 
-pub(super) fn of_group<'a>(path: &'a str, name: &'a str) -> Method<'a> {
+pub(super) fn group_method<'a>(path: &'a str, name: &'a str) -> Method<'a> {
     Method { service: AVAHI, path, interface: GROUP, name }
 }
 

@@ -1,77 +1,74 @@
 //! Sends mDNS queries to find members and to resolve `.local` names.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
-    time::Duration,
-};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::{io, time::Duration};
 
 use async_io::Async;
 use rustix::net::sockopt;
 use solder_base::signal::within;
 
-use super::{GROUP_V4, GROUP_V6, PACKET_BYTES_MAX, PORT, words};
+use super::{GROUP_V4, GROUP_V6, PACKET_BYTES_MAX, PORT, packets};
 
 /// How long to collect responses. Boards respond immediately, but slow Wi-Fi adds delay.
-const PATIENCE: Duration = Duration::from_millis(800);
+const RESPONSE_WINDOW: Duration = Duration::from_millis(800);
 
 /// The most results: more than a cluster has members.
-const FOUND_MAX: usize = 32;
+const RESULTS_MAX: usize = 32;
 
 /// The most results with the same address, so that a single host cannot fill the list.
 const PORTS_MAX: usize = 2;
 
-/// Queries for members from these local addresses, and returns those that respond within `PATIENCE`.
+/// Queries for members from these local addresses, and returns those that respond within `RESPONSE_WINDOW`.
 pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
-    let socket = ask(from, &words::member_query()).await?;
+    let socket = send_query(from, &packets::member_query()).await?;
     let mut found = Vec::new();
-    listen(&socket, |packet, sender| {
-        for port in words::ports(packet) {
-            let place = SocketAddr::new(sender.ip(), port);
-            if is_wanted(&found, place) {
-                found.push(place);
+    receive_responses(&socket, |packet, sender| {
+        for port in packets::service_ports(packet) {
+            let address = SocketAddr::new(sender.ip(), port);
+            if should_add(&found, address) {
+                found.push(address);
             }
         }
-        found.len() < FOUND_MAX
+        found.len() < RESULTS_MAX
     })
     .await;
     Ok(found)
 }
 
-/// Resolves a name such as `web.local` from these local addresses, waiting up to `PATIENCE`. The result is empty if the
+/// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`. The result is empty if the
 /// name is unknown or there is no network.
-pub async fn addresses_of(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
-    let Ok(socket) = ask(from, &words::query_addresses(name)).await else { return Vec::new() };
+pub async fn resolve(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
+    let Ok(socket) = send_query(from, &packets::address_query(name)).await else { return Vec::new() };
     let mut found = Vec::new();
-    listen(&socket, |packet, _| {
-        for address in words::addresses(packet, name) {
+    receive_responses(&socket, |packet, _| {
+        for address in packets::addresses(packet, name) {
             if !found.contains(&address) {
                 found.push(address);
             }
         }
-        found.len() < FOUND_MAX
+        found.len() < RESULTS_MAX
     })
     .await;
     found
 }
 
-/// Passes each response to `take` until it returns false or `PATIENCE` has elapsed.
-async fn listen(socket: &Async<UdpSocket>, mut take: impl FnMut(&[u8], SocketAddr) -> bool) {
+/// Passes each response to `on_packet` until it returns false or `RESPONSE_WINDOW` has elapsed.
+async fn receive_responses(socket: &Async<UdpSocket>, mut on_packet: impl FnMut(&[u8], SocketAddr) -> bool) {
     let listening = async {
         let mut packet = vec![0; PACKET_BYTES_MAX];
         while let Ok((bytes, sender)) = socket.recv_from(&mut packet).await
-            && take(&packet[..bytes], sender)
+            && on_packet(&packet[..bytes], sender)
         {}
     };
-    within(PATIENCE, listening).await;
+    within(RESPONSE_WINDOW, listening).await;
 }
 
 /// Sends the query from each IPv4 address, or from the first IPv6 address if there is none. Members respond on both, so
 /// one family is enough. The source port is not 5353, so responses go to this socket only (RFC 6762, 5.1).
-async fn ask(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
+async fn send_query(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
     let as_v4 = |address: &IpAddr| if let IpAddr::V4(address) = address { Some(*address) } else { None };
-    let of_v4: Vec<Ipv4Addr> = from.iter().filter_map(as_v4).collect();
-    if of_v4.is_empty() {
+    let v4_sources: Vec<Ipv4Addr> = from.iter().filter_map(as_v4).collect();
+    if v4_sources.is_empty() {
         let Some(from) = from.first() else { return Err(io::ErrorKind::AddrNotAvailable.into()) };
         let socket = Async::<UdpSocket>::bind((*from, 0))?;
         socket.send_to(query, (GROUP_V6, PORT)).await?;
@@ -80,7 +77,7 @@ async fn ask(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
     let socket = Async::<UdpSocket>::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     // Succeed if the query is sent on at least one network, and otherwise return the last error.
     let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
-    for from in of_v4 {
+    for from in v4_sources {
         // Selecting the interface makes this work without a default route.
         result = result.or(match sockopt::set_ip_multicast_if(&socket, &from) {
             Ok(()) => socket.send_to(query, (GROUP_V4, PORT)).await,
@@ -90,9 +87,9 @@ async fn ask(from: &[IpAddr], query: &[u8]) -> io::Result<Async<UdpSocket>> {
     result.map(|_| socket)
 }
 
-fn is_wanted(found: &[SocketAddr], place: SocketAddr) -> bool {
-    let there = found.iter().filter(|other| other.ip() == place.ip()).count();
-    there < PORTS_MAX && !found.contains(&place)
+fn should_add(found: &[SocketAddr], address: SocketAddr) -> bool {
+    let same_host = found.iter().filter(|other| other.ip() == address.ip()).count();
+    same_host < PORTS_MAX && !found.contains(&address)
 }
 
 #[cfg(test)]
@@ -102,10 +99,10 @@ mod tests {
     #[test]
     fn nobody_fills_the_list() {
         let mut found = Vec::new();
-        for place in ["10.0.0.1:1", "10.0.0.1:1", "10.0.0.1:2", "10.0.0.1:3", "10.0.0.2:3"] {
-            let place = place.parse().expect("a place");
-            if is_wanted(&found, place) {
-                found.push(place);
+        for address in ["10.0.0.1:1", "10.0.0.1:1", "10.0.0.1:2", "10.0.0.1:3", "10.0.0.2:3"] {
+            let address = address.parse().expect("a place");
+            if should_add(&found, address) {
+                found.push(address);
             }
         }
         let found: Vec<String> = found.iter().map(ToString::to_string).collect();

@@ -17,18 +17,16 @@
 mod announce;
 mod avahi;
 mod browse;
+mod packets;
 mod responder;
-mod shared;
+mod shared_names;
 mod sockets;
-mod words;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-pub use self::{
-    announce::announce,
-    browse::{addresses_of, browse},
-    shared::{SharedNames, publish_names},
-};
+pub use self::announce::announce;
+pub use self::browse::{browse, resolve};
+pub use self::shared_names::{SharedNames, publish_names};
 
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0xfb);
@@ -44,21 +42,21 @@ const LABEL_BYTES_MAX: usize = 63;
 
 /// The service that other boards find.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Service {
+pub struct MdnsService {
     name: String,
     host: String,
     port: u16,
 }
 
-impl Service {
+impl MdnsService {
     /// `name` is shown to users. `id` makes a unique host name for the records of a board without avahi.
-    pub fn new(name: &str, id: &str, port: u16) -> Service {
+    pub fn new(name: &str, id: &str, port: u16) -> MdnsService {
         let mut label: String = name.chars().filter(|c| !c.is_control()).collect();
         while label.len() > LABEL_BYTES_MAX {
             label.pop();
         }
         let name = if label.is_empty() { "solder".into() } else { label };
-        Service { name, host: format!("solder-{id}"), port }
+        MdnsService { name, host: format!("solder-{id}"), port }
     }
 }
 
@@ -66,24 +64,24 @@ impl Service {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Network {
     /// The index of the network interface.
-    pub card: u32,
+    pub interface: u32,
     /// This board's address there.
     pub address: IpAddr,
     /// The length of the network prefix, in bits.
-    pub prefix: u8,
+    pub prefix_len: u8,
 }
 
 impl Network {
     /// Whether this host is in the network.
-    fn has(&self, host: SocketAddr) -> bool {
+    fn contains(&self, host: SocketAddr) -> bool {
         match (self.address, host) {
             (IpAddr::V4(own), SocketAddr::V4(host)) => {
                 let differing = own.to_bits() ^ host.ip().to_bits();
-                differing.leading_zeros() >= self.prefix.into()
+                differing.leading_zeros() >= self.prefix_len.into()
             }
             (IpAddr::V6(own), SocketAddr::V6(host)) => {
                 let differing = own.to_bits() ^ host.ip().to_bits();
-                host.scope_id() == self.card || differing.leading_zeros() >= self.prefix.into()
+                host.scope_id() == self.interface || differing.leading_zeros() >= self.prefix_len.into()
             }
             _ => false,
         }
@@ -96,7 +94,7 @@ mod tests {
 
     #[test]
     fn names_fit_a_label() {
-        let name = |name: &str| Service::new(name, "1", 2380).name;
+        let name = |name: &str| MdnsService::new(name, "1", 2380).name;
         assert_eq!(name("K\u{fc}che 1.OG"), "K\u{fc}che 1.OG");
         assert_eq!((name("a\nb"), name("\t")), ("ab".into(), "solder".into()));
         assert_eq!(name(&"\u{fc}".repeat(40)), "\u{fc}".repeat(31));
@@ -104,9 +102,10 @@ mod tests {
 
     #[test]
     fn hosts_of_a_network() {
-        let has = |address: &str, prefix, host: &str| {
+        let has = |address: &str, prefix_len, host: &str| {
             let address = address.parse().expect("an address");
-            Network { card: 3, address, prefix }.has(host.parse().expect("an address with a port"))
+            Network { interface: 3, address, prefix_len }
+                .contains(host.parse().expect("an address with a port"))
         };
         assert!(has("10.1.0.5", 24, "10.1.0.9:5353") && !has("10.1.0.5", 24, "10.1.1.9:5353"));
         assert!(has("10.1.0.5", 0, "192.0.2.1:1") && !has("10.1.0.5", 32, "10.1.0.4:1"));

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use mdns_sd::{Error, IfKind, ServiceDaemon, ServiceInfo};
 
-use super::{SERVICE_TYPE, Service};
+use super::{MdnsService, SERVICE_TYPE};
 
 /// How long to wait for a goodbye packet to be sent on each interface. This is enough unless the board is busy.
-const GOODBYE_MAX: Duration = Duration::from_millis(100);
+const GOODBYE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A thread that answers queries until this is dropped.
 pub(super) struct Responder(ServiceDaemon);
@@ -15,10 +15,10 @@ pub(super) struct Responder(ServiceDaemon);
 impl Responder {
     /// Starts the responder. It probes the service and host names before using them (RFC 6762, 8.1), and picks
     /// different names if another machine has them.
-    pub(super) fn start(service: &Service) -> Result<Responder, Error> {
-        let (kind, host) = (format!("{SERVICE_TYPE}.local."), format!("{}.local.", service.host));
+    pub(super) fn start(service: &MdnsService) -> Result<Responder, Error> {
+        let (service_type, host) = (format!("{SERVICE_TYPE}.local."), format!("{}.local.", service.host));
         let record =
-            ServiceInfo::new(&kind, &service.name, &host, "", service.port, None)?.enable_addr_auto();
+            ServiceInfo::new(&service_type, &service.name, &host, "", service.port, None)?.enable_addr_auto();
         let responder = Responder(ServiceDaemon::new()?);
         responder.0.disable_interface(vec![IfKind::LoopbackV4, IfKind::LoopbackV6])?;
         responder.0.register(record)?;
@@ -29,8 +29,8 @@ impl Responder {
 /// Tells other machines to forget the service.
 impl Drop for Responder {
     fn drop(&mut self) {
-        if let Ok(ended) = self.0.shutdown() {
-            let _ = ended.recv_timeout(GOODBYE_MAX);
+        if let Ok(stopped) = self.0.shutdown() {
+            let _ = stopped.recv_timeout(GOODBYE_TIMEOUT);
         }
     }
 }

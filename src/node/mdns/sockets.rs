@@ -1,10 +1,8 @@
 //! The sockets for responding to mDNS queries without avahi: one for IPv4 and one for IPv6. Each joins the multicast
 //! group on all networks of its family.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use async_io::Async;
 use futures_lite::future::{or, pending};
@@ -15,18 +13,18 @@ use super::{GROUP_V4, GROUP_V6, Network, PACKET_BYTES_MAX, PORT};
 /// The IP TTL of responses, which receivers may check (RFC 6762, 11).
 const HOPS: u8 = 255;
 
-pub(super) struct Sockets {
+pub(super) struct MulticastSockets {
     v4: Option<Async<UdpSocket>>,
     v6: Option<Async<UdpSocket>>,
 }
 
-impl Sockets {
+impl MulticastSockets {
     /// Fails only if the multicast group cannot be joined on any network.
-    pub(super) fn open(networks: &[Network]) -> io::Result<Sockets> {
-        match (join(networks, true), join(networks, false)) {
+    pub(super) fn open(networks: &[Network]) -> io::Result<MulticastSockets> {
+        match (join_group(networks, true), join_group(networks, false)) {
             (Err(error), Ok(None) | Err(_)) | (Ok(None), Err(error)) => Err(error),
             // A failure in one address family does not affect the other.
-            (v4, v6) => Ok(Sockets { v4: v4.unwrap_or_default(), v6: v6.unwrap_or_default() }),
+            (v4, v6) => Ok(MulticastSockets { v4: v4.unwrap_or_default(), v6: v6.unwrap_or_default() }),
         }
     }
 
@@ -37,12 +35,12 @@ impl Sockets {
 
     /// Multicasts a packet on one network. It never waits, so that no other task can change the interface between
     /// selecting it and sending. If the socket would block, the packet is dropped, as any packet may be.
-    pub(super) fn tell(&self, network: &Network, packet: &[u8]) {
+    pub(super) fn multicast(&self, network: &Network, packet: &[u8]) {
         let sent = match (network.address, &self.v4, &self.v6) {
             (IpAddr::V4(address), Some(socket), _) => sockopt::set_ip_multicast_if(socket, &address)
                 .map_err(io::Error::from)
                 .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V4, PORT))),
-            (IpAddr::V6(_), _, Some(socket)) => sockopt::set_ipv6_multicast_if(socket, network.card)
+            (IpAddr::V6(_), _, Some(socket)) => sockopt::set_ipv6_multicast_if(socket, network.interface)
                 .map_err(io::Error::from)
                 .and_then(|()| socket.get_ref().send_to(packet, (GROUP_V6, PORT))),
             _ => return,
@@ -51,7 +49,7 @@ impl Sockets {
     }
 
     /// Sends to one host.
-    pub(super) fn reply(&self, to: SocketAddr, packet: &[u8]) {
+    pub(super) fn unicast(&self, to: SocketAddr, packet: &[u8]) {
         let socket = if to.is_ipv4() { &self.v4 } else { &self.v6 };
         if let Some(socket) = socket {
             log_failure(socket.get_ref().send_to(packet, to));
@@ -67,7 +65,7 @@ fn log_failure(sent: io::Result<usize>) {
 }
 
 /// Opens a socket and joins the group on all networks of one address family. Returns `None` if there are none.
-fn join(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>>> {
+fn join_group(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>>> {
     let mut networks = networks.iter().filter(|network| network.address.is_ipv4() == is_v4).peekable();
     if networks.peek().is_none() {
         return Ok(None);
@@ -75,7 +73,7 @@ fn join(networks: &[Network], is_v4: bool) -> io::Result<Option<Async<UdpSocket>
     let socket = open(is_v4)?;
     let results = networks.map(|network| match network.address {
         IpAddr::V4(address) => socket.join_multicast_v4(&GROUP_V4, &address),
-        IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.card),
+        IpAddr::V6(_) => socket.join_multicast_v6(&GROUP_V6, network.interface),
     });
     // Try every network, and fail with the last error only if all have failed.
     results.reduce(Result::or).transpose()?;

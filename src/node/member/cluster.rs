@@ -7,14 +7,11 @@ use solder_base::types::{Command, Error, KeyRange, LeaseId, NodeId, Revision, Tx
 use solder_client::rpc::{Condition, conditions::Code};
 use solder_core::store::RevRecord;
 
-use super::{
-    Member, OwnLease, WatchId, WatchStream, changes_after,
-    engine::core::Core,
-    requests::{hidden_keys::txn_of, names::names},
-};
+use super::requests::{hidden_keys::expect_txn, identity::names};
+use super::{Member, OwnLease, WatchId, WatchStream, changes_after, engine::core::Core};
 
 /// The id of the single watch on a stream returned by `Cluster::follow`.
-const FOLLOWED: WatchId = WatchId(0);
+const WATCH_ID: WatchId = WatchId(0);
 
 /// Methods that only forward a call are documented on [`Member`] and its handles.
 #[derive(Clone)]
@@ -47,20 +44,20 @@ impl Cluster {
 
     /// The current host name, if it has changed and the board has kept its old name. See `startup::board_name`.
     pub fn host_alias(&self) -> Option<String> {
-        let before = self.0.engine.written(|identity| identity.host_name.clone())?;
+        let before = self.0.engine.saved_identity(|identity| identity.host_name.clone())?;
         self.0.engine.options.host_name.clone().filter(|now| *now != before)
     }
 
     /// The board's previous name, if its device keys may not have been moved to the new name yet. The value survives
     /// restarts until `forget_former_name` is called.
     pub fn former_name(&self) -> Option<String> {
-        self.0.engine.written(|identity| identity.former_name.clone())
+        self.0.engine.saved_identity(|identity| identity.former_name.clone())
     }
 
     /// Call this once the board's device keys have been moved to its current name.
     pub fn forget_former_name(&self) {
         if self.former_name().is_some()
-            && let Err(error) = self.0.engine.rewrite(|identity| identity.former_name = None)
+            && let Err(error) = self.0.engine.update_identity(|identity| identity.former_name = None)
         {
             log::warn!(
                 "this board still remembers its former name, and looks for keys under it at the next start: {error}"
@@ -69,24 +66,25 @@ impl Cluster {
     }
 
     pub fn named_members(&self) -> BTreeMap<NodeId, String> {
-        self.0.membership().named_members()
+        self.0.membership().names_by_id()
     }
 
     /// Waits until the members or their names differ from `known`. Checks once per tick.
-    pub async fn members_change(&self, known: &BTreeMap<NodeId, String>) {
-        let is_news = |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
-        self.0.engine.until_seen_at_a_tick(is_news).await;
+    pub async fn members_changed(&self, known: &BTreeMap<NodeId, String>) {
+        let has_changed =
+            |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
+        self.0.engine.wait_on_ticks(has_changed).await;
     }
 
     /// The name and the peer URLs of each member.
     pub async fn peer_urls(&self) -> Result<Vec<(String, Vec<String>)>, Error> {
-        let members = self.0.membership().members(false).await?;
+        let members = self.0.membership().list(false).await?;
         Ok(members.into_iter().map(|member| (member.name, member.peer_urls)).collect())
     }
 
-    /// Waits until this member loses its leader (`had` is true) or learns of a leader (`had` is false).
-    pub async fn leader_change(&self, had: bool) {
-        self.0.engine.until(|core| core.leader().is_some() != had).await;
+    /// Waits until this member loses its leader (`had_leader` is true) or learns of a leader (`had_leader` is false).
+    pub async fn wait_leader_changed(&self, had_leader: bool) {
+        self.0.engine.wait_until(|core| core.leader().is_some() != had_leader).await;
     }
 
     pub fn is_current(&self) -> bool {
@@ -94,8 +92,8 @@ impl Cluster {
     }
 
     /// Waits until `is_current` returns `wanted`.
-    pub async fn until_current(&self, wanted: bool) {
-        self.0.engine.until(|core| core.is_current() == wanted).await;
+    pub async fn wait_current(&self, wanted: bool) {
+        self.0.engine.wait_until(|core| core.is_current() == wanted).await;
     }
 
     pub fn report(&self, condition: Condition) {
@@ -116,19 +114,19 @@ impl Cluster {
 
     /// Applies the operations atomically. They may change keys that are hidden from clients.
     pub async fn write_hidden(&self, operations: Vec<TxnOp>) -> Result<(), Error> {
-        self.0.change(Vec::new(), operations).await.map(drop)
+        self.0.internal_txn(Vec::new(), operations).await.map(drop)
     }
 
-    pub async fn replayed(&self) {
-        self.0.replayed().await;
+    pub async fn wait_replayed(&self) {
+        self.0.wait_replayed().await;
     }
 
     pub async fn read_barrier(&self) -> Result<(), Error> {
         self.0.read_barrier().await
     }
 
-    pub async fn read_here(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
-        self.0.read_here(range).await
+    pub async fn read_local(&self, range: KeyRange) -> Result<(Vec<RevRecord>, Revision), Error> {
+        self.0.read_local(range).await
     }
 
     pub async fn read_matching(
@@ -140,32 +138,30 @@ impl Cluster {
         self.0.read_matching(range, revision, matches).await
     }
 
-    /// Like `read_here`, but also returns a stream of all later changes.
+    /// Like `read_local`, but also returns a stream of all later changes.
     pub async fn follow(&self, range: KeyRange) -> Result<(Vec<RevRecord>, WatchStream), Error> {
-        let (rows, revision) = self.read_here(range.clone()).await?;
+        let (rows, revision) = self.read_local(range.clone()).await?;
         Ok((rows, self.watch_after(range, revision)?))
     }
 
     /// A stream of the changes after this revision.
     pub fn watch_after(&self, range: KeyRange, revision: Revision) -> Result<WatchStream, Error> {
         let mut stream = self.0.watch_stream();
-        stream.create(FOLLOWED, changes_after(range, revision))?;
+        stream.create(WATCH_ID, changes_after(range, revision))?;
         Ok(stream)
     }
 
     /// Returns once the transaction is durable and applied. After `Error::Timeout`, it may still take effect.
     pub async fn txn(&self, request: TxnRequest) -> Result<Committed, Error> {
-        let txn = txn_of(self.0.propose(Command::Txn(request)).await?.outcome);
+        let txn = expect_txn(self.0.propose(Command::Txn(request)).await?.outcome);
         Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
     }
 
     /// Renews a lease, or grants a new one.
-    pub async fn keep_lease(&self, lease: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
+    pub async fn ensure_lease(&self, lease: Option<LeaseId>, ttl: Duration) -> Result<LeaseId, Error> {
         match lease {
-            Some(id) => {
-                self.0.lease_handle().lease_keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound)
-            }
-            None => Ok(self.0.lease_handle().lease_grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
+            Some(id) => self.0.leases().keep_alive(id).await?.map(|_| id).ok_or(Error::LeaseNotFound),
+            None => Ok(self.0.leases().grant(LeaseId::NONE, ttl.as_secs() as i64).await?.0),
         }
     }
 

@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `startup` | opening a data directory; offline restore, defragment and force-new-cluster |
 //! | `access` | access tokens for other machines and phones |
-//! | `joining` | how boards become members, and how members find each other |
+//! | `join` | how boards become members, and how members find each other |
 //! | `trust` | the CA key, key renewal, HTTPS certificates |
 //! | `requests` | handlers for requests from clients and other members |
 //! | `engine` | the main thread's event loop and the member's state |
@@ -34,68 +34,50 @@ mod access;
 mod board;
 mod cluster;
 mod engine;
-mod joining;
+pub mod join;
 mod own_lease;
 mod requests;
 mod startup;
 mod threads;
 mod trust;
 
-pub use crate::peer::{CaCopy, PeerFigures};
+pub use crate::peer::{CaBackup, PeerMetrics};
 pub use solder_base::types::ClusterRow as ClusterSettings;
-pub use solder_core::snapshot::Content;
+pub use solder_core::snapshot::SnapshotScope;
 
+pub use self::access::tokens::{AccessTokenInfo, AccessUrl, NewAccessToken};
+pub use self::board::addresses::*;
+pub use self::board::data_dir::{
+    DataDir as Claim, cluster, has_data, ignore_not_found, is_in_use, lock_data_dir, member_name, tls_dir,
+};
+pub use self::board::file;
+pub use self::board::hardware::Hardware;
+pub use self::board::open_error::OpenError;
+pub use self::board::options::*;
+pub use self::board::secret::random_secret;
+pub use self::cluster::{Cluster, Committed};
+pub use self::engine::client_urls::client_urls;
+pub use self::engine::core::PING_INTERVAL;
+pub use self::engine::event_loop::FatalError;
+pub use self::engine::handle::{Applied, Header, Member, MemberInfo};
+pub use self::engine::logins::Login;
+pub use self::engine::metrics::{DiskLatency, MemberMetrics};
+pub use self::engine::opened::OpenedMember;
+pub use self::engine::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
+pub use self::join::cluster::invitations::{InvitationInfo, InvitationOptions, InviteError, NewInvitation};
+pub use self::join::cluster::tokens::JoinRole;
+pub use self::own_lease::{LeaseOutcome, OwnLease};
+pub use self::requests::console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console};
+pub use self::requests::local_reads::{changes_after, into_events};
+pub use self::requests::maintenance::{SnapshotReader, Status};
+pub use self::requests::settings::{ClusterSettingsChange, MemberRole};
+pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
+pub use self::requests::{health::DiskUsage, leases::TimeToLive, members::is_peer_url, range::RangeReader};
+pub use self::startup::bootstrap::{check_founding, find_own_member};
+pub use self::startup::inherited::{InheritedTokens, Predecessor, snapshot_users};
 #[cfg(feature = "testing")]
 pub use self::startup::open::open_on;
-pub use self::{
-    access::accesses::{AccessInfo, AccessUrl, NewAccess},
-    board::{
-        addresses::*,
-        data_dir::{
-            DataDir as Claim, claim, cluster, has_data, is_in_use, resident, tls_dir, unless_missing,
-        },
-        file,
-        hardware::Hardware,
-        open_error::OpenError,
-        options::*,
-        secret::draw,
-    },
-    cluster::{Cluster, Committed},
-    engine::{
-        client_urls::client_urls,
-        core::PULSE_EVERY,
-        event_loop::Failure,
-        handle::{Applied, Header, Member, MemberInfo},
-        logins::Login,
-        metrics::{DiskTimes, Figures},
-        opened::Opened,
-        watches::{SharedEvent, WatchEvent, WatchMessage, WatchNews},
-    },
-    joining::{
-        invitations::{Invitation, InviteError, Invited, Invitee},
-        tokens::Role,
-    },
-    own_lease::{LeaseNews, OwnLease},
-    requests::{
-        console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console},
-        follow::{changes_after, changes_in},
-        health::Disk,
-        leases::TimeToLive,
-        members::is_peer_url,
-        range::RangeReader,
-        settings::{ClusterSettingsChange, MemberRole},
-        snapshots::{SnapshotReader, Status},
-        watches::{WatchId, WatchRequest, WatchStream},
-    },
-    startup::{
-        bootstrap::{check_founding, join},
-        defragment::defragment,
-        force_new_cluster::recover,
-        inherited::{Inherited, Predecessor, users_of},
-        open::open,
-        restore::{Restoring, restore},
-        unused_store::{Use, use_of},
-    },
-    threads::liveness::Pulse,
-    trust::key_renewal::RenewalError,
-};
+pub use self::startup::restore::{RestoreConfig, restore};
+pub use self::startup::unused_store::{StoreUse, find_store_use};
+pub use self::startup::{defragment::defragment, force_new_cluster::recover, open::open};
+pub use self::{threads::liveness::Liveness, trust::key_renewal::RenewalError};

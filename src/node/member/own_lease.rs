@@ -2,15 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use solder_base::{
-    signal::{Job, finished},
-    types::{Error, LeaseId},
-};
+use solder_base::signal::{Job, finished};
+use solder_base::types::{Error, LeaseId};
 
 use crate::member::Cluster;
 
 /// The delay before a retry after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Tracks the lease and its next renewal. It has no background task: the owner calls `start` when a renewal is due.
 pub struct OwnLease {
@@ -23,7 +21,7 @@ pub struct OwnLease {
 
 /// The result of an attempt to grant or renew the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseNews {
+pub enum LeaseOutcome {
     /// A new lease was granted. It has no keys yet.
     New,
     Renewed,
@@ -44,7 +42,7 @@ impl OwnLease {
     pub fn start(&mut self) {
         if self.job.is_none() && Instant::now() >= self.due {
             let (cluster, id, ttl) = (self.cluster.clone(), self.id, self.ttl);
-            self.job = Some(Box::pin(async move { cluster.keep_lease(id, ttl).await }));
+            self.job = Some(Box::pin(async move { cluster.ensure_lease(id, ttl).await }));
         }
     }
 
@@ -54,31 +52,31 @@ impl OwnLease {
     }
 
     /// Makes the next attempt due immediately. Call this when the cluster has a leader again.
-    pub fn hurry(&mut self) {
+    pub fn renew_now(&mut self) {
         self.due = Instant::now();
     }
 
     /// Waits for the result of the attempt that `start` began. Cancel-safe.
-    pub async fn news(&mut self) -> LeaseNews {
+    pub async fn outcome(&mut self) -> LeaseOutcome {
         let result = finished(&mut self.job).await;
         match result {
             Ok(id) => {
                 self.due = Instant::now() + self.ttl / 3;
-                if self.id.replace(id) == Some(id) { LeaseNews::Renewed } else { LeaseNews::New }
+                if self.id.replace(id) == Some(id) { LeaseOutcome::Renewed } else { LeaseOutcome::New }
             }
             Err(error) => {
                 log::debug!("the lease of this board is renewed later: {error}");
-                self.failed(&error);
-                LeaseNews::Failed
+                self.on_failure(&error);
+                LeaseOutcome::Failed
             }
         }
     }
 
     /// Schedules a retry after a failed renewal or a failed write of the lease's keys.
-    pub fn failed(&mut self, error: &Error) {
+    pub fn on_failure(&mut self, error: &Error) {
         if *error == Error::LeaseNotFound {
             self.id = None;
         }
-        self.due = Instant::now() + RETRY;
+        self.due = Instant::now() + RETRY_DELAY;
     }
 }

@@ -4,138 +4,140 @@
 //! A pending connection that sends invalid data is closed without a response. If a valid greeting is rejected, the
 //! response gives the reason.
 
-use std::{
-    io,
-    net::{SocketAddr, TcpStream},
-    rc::Rc,
-    time::Duration,
-};
+use std::net::{SocketAddr, TcpStream};
+use std::{io, rc::Rc, time::Duration};
 
 use async_io::{Async, Timer};
 use futures_lite::future::yield_now;
 
-use super::{
-    exchange::{ca_key, certificate, join::Joining, member_query},
-    link::{Greetings, PeerEvent, PeerListener, Shared, read_greeting, session, write_greeting},
-    protocol::{BYE_TIMEOUT, Greeting, Purpose, greeting_check, in_time},
-    tls::{
-        Stream,
-        stream::{self, tune},
-    },
-};
+use super::exchange::{ca_key, certificate, join::JoinSession, member_query};
+use super::link::{Greetings, PeerEvent, PeerListener, Shared, read_greeting, session, write_greeting};
+use super::protocol::{BYE_TIMEOUT, Greeting, Purpose, greeting_check, with_timeout};
+use super::tls::PeerStream;
+use super::tls::stream::{self, configure_socket};
 
-/// The delay after `accept` fails, for example because the system has run out of file descriptors or memory.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The delay after `accept_loop` fails, for example because the system has run out of file descriptors or memory.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-pub(super) async fn accept(shared: Rc<Shared>, listener: PeerListener) {
+pub(super) async fn accept_loop(shared: Rc<Shared>, listener: PeerListener) {
     loop {
         match listener.socket.accept().await {
-            Ok((socket, address)) => take_in(&shared, socket, address, listener.is_tls),
+            Ok((socket, address)) => spawn_connection(&shared, socket, address, listener.is_tls),
             // The caller gave up before the connection was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                log::warn!("accepting peers on {}: {error}; trying again in {PAUSE:?}", listener.address());
-                Timer::after(PAUSE).await;
+                log::warn!(
+                    "accepting peers on {}: {error}; trying again in {RETRY_DELAY:?}",
+                    listener.address()
+                );
+                Timer::after(RETRY_DELAY).await;
             }
         }
         yield_now().await;
     }
 }
 
-fn take_in(shared: &Rc<Shared>, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
+fn spawn_connection(shared: &Rc<Shared>, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
     // On `[::]`, IPv4 callers appear with IPv6-mapped addresses.
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-    shared.totals.borrow_mut().accepted += 1;
-    let mut strangers = shared.strangers.borrow_mut();
-    let number = strangers.next();
-    let task = shared.executor.spawn(serve(shared.clone(), number, socket, address, is_tls));
+    shared.metrics.borrow_mut().accepted += 1;
+    let mut pending = shared.pending.borrow_mut();
+    let id = pending.next_id();
+    let task = shared.executor.spawn(serve(shared.clone(), id, socket, address, is_tls));
     // Dropping the evicted task cancels it and closes its socket.
-    if strangers.add(address.ip(), task).is_some() {
-        shared.totals.borrow_mut().strangers_pushed_out += 1;
+    if pending.add(address.ip(), task).is_some() {
+        shared.metrics.borrow_mut().evicted += 1;
     }
 }
 
-async fn serve(shared: Rc<Shared>, number: u64, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
-    let too_long = shared.limits.greeting_timeout;
-    let met = in_time(too_long, meet(&shared, socket, is_tls)).await;
-    let met = met.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "no greeting in time")));
-    let leave = || no_stranger(&shared, number);
-    match met {
+async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
+    let timeout = shared.limits.greeting_timeout;
+    let result = with_timeout(timeout, handshake(&shared, socket, is_tls)).await;
+    let result =
+        result.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "no greeting in time")));
+    let release_slot = || remove_pending(&shared, id);
+    match result {
         Err(error) => {
-            leave();
-            shared.totals.borrow_mut().strangers_failed += 1;
-            let text =
+            release_slot();
+            shared.metrics.borrow_mut().handshakes_failed += 1;
+            let message =
                 format!("a connection from {address} ended before it was accepted as a peer's: {error}");
             // A peer closes silently if this board is not the member that it wanted to reach.
             match error.kind() {
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => log::debug!("{text}"),
-                _ => shared.warn(&text),
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => log::debug!("{message}"),
+                _ => shared.warn_throttled(&message),
             }
         }
         // From here on the connection no longer counts as pending.
         Ok((stream, theirs)) if Purpose::LANES.contains(&theirs.purpose) => {
-            leave();
-            greeted(&shared, stream, theirs, address).await;
+            release_slot();
+            serve_member(&shared, stream, theirs, address).await;
         }
         // Other connections count as pending until they close, or until they prove that they may join.
         Ok((stream, theirs)) if theirs.purpose == Purpose::Join => {
-            Joining { shared: &shared, theirs: &theirs, address }.run(stream, leave).await;
-            leave();
+            JoinSession { shared: &shared, theirs: &theirs, address }.run(stream, release_slot).await;
+            release_slot();
         }
         Ok((stream, theirs)) => {
             match theirs.purpose {
-                Purpose::CaKey => in_time(too_long, ca_key::answer(&shared, stream, &theirs)).await,
+                Purpose::CaKey => with_timeout(timeout, ca_key::serve(&shared, stream, &theirs)).await,
                 Purpose::Certificate => {
-                    in_time(too_long, certificate::answer(&shared, stream, &theirs)).await
+                    with_timeout(timeout, certificate::serve(&shared, stream, &theirs)).await
                 }
-                _ => in_time(BYE_TIMEOUT, member_query::answer(&shared, stream, &theirs)).await,
+                _ => with_timeout(BYE_TIMEOUT, member_query::serve(&shared, stream, &theirs)).await,
             };
-            leave();
+            release_slot();
         }
     }
 }
 
 /// Stops counting a connection as pending, so that it can no longer be evicted.
-fn no_stranger(shared: &Shared, number: u64) {
-    if let Some(task) = shared.strangers.borrow_mut().remove(number) {
+fn remove_pending(shared: &Shared, id: u64) {
+    if let Some(task) = shared.pending.borrow_mut().remove(id) {
         task.detach();
     }
 }
 
-async fn meet(shared: &Shared, socket: Async<TcpStream>, is_tls: bool) -> io::Result<(Stream, Greeting)> {
-    tune(&socket, shared.limits.silence_timeout)?;
-    let mut stream = if is_tls { shared.accept_tls(socket).await? } else { Stream::Plain(socket) };
+async fn handshake(
+    shared: &Shared,
+    socket: Async<TcpStream>,
+    is_tls: bool,
+) -> io::Result<(PeerStream, Greeting)> {
+    configure_socket(&socket, shared.limits.ack_timeout)?;
+    let mut stream = if is_tls { shared.accept_tls(socket).await? } else { PeerStream::Plain(socket) };
     let theirs = read_greeting(&mut stream).await?;
     Ok((stream, theirs))
 }
 
 /// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.
-async fn greeted(shared: &Rc<Shared>, mut stream: Stream, theirs: Greeting, address: SocketAddr) {
-    let verdict = shared.judge(&theirs, &stream);
-    if verdict.is_none()
+async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greeting, address: SocketAddr) {
+    let refusal = shared.check_caller(&theirs, &stream);
+    if refusal.is_none()
         && let Some(peer) = shared.peer(theirs.from)
     {
-        peer.has_started(theirs.start);
+        peer.close_stale_connections(theirs.start);
     }
-    let mine = shared.greeting(theirs.from, theirs.purpose, verdict);
-    if greeting_check::is_disowned(&mine, &theirs) && shared.is_word_of(theirs.from, &stream) {
-        shared.disowned_by(&theirs);
+    let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
+    if greeting_check::is_wrong_incarnation(&ours, &theirs)
+        && shared.is_authenticated_as(theirs.from, &stream)
+    {
+        shared.on_incarnation_mismatch(&theirs);
     }
-    if greeting_check::is_split(&theirs, &mine) {
-        shared.inbox.push(PeerEvent::FormerPeer { address: address.ip(), has_leader: theirs.is_led }, 0);
-    } else if let Some(reason) = verdict {
-        shared.warn(&format!("refused a peer at {address}: {}", reason.explain(&theirs, &mine)));
+    if greeting_check::is_split_by_recovery(&theirs, &ours) {
+        shared.inbox.push(PeerEvent::FormerPeer { address: address.ip(), has_leader: theirs.has_leader }, 0);
+    } else if let Some(reason) = refusal {
+        shared.warn_throttled(&format!("refused a peer at {address}: {}", reason.describe(&theirs, &ours)));
     }
-    if verdict.is_some() {
-        shared.totals.borrow_mut().refused += 1;
-        in_time(BYE_TIMEOUT, stream::finish(stream, &mine.encode())).await;
+    if refusal.is_some() {
+        shared.metrics.borrow_mut().refused += 1;
+        with_timeout(BYE_TIMEOUT, stream::send_and_close(stream, &ours.encode())).await;
         return;
     }
-    let answered = in_time(BYE_TIMEOUT, write_greeting(&mut stream, &mine)).await;
-    match answered.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
+    let sent = with_timeout(BYE_TIMEOUT, write_greeting(&mut stream, &ours)).await;
+    match sent.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
         Ok(()) => {
-            let greetings = Greetings { mine, theirs };
-            session::run(shared.clone(), shared.welcome(theirs.from), stream, false, greetings).await;
+            let greetings = Greetings { ours, theirs };
+            session::run(shared.clone(), shared.get_or_add_peer(theirs.from), stream, false, greetings).await;
         }
         Err(error) => {
             log::debug!("member {} at {address} disconnected before it was accepted: {error}", theirs.from)

@@ -26,17 +26,17 @@
 //! - If both sides dial at the same time, both send on the connection that the member with the smaller ID dialled. The
 //!   other connection goes idle, and the side that dialled it closes it. This keeps the two sides from repeatedly
 //!   closing each other's connections.
-//! - Voters keep urgent connections to each other open (`MemberAddress::is_kept`). All other connections are opened on
+//! - Voters keep urgent connections to each other open (`MemberAddress::keep_alive`). All other connections are opened on
 //!   demand and closed when idle, so a hundred learners do not connect to each other.
 //! - Each connection starts with a *greeting*, the protocol's hello message, which is limited in time and size. No
 //!   messages are read until the greeting shows that the sender is a member of this cluster (see `greeting`).
 //! - If the member table lists a key for a member, the member must present that key on every connection, in either
 //!   direction, before anything it sends is trusted. A successor key signed by the listed key is also accepted
 //!   (`identity::handover`).
-//! - TCP detects failed links. Each side sends a ping or pong about every `Limits::beat`, and the connection fails if
-//!   data is not acknowledged within `Limits::silence_timeout`. Raft detects a peer that is connected but hangs.
-//! - The engine is notified immediately of a new connection (`PeerEvent::Met`), and of a peer process that exited and
-//!   thereby closed its connections (`PeerEvent::Lost`).
+//! - TCP detects failed links. Each side sends a ping or pong about every `Limits::tick_interval`, and the connection fails if
+//!   data is not acknowledged within `Limits::ack_timeout`. Raft detects a peer that is connected but hangs.
+//! - The engine is notified immediately of a new connection (`PeerEvent::Connected`), and of a peer process that exited and
+//!   thereby closed its connections (`PeerEvent::Disconnected`).
 //!
 //! An idle connection uses about 15 KB, including its share of the peer and the dial task but not the kernel's socket
 //! memory. TLS adds at most 28 KB. An active connection also holds up to 32 KB of pending writes, the frame being read
@@ -56,20 +56,20 @@ use std::collections::BTreeSet;
 
 use solder_base::types::{Bytes, NodeId};
 
-pub use self::{
-    exchange::{
-        join::{JoinError, Joiner, Pass, Reached},
-        member_query::Asker,
-    },
-    link::{LocalBoxFuture, PeerEvent, PeerFigures, PeerListener, PeerReach, Reception, RoundTrips, Totals},
-    peers::{Options, Peers},
-    protocol::{
-        BadFrame, BadGreeting, Bye, CaKey, FRAME_HEADER_BYTES, Frame, GREETING_BYTES, Greeting, JoinAnswer,
-        JoinFrame, JoinRequest, Limits, ListedMember, ListenerRequest, MemberList, NoProof, Purpose, Refusal,
-        join_proof::Known,
-    },
-    tls::{BoardTls, CaCopy, ListenerTls, NextKey, Tls, TlsFiles},
+pub use self::exchange::join::{JoinClient, JoinConnection, JoinCredentials, JoinError};
+pub use self::exchange::member_query::MemberListClient;
+pub use self::link::{
+    AcceptMetrics, JoinHandler, LocalBoxFuture, PeerEvent, PeerListener, PeerMetrics, PeerReachability,
+    RoundTrips,
 };
+pub use self::peers::{Options, Peers};
+pub use self::protocol::join_proof::JoinVerifier;
+pub use self::protocol::{
+    CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, GREETING_BYTES, Greeting, GreetingError,
+    HttpsCertRequest, JoinFrame, JoinRequest, JoinResponse, Limits, ListedMember, MemberList, PeerRejection,
+    ProofRejection, Purpose,
+};
+pub use self::tls::{CaBackup, HttpsIdentity, StagedKey, Tls, TlsFiles, TlsIdentity};
 
 /// The address of a peer.
 pub use solder_base::input::Url as PeerUrl;
@@ -87,9 +87,9 @@ pub struct PeerTable {
     /// Whether to accept *guests*: members of this cluster that are neither listed nor removed. Non-leaders must accept
     /// them, because their list may not include a new leader yet, and only that leader can send the newer list. A
     /// leader's list is always current.
-    pub takes_guests: bool,
+    pub accepts_guests: bool,
     /// This board knows a leader.
-    pub is_led: bool,
+    pub has_leader: bool,
 }
 
 /// How to reach and authenticate one member.
@@ -98,7 +98,7 @@ pub struct MemberAddress {
     pub id: NodeId,
     pub urls: Vec<PeerUrl>,
     /// Keep an urgent connection to it, even if there is nothing to send: both members vote.
-    pub is_kept: bool,
+    pub keep_alive: bool,
     /// The random ID of the member's data directory, or 0 if it is not published yet. A greeting with a different
     /// incarnation is rejected.
     pub incarnation: u64,
@@ -106,7 +106,7 @@ pub struct MemberAddress {
     /// authenticated by certificate files, or not at all.
     pub key: Bytes,
     /// The member may receive the CA key, because it is a voter or the leader is about to promote it.
-    pub votes: bool,
+    pub is_voter: bool,
     /// Keep the bulk connection open too. The member sends its store to this board, and may be unable to dial it.
-    pub fills: bool,
+    pub keep_bulk_alive: bool,
 }

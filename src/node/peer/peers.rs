@@ -1,29 +1,23 @@
 //! `Peers`, the public interface of the peer transport.
 
-use std::{
-    cell::RefCell,
-    collections::BTreeSet,
-    future::Future,
-    rc::Rc,
-    task::Waker,
-    time::{Instant, SystemTime},
-};
+use std::time::{Instant, SystemTime};
+use std::{cell::RefCell, collections::BTreeSet, future::Future, rc::Rc, task::Waker};
 
 use async_io::Timer;
 use smol::{LocalExecutor, Task};
-use solder_base::{
-    tls::Clock,
-    types::{Bytes, ClusterId, EntryId, NodeId, Start, Term},
-};
+use solder_base::tls::Clock;
+use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_core::replica::PeerMessage;
 
-use super::{
-    MemberAddress, PeerTable, accept,
-    exchange::{ca_key, certificate},
-    link::{Peer, PeerEvent, PeerFigures, PeerListener, PeerReach, Reception, Shared, Totals, dial},
-    protocol::{BYE_TIMEOUT, Bye, Frame, IDLE_BEATS, Limits, ListenerRequest, Purpose, in_time},
-    tls::{Handshaker, Tls},
+use super::exchange::{ca_key, certificate};
+use super::link::{
+    AcceptMetrics, JoinHandler, Peer, PeerEvent, PeerListener, PeerMetrics, PeerReachability, Shared, dial,
 };
+use super::protocol::{
+    BYE_TIMEOUT, CloseReason, Frame, HttpsCertRequest, IDLE_TICKS, Limits, Purpose, with_timeout,
+};
+use super::tls::{Handshaker, Tls};
+use super::{MemberAddress, PeerTable, accept};
 
 /// This board's identity and limits.
 #[derive(Clone, Debug)]
@@ -34,7 +28,7 @@ pub struct Options {
     pub incarnation: u64,
     /// Identifies this run of the process, so that peers can detect that its storage was rolled back. The default value
     /// disables the detection.
-    pub start: Start,
+    pub start: ProcessStart,
     /// Needed for `https` listeners and peers.
     pub tls: Option<Tls>,
     pub limits: Limits,
@@ -48,7 +42,7 @@ impl Options {
             cluster,
             member,
             incarnation,
-            start: Start::NONE,
+            start: ProcessStart::NONE,
             tls: None,
             limits: Limits::default(),
             wall_clock: SystemTime::now,
@@ -59,9 +53,9 @@ impl Options {
 /// A member's connections to all its peers. It stays on its executor's thread, and dropping it stops its tasks.
 pub struct Peers {
     shared: Rc<Shared>,
-    accepting: RefCell<Vec<Task<()>>>,
+    accept_tasks: RefCell<Vec<Task<()>>>,
     wall_clock: fn() -> SystemTime,
-    _beat: Task<()>,
+    _ticker: Task<()>,
 }
 
 impl Peers {
@@ -76,26 +70,30 @@ impl Peers {
         let tls = start_tls(options.tls, options.wall_clock, &listeners)?;
         let ids = (options.cluster, options.member, options.incarnation, options.start);
         let shared = Rc::new(Shared::new(ids, options.limits, tls, executor.clone(), rng));
-        let beat = executor.spawn(beat(shared.clone()));
-        let peers =
-            Peers { shared, accepting: RefCell::default(), wall_clock: options.wall_clock, _beat: beat };
-        peers.accept(listeners);
+        let ticker = executor.spawn(tick_loop(shared.clone()));
+        let peers = Peers {
+            shared,
+            accept_tasks: RefCell::default(),
+            wall_clock: options.wall_clock,
+            _ticker: ticker,
+        };
+        peers.spawn_acceptors(listeners);
         Ok(peers)
     }
 
-    fn accept(&self, listeners: Vec<PeerListener>) {
-        let spawn = |listener| self.shared.executor.spawn(accept::accept(self.shared.clone(), listener));
-        *self.accepting.borrow_mut() = listeners.into_iter().map(spawn).collect();
+    fn spawn_acceptors(&self, listeners: Vec<PeerListener>) {
+        let spawn = |listener| self.shared.executor.spawn(accept::accept_loop(self.shared.clone(), listener));
+        *self.accept_tasks.borrow_mut() = listeners.into_iter().map(spawn).collect();
     }
 
     /// Replaces the listeners and the TLS identity, without affecting existing connections. Blocks on file I/O. Fails
     /// like `start`, and then changes nothing.
     pub fn listen(&self, listeners: Vec<PeerListener>, tls: Option<Tls>) -> Result<(), String> {
         self.shared.set_tls(start_tls(tls, self.wall_clock, &listeners)?);
-        self.accept(listeners);
+        self.spawn_acceptors(listeners);
         // Peers that could not be reached before may be reachable now.
         for peer in self.shared.peers.borrow().values() {
-            Purpose::LANES.iter().for_each(|purpose| peer.lane(*purpose).again.raise());
+            Purpose::LANES.iter().for_each(|purpose| peer.lane(*purpose).redial_now.notify());
         }
         Ok(())
     }
@@ -103,41 +101,44 @@ impl Peers {
     /// Stops accepting connections until `listen` is called. When the future completes, the ports can be bound again,
     /// even with overlapping addresses.
     pub fn close_listeners(&self) -> impl Future<Output = ()> + use<> {
-        let accepting = self.accepting.take();
+        let accept_tasks = self.accept_tasks.take();
         async {
-            for task in accepting {
+            for task in accept_tasks {
                 task.cancel().await;
             }
         }
     }
 
     /// Requests the CA key, and the HTTPS CA key if there is one, from each other voter in turn, or just from `only`.
-    /// Pass the result to `BoardTls::keep_ca_key`, which verifies and stores it. The error lists each voter's failure.
-    pub fn ask_ca_key(
+    /// Pass the result to `TlsIdentity::install_ca_key`, which verifies and stores it. The error lists each voter's failure.
+    pub fn request_ca_key(
         &self,
         only: Option<NodeId>,
     ) -> impl Future<Output = Result<(Bytes, Option<Bytes>), String>> + use<> {
-        ca_key::ask(self.shared.clone(), only)
+        ca_key::request(self.shared.clone(), only)
     }
 
-    /// Requests a certificate for this public key from each voter in turn, for use with `BoardTls::renew`. The error
+    /// Requests a certificate for this public key from each voter in turn, for use with `TlsIdentity::finish_renewal`. The error
     /// lists each voter's failure.
-    pub fn ask_certificate(&self, public_key: Bytes) -> impl Future<Output = Result<Bytes, String>> + use<> {
-        certificate::ask(self.shared.clone(), Frame::Certify(public_key))
+    pub fn request_certificate(
+        &self,
+        public_key: Bytes,
+    ) -> impl Future<Output = Result<Bytes, String>> + use<> {
+        certificate::request_certificate(self.shared.clone(), Frame::Certify(public_key))
     }
 
-    /// Like `ask_certificate`, but requests this board's HTTPS certificate.
-    pub fn ask_listener_certificate(
+    /// Like `request_certificate`, but requests this board's HTTPS certificate.
+    pub fn request_https_certificate(
         &self,
-        request: ListenerRequest,
+        request: HttpsCertRequest,
     ) -> impl Future<Output = Result<Bytes, String>> + use<> {
-        certificate::ask(self.shared.clone(), Frame::CertifyListener(request))
+        certificate::request_certificate(self.shared.clone(), Frame::CertifyListener(request))
     }
 
     /// Queues a message for its recipient without blocking. Any message may be lost. A message for an unknown member is
     /// dropped.
     pub fn send(&self, message: PeerMessage) {
-        let (_, to) = message.ends();
+        let (_, to) = message.endpoints();
         if let Some(peer) = self.shared.peer(to) {
             peer.send(message);
         }
@@ -149,124 +150,129 @@ impl Peers {
     }
 
     /// Sets the state that this board reports to peers: its last log entry, the voters if there are exactly two, and
-    /// `Memory::is_old`. Peers learn the last entry when they connect. Changes to the other two are sent immediately.
-    pub fn set_standing(&self, last: EntryId, two_voters: Option<[NodeId; 2]>, is_old: bool) {
+    /// `Memory::is_rolled_back`. Peers learn the last entry when they connect. Changes to the other two are sent immediately.
+    pub fn set_raft_status(
+        &self,
+        last_entry: EntryId,
+        two_voters: Option<[NodeId; 2]>,
+        is_rolled_back: bool,
+    ) {
         let shared = &self.shared;
-        shared.last.set(last);
-        let was = (shared.two_voters.replace(two_voters), shared.is_old.replace(is_old));
-        if was != (two_voters, is_old) {
+        shared.last_entry.set(last_entry);
+        let previous = (shared.two_voters.replace(two_voters), shared.is_rolled_back.replace(is_rolled_back));
+        if previous != (two_voters, is_rolled_back) {
             for peer in shared.peers.borrow().values() {
-                peer.connections().iter().for_each(|connection| connection.work.raise());
+                peer.connections().iter().for_each(|connection| connection.wake_writer.notify());
             }
         }
     }
 
     /// Sets the first entry of the term in which this board leads. Call it before sending that entry. See
-    /// `Memory::hear`.
+    /// `Memory::observe`.
     pub fn set_term_start(&self, start: EntryId) {
         self.shared.term_start.set(Some(start));
     }
 
     /// Takes all new events. `waker` is woken when there are more.
-    pub fn take(&self, into: &mut Vec<PeerEvent>, waker: &Waker) {
-        self.shared.inbox.take(into, waker);
+    pub fn take_events(&self, events: &mut Vec<PeerEvent>, waker: &Waker) {
+        self.shared.inbox.take(events, waker);
     }
 
     /// Sets the handler for join requests. Without a handler, joining boards are told to retry later.
-    pub fn set_reception(&self, reception: Rc<dyn Reception>) {
-        *self.shared.reception.borrow_mut() = Some(reception);
+    pub fn set_join_handler(&self, handler: Rc<dyn JoinHandler>) {
+        *self.shared.join_handler.borrow_mut() = Some(handler);
     }
 
     /// Applies the current member table. Connects to new members, and notifies and disconnects removed members. Other
     /// members keep their connections, even if their address has changed.
     pub fn set_members(&self, peer_table: PeerTable) {
-        let PeerTable { members, removed, member_list, takes_guests, is_led } = peer_table;
-        let stay: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
+        let PeerTable { members, removed, member_list, accepts_guests, has_leader } = peer_table;
+        let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
         *self.shared.removed.borrow_mut() = removed;
         *self.shared.member_list.borrow_mut() = member_list;
-        self.shared.takes_guests.set(takes_guests);
-        self.shared.is_led.set(is_led);
-        self.end_others(&stay);
-        for member in members.into_iter().filter(|member| member.id != self.shared.me) {
+        self.shared.accepts_guests.set(accepts_guests);
+        self.shared.has_leader.set(has_leader);
+        self.disconnect_unlisted(&listed);
+        for member in members.into_iter().filter(|member| member.id != self.shared.local_id) {
             self.set_member(member);
         }
     }
 
-    fn end_others(&self, stay: &BTreeSet<NodeId>) {
+    fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>) {
         let shared = &self.shared;
         let is_removed = |id: &NodeId| shared.removed.borrow().contains(id);
         shared.peers.borrow_mut().retain(|id, peer| {
-            let is_guest = peer.is_guest.get() && shared.takes_guests.get() && !is_removed(id);
-            let stays = stay.contains(id) || is_guest;
-            if !stays {
-                peer.end(if is_removed(id) { Bye::Removed } else { Bye::NotMember });
+            let is_guest = peer.is_guest.get() && shared.accepts_guests.get() && !is_removed(id);
+            let keep = listed.contains(id) || is_guest;
+            if !keep {
+                peer.disconnect(if is_removed(id) { CloseReason::Removed } else { CloseReason::NotMember });
             }
-            stays
+            keep
         });
     }
 
     fn set_member(&self, member: MemberAddress) {
         let shared = &self.shared;
         let is_new = !shared.peers.borrow().contains_key(&member.id);
-        let peer = shared.welcome(member.id);
+        let peer = shared.get_or_add_peer(member.id);
         let was_guest = peer.is_guest.replace(false);
-        if !peer.is_kept.replace(member.is_kept) {
-            peer.kept_since.set(Instant::now());
+        if !peer.keep_alive.replace(member.keep_alive) {
+            peer.keep_alive_since.set(Instant::now());
         }
         peer.set_incarnation(member.incarnation);
         peer.set_key(member.key);
-        peer.votes.set(member.votes);
-        peer.fills.set(member.fills);
-        let has_moved = peer.set_urls(member.urls);
-        if is_new || has_moved {
-            warn_of_plain(&peer);
+        peer.is_voter.set(member.is_voter);
+        peer.keep_bulk_alive.set(member.keep_bulk_alive);
+        let urls_changed = peer.set_urls(member.urls);
+        if is_new || urls_changed {
+            warn_if_plaintext(&peer);
         }
         for purpose in Purpose::LANES {
             let lane = peer.lane(purpose);
-            lane.dial.raise();
-            if has_moved {
-                lane.again.raise();
+            lane.wake_dialer.notify();
+            if urls_changed {
+                lane.redial_now.notify();
             }
             if is_new || was_guest {
-                let dialling = dial::keep(shared.clone(), peer.clone(), purpose);
-                peer.dialling.borrow_mut().push(shared.executor.spawn(dialling));
+                let dial_task = dial::maintain(shared.clone(), peer.clone(), purpose);
+                peer.dial_tasks.borrow_mut().push(shared.executor.spawn(dial_task));
             }
         }
     }
 
     /// Returns the metrics of each peer, ordered by ID.
-    pub fn figures(&self) -> Vec<PeerFigures> {
-        self.shared.peers.borrow().values().map(|peer| peer.figures()).collect()
+    pub fn metrics(&self) -> Vec<PeerMetrics> {
+        self.shared.peers.borrow().values().map(|peer| peer.metrics()).collect()
     }
 
     /// Returns the reachability of each peer, ordered by ID.
-    pub fn reach(&self) -> Vec<PeerReach> {
-        self.shared.peers.borrow().values().map(|peer| peer.reach()).collect()
+    pub fn reachability(&self) -> Vec<PeerReachability> {
+        self.shared.peers.borrow().values().map(|peer| peer.reachability()).collect()
     }
 
-    pub fn totals(&self) -> Totals {
-        self.shared.totals.borrow().clone()
+    pub fn accept_metrics(&self) -> AcceptMetrics {
+        self.shared.metrics.borrow().clone()
     }
 
-    /// Sends `Bye` to all peers, and waits up to a second for the connections to close.
+    /// Sends `CloseReason` to all peers, and waits up to a second for the connections to close.
     pub async fn stop(self) {
-        self.accepting.borrow_mut().clear();
-        self.end_all();
-        let gone = async {
+        self.accept_tasks.borrow_mut().clear();
+        self.disconnect_all();
+        let closed = async {
             while self.shared.peers.borrow().values().any(|peer| !peer.connections().is_empty()) {
                 Timer::after(BYE_TIMEOUT / 100).await;
             }
         };
-        in_time(BYE_TIMEOUT, gone).await;
+        with_timeout(BYE_TIMEOUT, closed).await;
     }
 
-    fn end_all(&self) {
+    fn disconnect_all(&self) {
         self.shared.is_stopping.set(true);
-        self.shared.strangers.borrow_mut().clear();
+        self.shared.pending.borrow_mut().clear();
         // The join handler may hold a reference to `Peers`, so drop it to break the cycle.
-        self.shared.reception.borrow_mut().take();
+        self.shared.join_handler.borrow_mut().take();
         for peer in self.shared.peers.borrow().values() {
-            peer.end(Bye::Stopping);
+            peer.disconnect(CloseReason::Stopping);
         }
     }
 }
@@ -274,7 +280,7 @@ impl Peers {
 impl Drop for Peers {
     /// Stops the tasks explicitly, because they hold references to the shared state.
     fn drop(&mut self) {
-        self.end_all();
+        self.disconnect_all();
     }
 }
 
@@ -291,7 +297,7 @@ fn start_tls(
     tls.map(|tls| Handshaker::start(tls, Clock(wall_clock))).transpose()
 }
 
-fn warn_of_plain(peer: &Peer) {
+fn warn_if_plaintext(peer: &Peer) {
     for url in peer.urls.borrow().iter().filter(|url| !url.is_tls && !url.is_loopback()) {
         log::warn!(
             "member {} is reached at {url} without TLS: any machine on the network path can read and change everything",
@@ -301,25 +307,25 @@ fn warn_of_plain(peer: &Peer) {
 }
 
 /// Periodically pings connections and closes idle ones. One timer serves all connections.
-async fn beat(shared: Rc<Shared>) {
+async fn tick_loop(shared: Rc<Shared>) {
     loop {
-        Timer::after(shared.limits.beat).await;
-        shared.peers.borrow().values().for_each(|peer| look_after(peer));
+        Timer::after(shared.limits.tick_interval).await;
+        shared.peers.borrow().values().for_each(|peer| tick_peer(peer));
     }
 }
 
-fn look_after(peer: &Peer) {
+fn tick_peer(peer: &Peer) {
     for purpose in Purpose::LANES {
         let lane = peer.lane(purpose);
         for connection in lane.connections() {
-            let idle = connection.beat();
-            let is_kept = peer.keeps(purpose) && lane.sends_on(connection.number);
+            let idle_ticks = connection.tick();
+            let keep_alive = peer.keeps_alive(purpose) && lane.sends_on(connection.id);
             // A pong tests the link as well as a ping does. Only voters need to measure round trips themselves.
-            let is_tested = connection.was_pinged.take() && !is_kept && !connection.is_dialled;
+            let skip_ping = connection.was_pinged.take() && !keep_alive && !connection.is_outbound;
             // Only the dialling side closes an idle connection, because only it knows whether it would redial.
-            if idle >= IDLE_BEATS && connection.is_dialled && !is_kept {
-                connection.end(Bye::Idle);
-            } else if purpose == Purpose::Urgent && !is_tested {
+            if idle_ticks >= IDLE_TICKS && connection.is_outbound && !keep_alive {
+                connection.close(CloseReason::Idle);
+            } else if purpose == Purpose::Urgent && !skip_ping {
                 connection.ping();
             }
         }

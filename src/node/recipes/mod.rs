@@ -21,7 +21,5 @@
 mod election;
 mod queue;
 
-pub use self::{
-    election::{leader, proclaim, resign},
-    queue::{Gone, Place, below},
-};
+pub use self::election::{leader, proclaim, resign};
+pub use self::queue::{AcquireError, Contender, queue_range};

@@ -2,21 +2,21 @@
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-    Outcome, PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp, TxnOutcome, TxnPart,
+    OpOutcome, Outcome, PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp, TxnOutcome,
     TxnRequest,
 };
 use solder_core::store::RevRecord;
 
 use crate::member::{
-    Applied, Member, RangeReader, WatchId, WatchNews, WatchRequest, WatchStream, changes_after,
+    Applied, Member, RangeReader, WatchId, WatchRequest, WatchStream, WatchUpdate, changes_after,
 };
 
 /// A waiter's two watches: on its own key, and on the key before it.
-const OWN: WatchId = WatchId(0);
-const BEFORE: WatchId = WatchId(1);
+const OWN_WATCH: WatchId = WatchId(0);
+const PREDECESSOR_WATCH: WatchId = WatchId(1);
 
 /// A lease's entry in the queue of a lock or an election.
-pub struct Place {
+pub struct Contender {
     member: Member,
     queue: KeyRange,
     pub key: Bytes,
@@ -25,23 +25,28 @@ pub struct Place {
     /// The store's revision when the entry was created or found to exist.
     pub revision: Revision,
     /// The value that the key already had, or `None` if the key is new.
-    pub found: Option<Bytes>,
+    pub existing_value: Option<Bytes>,
 }
 
 /// Why an entry failed to reach the front of the queue.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
-pub enum Gone {
+pub enum AcquireError {
     /// The key was deleted, or its lease has expired or was revoked.
-    Key,
+    KeyDeleted,
     #[from]
     Error(Error),
 }
 
-impl Place {
+impl Contender {
     /// Appends the lease's key to the queue. A lease that is already in the queue keeps its position and value.
-    pub async fn take(member: &Member, name: &[u8], lease: LeaseId, value: Bytes) -> Result<Place, Error> {
-        let queue = below(name);
-        let key = Bytes::from([&queue.key[..], hexadecimal(lease).as_bytes()].concat());
+    pub async fn enqueue(
+        member: &Member,
+        name: &[u8],
+        lease: LeaseId,
+        value: Bytes,
+    ) -> Result<Contender, Error> {
+        let queue = queue_range(name);
+        let key = Bytes::from([&queue.key[..], lease_hex(lease).as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let range = RangeRequest { range: KeyRange::single(key.clone()), ..RangeRequest::default() };
         let txn = TxnRequest {
@@ -51,79 +56,79 @@ impl Place {
         };
         let applied = member.propose(Command::Txn(txn)).await?;
         let TxnOutcome { revision, succeeded, .. } = *txn_outcome(&applied);
-        let found = if succeeded { None } else { Some(read(member, &applied).await?) };
-        let created = found.as_ref().map_or(revision, |record| record.create);
-        let found = found.map(|record| record.value);
-        Ok(Place { member: member.clone(), queue, key, created, revision, found })
+        let existing = if succeeded { None } else { Some(read_existing(member, &applied).await?) };
+        let created = existing.as_ref().map_or(revision, |record| record.create);
+        let existing = existing.map(|record| record.value);
+        Ok(Contender { member: member.clone(), queue, key, created, revision, existing_value: existing })
     }
 
     /// Returns the store's revision at which this key was the oldest, or `None` if there is an older key. It reads the
-    /// local store, which has applied at least the transaction of `take`.
-    pub async fn is_first(&self) -> Result<Option<Revision>, Gone> {
-        match self.before().await? {
+    /// local store, which has applied at least the transaction of `enqueue`.
+    pub async fn try_acquire(&self) -> Result<Option<Revision>, AcquireError> {
+        match self.predecessor().await? {
             (Some(_), _) => Ok(None),
-            (None, _) => self.check(true).await.map(Some),
+            (None, _) => self.check_exists(true).await.map(Some),
         }
     }
 
     /// Waits until this key is the oldest, and returns a revision at which the key still existed. Dropping the future
-    /// leaves the entry in the queue. Use `leave` to remove it.
-    pub async fn turn(&self) -> Result<Revision, Gone> {
+    /// leaves the entry in the queue. Use `cancel` to remove it.
+    pub async fn acquire(&self) -> Result<Revision, AcquireError> {
         let mut stream = self.member.watch_stream();
-        stream.create(OWN, deletion(&self.key, self.revision))?;
+        stream.create(OWN_WATCH, watch_deletion(&self.key, self.revision))?;
         // The reads are boxed, so that this future stays small while it waits.
-        while let (Some(before), revision) = Box::pin(self.before()).await? {
-            stream.create(BEFORE, deletion(&before.key, revision))?;
-            self.wait(&mut stream).await?;
+        while let (Some(predecessor), revision) = Box::pin(self.predecessor()).await? {
+            stream.create(PREDECESSOR_WATCH, watch_deletion(&predecessor.key, revision))?;
+            self.wait_for_deletion(&mut stream).await?;
         }
         // Use a linearizable read: the key's lease may have ended without this board knowing yet.
-        Box::pin(self.check(false)).await
+        Box::pin(self.check_exists(false)).await
     }
 
     /// Waits until the preceding key may have been deleted.
-    async fn wait(&self, stream: &mut WatchStream) -> Result<(), Gone> {
+    async fn wait_for_deletion(&self, stream: &mut WatchStream) -> Result<(), AcquireError> {
         let message = stream.next().await?;
         // If history was compacted before the watch started, the deletion of this entry's key is missed here.
         // It is then detected only when all older keys have been deleted.
-        let is_deleted = matches!(&message.what, WatchNews::Events(events) if !events.is_empty());
-        if message.watch == OWN && is_deleted {
-            return Err(Gone::Key);
+        let is_deleted = matches!(&message.payload, WatchUpdate::Events(events) if !events.is_empty());
+        if message.watch == OWN_WATCH && is_deleted {
+            return Err(AcquireError::KeyDeleted);
         }
-        stream.cancel(BEFORE);
+        stream.cancel(PREDECESSOR_WATCH);
         Ok(())
     }
 
     /// Returns the newest of the older keys, from the local store. A stale read is safe: no new key can be older than
     /// this key, so an older key that is deleted locally is deleted for good.
-    async fn before(&self) -> Result<(Option<RevRecord>, Revision), Error> {
+    async fn predecessor(&self) -> Result<(Option<RevRecord>, Revision), Error> {
         let request = RangeRequest {
             max_create_revision: Revision(self.created.0 - 1),
             sort_order: SortOrder::Descend,
             keys_only: true,
-            ..by_creation(self.queue.clone())
+            ..first_by_creation(self.queue.clone())
         };
-        first(&self.member, request, true).await
+        read_first(&self.member, request, true).await
     }
 
     /// Checks that this entry's key still exists, and returns the store's revision. The absence of older keys does not
     /// prove that.
-    async fn check(&self, serializable: bool) -> Result<Revision, Gone> {
+    async fn check_exists(&self, serializable: bool) -> Result<Revision, AcquireError> {
         let range = KeyRange::single(self.key.clone());
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
-        match first(&self.member, request, serializable).await? {
+        match read_first(&self.member, request, serializable).await? {
             (Some(record), revision) if record.create == self.created => Ok(revision),
-            _ => Err(Gone::Key),
+            _ => Err(AcquireError::KeyDeleted),
         }
     }
 
     /// Leaves the queue if the entry is still waiting. An entry at the front stays until its lease ends, because the
     /// same client may have retried on another board and acquired the lock there.
-    pub async fn leave(&self) -> Result<(), Error> {
-        while let (Some(before), _) = self.before().await? {
-            let still_waits =
-                vec![created_at(&before.key, before.create), created_at(&self.key, self.created)];
-            let (has_left, _) = only_if(&self.member, still_waits, delete(&self.key)).await?;
-            if has_left || self.check(false).await.is_err() {
+    pub async fn cancel(&self) -> Result<(), Error> {
+        while let (Some(predecessor), _) = self.predecessor().await? {
+            let still_waiting =
+                vec![created_at(&predecessor.key, predecessor.create), created_at(&self.key, self.created)];
+            let (has_left, _) = txn_if(&self.member, still_waiting, delete_op(&self.key)).await?;
+            if has_left || self.check_exists(false).await.is_err() {
                 break;
             }
         }
@@ -132,17 +137,17 @@ impl Place {
 }
 
 /// The keys of a queue.
-pub fn below(name: &[u8]) -> KeyRange {
+pub fn queue_range(name: &[u8]) -> KeyRange {
     KeyRange::prefix(&[name, b"/"].concat())
 }
 
 /// Returns a request for the first key by create revision. The caller sets the sort order.
-pub(super) fn by_creation(range: KeyRange) -> RangeRequest {
+pub(super) fn first_by_creation(range: KeyRange) -> RangeRequest {
     RangeRequest { range, limit: 1, sort_target: SortTarget::Create, ..RangeRequest::default() }
 }
 
 /// The first row of a range, and the store's revision.
-pub(super) async fn first(
+pub(super) async fn read_first(
     member: &Member,
     request: RangeRequest,
     serializable: bool,
@@ -168,12 +173,12 @@ pub(super) fn created_at(key: &Bytes, revision: Revision) -> Compare {
     Compare { range: KeyRange::single(key.clone()), result: CompareResult::Equal, value }
 }
 
-pub(super) fn delete(key: &Bytes) -> TxnOp {
+pub(super) fn delete_op(key: &Bytes) -> TxnOp {
     TxnOp::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key.clone()), prev_kv: false })
 }
 
 /// Runs `op` if all comparisons hold. Returns whether they held, and the revision of the store afterwards.
-pub(super) async fn only_if(
+pub(super) async fn txn_if(
     member: &Member,
     compare: Vec<Compare>,
     op: TxnOp,
@@ -190,9 +195,9 @@ fn txn_outcome(applied: &Applied) -> &TxnOutcome {
     }
 }
 
-/// Reads the existing key that the transaction of `take` found.
-async fn read(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
-    let [TxnPart::Range { range, .. }] = &txn_outcome(applied).parts[..] else {
+/// Reads the existing key that the transaction of `enqueue` found.
+async fn read_existing(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
+    let [OpOutcome::Range { range, .. }] = &txn_outcome(applied).parts[..] else {
         unreachable!("a read led to {:?}", applied.outcome)
     };
     let row = first_row(member.range_at(range.clone()).await?).await?;
@@ -201,12 +206,12 @@ async fn read(member: &Member, applied: &Applied) -> Result<RevRecord, Error> {
 }
 
 /// Returns a watch request for the deletion of `key` after `revision`.
-fn deletion(key: &Bytes, revision: Revision) -> WatchRequest {
+fn watch_deletion(key: &Bytes, revision: Revision) -> WatchRequest {
     WatchRequest { no_put: true, ..changes_after(KeyRange::single(key.clone()), revision) }
 }
 
 /// Formats a lease ID in hexadecimal as Go does, with a minus sign for negative numbers.
-fn hexadecimal(LeaseId(id): LeaseId) -> String {
+fn lease_hex(LeaseId(id): LeaseId) -> String {
     let sign = if id < 0 { "-" } else { "" };
     format!("{sign}{:x}", id.unsigned_abs())
 }
@@ -218,7 +223,7 @@ mod tests {
     #[test]
     fn ids_are_written_as_by_etcd() {
         for (id, text) in [(123, "7b"), (-5, "-5"), (i64::MIN, "-8000000000000000")] {
-            assert_eq!(hexadecimal(LeaseId(id)), text);
+            assert_eq!(lease_hex(LeaseId(id)), text);
         }
     }
 }

@@ -6,15 +6,14 @@
 
 use solder_base::types::{AuthError, Bytes, KeyRange, PutRequest, TxnOp};
 use solder_client::rpc::WireEnds;
-use solder_control::device::{Automation, DEVICES, DeviceName, Part, closed_to_delete, closed_to_write, txn};
+use solder_control::device::{
+    Automation, DEVICES, DeviceName, KeyPart, protected_from_delete, protected_from_write, txn,
+};
 use solder_node::auth::Need;
 
+use super::auth::{Caller, Needs, describe_range};
 pub(super) use super::devices::put_without_quorum;
-use super::{
-    Api,
-    forms::Refusal,
-    rights::{Caller, Needs, describe_range},
-};
+use super::{Api, codec::ApiError};
 
 /// The maximum length of a device command or a wire.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
@@ -22,31 +21,31 @@ const SCHEDULE_BYTES_MAX: usize = 1024;
 
 /// Returns the permission that a put to `key` needs in addition to writing the key.
 pub(super) fn extra_need(key: &[u8]) -> Option<Need> {
-    match DeviceName::of_key(key)? {
+    match DeviceName::from_key(key)? {
         // A wire reveals the input's state through the output.
-        (_, Part::Wire(input)) => Some(read_state(&input)),
+        (_, KeyPart::Wire(input)) => Some(read_state(&input)),
         _ => None,
     }
 }
 
 /// Returns the needs of a put that depend on its value. Only device commands may use the quota reserve.
 pub(super) fn value_needs(key: &[u8], value: &[u8]) -> Needs {
-    let part = DeviceName::of_key(key).map(|(_, part)| part);
-    let takes_room = !matches!(part, Some(Part::Set | Part::Press));
+    let part = DeviceName::from_key(key).map(|(_, part)| part);
+    let uses_quota = !matches!(part, Some(KeyPart::Set | KeyPart::Press));
     let bytes_max = match &part {
-        Some(Part::Schedule) => SCHEDULE_BYTES_MAX,
-        Some(Part::Set | Part::Press | Part::Wire(_)) => COMMAND_BYTES_MAX,
+        Some(KeyPart::Schedule) => SCHEDULE_BYTES_MAX,
+        Some(KeyPart::Set | KeyPart::Press | KeyPart::Wire(_)) => COMMAND_BYTES_MAX,
         _ => usize::MAX,
     };
     // A `while` clause also reveals that device's state through the output.
     let parse = |part| Automation::parse(&part, &String::from_utf8_lossy(value)).ok()?.gate;
-    let gate = part.filter(Part::is_automation).and_then(parse);
+    let gate = part.filter(KeyPart::is_automation).and_then(parse);
     let needs = Vec::from_iter(gate.map(|gate| read_state(&gate.device)));
-    Needs { needs, takes_room, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
+    Needs { needs, uses_quota, has_oversized_value: value.len() > bytes_max, ..Needs::default() }
 }
 
 fn read_state(device: &DeviceName) -> Need {
-    Need::Read(KeyRange::single(device.key(&Part::State)))
+    Need::Read(KeyRange::single(device.key(&KeyPart::State)))
 }
 
 /// Explains to the access token `name` why its value is too long. Boards keep these values in memory.
@@ -58,23 +57,23 @@ pub(super) fn explain_oversized(name: &str) -> String {
 
 /// Rejects writes to the keys in which boards report on their devices. A limited client may never write those keys,
 /// whatever its other permissions are.
-pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> Result<(), Refusal> {
+pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> Result<(), ApiError> {
     for need in needs {
-        let closed = match need {
-            Need::Write(range) => closed_to_write(range),
+        let reserved = match need {
+            Need::Write(range) => protected_from_write(range),
             // A range delete is rejected only if the range contains such keys.
-            Need::Delete(range) => match closed_to_delete(range) {
-                Some(part) if !part.is_single() && !api.member.has_any(part.clone()).await? => None,
+            Need::Delete(range) => match protected_from_delete(range) {
+                Some(part) if !part.is_single() && !api.member.has_key_in(part.clone()).await? => None,
                 part => part,
             },
             _ => None,
         };
-        if let Some(part) = closed {
-            let why = format!(
+        if let Some(part) = reserved {
+            let reason = format!(
                 "{client} may change devices only by their keys `set`, `press`, `label`, `schedule` and `wire/..`, and only boards write {}",
                 describe_range(&part)
             );
-            return Err(Refusal::from(AuthError::Denied).because(why));
+            return Err(ApiError::from(AuthError::Denied).because(reason));
         }
     }
     Ok(())
@@ -83,31 +82,32 @@ pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> R
 /// Returns an operation to run in the same transaction as `put`. For a device command from an authenticated client,
 /// it records the client's name, for messages such as "off since 07:30, by access phone".
 pub(super) fn companion_op(api: &Api, caller: &Caller, put: &PutRequest) -> Option<TxnOp> {
-    if matches!(caller, Caller::Open | Caller::Stranger(_)) {
+    if matches!(caller, Caller::Trusted | Caller::Unauthenticated(_)) {
         return None;
     }
-    let (device, part) = DeviceName::of_key(&put.key)?;
-    (part == Part::Set).then(|| txn::put(device.key(&Part::Asked), &*client_name(api, caller, ""), put.lease))
+    let (device, part) = DeviceName::from_key(&put.key)?;
+    (part == KeyPart::Set)
+        .then(|| txn::put(device.key(&KeyPart::Asked), &*client_name(api, caller, ""), put.lease))
 }
 
 /// Returns the client's display name. `anonymous` is the name for a client without a credential.
 pub(super) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String {
     match caller {
-        Caller::Open | Caller::Stranger(_) => format!("{anonymous} on {}", api.member.name()),
-        Caller::Access(granted) => format!("access {}", granted.credential.access()),
+        Caller::Trusted | Caller::Unauthenticated(_) => format!("{anonymous} on {}", api.member.name()),
+        Caller::Access(grant) => format!("access {}", grant.credential.token_name()),
         Caller::User(user) => format!("user {}", user.login.user),
     }
 }
 
 /// Returns the wires and schedules whose keys start with `prefix`, each with its key.
-pub(super) async fn automations_under(api: &Api, prefix: &[u8]) -> Result<Vec<(Bytes, WireEnds)>, Refusal> {
-    let Some(range) = KeyRange::prefix(prefix).overlap(&KeyRange::prefix(DEVICES.as_bytes())) else {
+pub(super) async fn automations_under(api: &Api, prefix: &[u8]) -> Result<Vec<(Bytes, WireEnds)>, ApiError> {
+    let Some(range) = KeyRange::prefix(prefix).intersection(&KeyRange::prefix(DEVICES.as_bytes())) else {
         return Ok(Vec::new());
     };
-    let (rows, _) = api.member.read_here(range).await?;
-    let parts = rows.iter().filter_map(|row| DeviceName::of_key(&row.key));
+    let (rows, _) = api.member.read_local(range).await?;
+    let parts = rows.iter().filter_map(|row| DeviceName::from_key(&row.key));
     let automations = parts.filter(|(_, part)| part.is_automation()).map(|(output, part)| {
-        (output.key(&part), WireEnds { input: part.source(), output: output.to_string() })
+        (output.key(&part), WireEnds { input: part.automation_id(), output: output.to_string() })
     });
     Ok(automations.collect())
 }

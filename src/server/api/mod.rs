@@ -28,15 +28,16 @@
 #![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
 
 mod calls;
+mod codec;
 #[cfg(feature = "gpio")]
 mod devices;
 pub mod discovery;
-mod forms;
 #[cfg(feature = "grpc")]
 mod grpc;
 mod key_rules;
 mod monitoring;
 // The two stubs are always compiled, so that every build checks them.
+mod auth;
 #[allow(dead_code)]
 mod no_devices;
 #[allow(dead_code)]
@@ -45,36 +46,29 @@ mod overview;
 #[cfg(feature = "page")]
 mod page;
 mod rest;
-mod rights;
 mod routes;
 
 use std::{cell::RefCell, net::IpAddr, ops::Deref, rc::Rc, time::Duration};
 
-pub use self::{
-    calls::{Declared, calls},
-    discovery::Options as DiscoveryOptions,
-    monitoring::{Count, Monitor, Waiting, WearOptions, watch_wear},
-    overview::{send_alerts, summarize},
-    routes::paths,
-};
+pub use self::calls::{CallInfo, calls};
+pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSample, watch_wear};
+pub use self::overview::{send_alerts, summarize};
+pub use self::{discovery::Options as DiscoveryOptions, routes::paths};
 
 use futures_lite::future;
 
+use self::auth::{Caller, PasswordChecker, send_unauthorized};
+use self::calls::{CallCounters, HashCache, WaiterLimit};
+use self::codec::{ApiError, Code, send_error, text};
 #[cfg(not(feature = "gpio"))]
 use self::no_devices as devices;
 #[cfg(not(feature = "page"))]
 use self::no_page as page;
-use self::{
-    calls::{Counters, Hashes, Turns},
-    discovery::Makers,
-    forms::{Code, Refusal, refuse, text},
-    rights::{Caller, Passwords, unauthorized},
-    routes::Route,
-};
+use self::{discovery::TokenRateLimiter, routes::Route};
 use crate::http::{Closed, Exchange, Handler};
-use solder_base::{
-    logging::RateLimit,
-    types::{Command, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits},
+use solder_base::logging::RateLimit;
+use solder_base::types::{
+    Command, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits,
 };
 use solder_client::rpc;
 use solder_core::store;
@@ -90,7 +84,7 @@ const CLUSTER_VERSION: &str = "3.5.0";
 const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 
 /// Values of this size or larger are written in chunks.
-const LARGE_BYTES: usize = 64 << 10;
+const LARGE_VALUE_BYTES: usize = 64 << 10;
 
 /// The allowance for the field names, numbers and whitespace of a JSON request, on top of its base64 data.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
@@ -141,32 +135,32 @@ pub struct Api {
     /// Writes through this handle are rejected if the client has lost its permission by the time they are applied.
     member: Member,
     /// The client's address.
-    from: IpAddr,
-    shared: Rc<Shared>,
+    client_ip: IpAddr,
+    shared: Rc<ApiState>,
 }
 
 /// What all requests share.
-pub struct Shared {
+pub struct ApiState {
     options: Options,
-    counters: Counters,
-    hashes: Hashes,
-    makers: Makers,
-    turns: Turns,
-    wrong_credentials: RefCell<RateLimit>,
-    passwords: Passwords,
-    services: Option<solder_edge::services::Handle>,
+    counters: CallCounters,
+    hash_cache: HashCache,
+    token_limiter: TokenRateLimiter,
+    waiters: WaiterLimit,
+    auth_log_limit: RefCell<RateLimit>,
+    passwords: PasswordChecker,
+    services: Option<solder_edge::services::ServicesHandle>,
     catalogue: solder_edge::services::Catalogue,
     devices: Option<devices::View>,
-    overview: overview::State,
+    overview: overview::OverviewState,
     #[cfg(feature = "page")]
-    page: page::State,
-    wear: monitoring::Meter,
+    page: page::WebUiState,
+    wear: monitoring::WearMeter,
 }
 
 impl Deref for Api {
-    type Target = Shared;
+    type Target = ApiState;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &ApiState {
         &self.shared
     }
 }
@@ -176,13 +170,13 @@ impl Handler for Api {
         let route = self.route(exchange);
         if self.member.auth().users().is_enabled {
             let api = self.for_client(exchange.peer());
-            return Box::pin(async move { api.serve_identified(route, exchange).await }).await;
+            return Box::pin(async move { api.authenticate_and_serve(route, exchange).await }).await;
         }
-        match self.caller(&route, &exchange.requester()) {
-            Ok(Caller::Open) => self.serve(route, &Caller::Open, exchange).await,
+        match self.identify_caller(&route, &exchange.requester()) {
+            Ok(Caller::Trusted) => self.serve(route, &Caller::Trusted, exchange).await,
             // A long-running response ends when the client loses its permission.
-            Ok(caller) => Box::pin(self.serve_while_valid(route, &caller, exchange)).await,
-            Err(refusal) => unauthorized(&route, exchange, &refusal).await,
+            Ok(caller) => Box::pin(self.serve_until_revoked(route, &caller, exchange)).await,
+            Err(error) => send_unauthorized(&route, exchange, &error).await,
         }
     }
 
@@ -191,8 +185,8 @@ impl Handler for Api {
         grpc::handle(self, stream).await
     }
 
-    fn names(&self) -> Vec<String> {
-        self.member.names()
+    fn host_names(&self) -> Vec<String> {
+        self.member.names_and_urls()
     }
 }
 
@@ -200,99 +194,99 @@ impl Api {
     /// The futures are boxed, so that an idle connection does not reserve memory for the largest handler.
     async fn serve(&self, route: Route, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         match route {
-            Route::Call(row) => self.call(row, caller, exchange).await,
-            Route::NoCall => refuse(exchange, &Refusal::PATH).await,
+            Route::Call(endpoint) => self.serve_call(endpoint, caller, exchange).await,
+            Route::UnknownCall => send_error(exchange, &ApiError::NOT_FOUND).await,
             Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,
-            Route::Page(page) => Box::pin(monitoring::health::handle(self, page, exchange)).await,
+            Route::Probe(probe) => Box::pin(monitoring::health::handle(self, probe, exchange)).await,
             Route::Discovery(place) => Box::pin(discovery::handle(self, caller, place, exchange)).await,
             Route::Services(path) => Box::pin(rest::services::handle(self, caller, &path, exchange)).await,
             Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
-            Route::Own(path) => Box::pin(rest::own::handle(self, caller, &path, exchange)).await,
-            Route::Browser(path) | Route::OpenPage(path) => {
+            Route::SelfInfo(path) => Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await,
+            Route::WebUi(path) | Route::PublicWebUi(path) => {
                 Box::pin(page::handle(self, caller, &path, exchange)).await
             }
             Route::Metrics => Box::pin(monitoring::metrics::handle(self, caller, exchange)).await,
-            Route::Moved(to) => text::moved(exchange, to).await,
-            Route::Nothing => text::not_found(exchange).await,
+            Route::Redirect(to) => text::redirect(exchange, to).await,
+            Route::NotFound => text::not_found(exchange).await,
         }
     }
 
-    async fn serve_while_valid(
+    async fn serve_until_revoked(
         &self,
         route: Route,
         caller: &Caller,
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
-        let (asked, is_decided) = (route.clone(), route.is_decided_once());
-        match self.while_valid(caller, is_decided, self.serve(route, caller, exchange)).await {
+        let (requested, is_authorized_once) = (route.clone(), route.is_authorized_once());
+        match self.until_revoked(caller, is_authorized_once, self.serve(route, caller, exchange)).await {
             Some(done) => done,
             // Close the connection, so that a partial response does not look complete.
-            None if exchange.is_answered() => Err(Closed),
-            None => unauthorized(&asked, exchange, &Refusal::no_credential(true)).await,
+            None if exchange.has_responded() => Err(Closed),
+            None => send_unauthorized(&requested, exchange, &ApiError::no_credential(true)).await,
         }
     }
 
     /// Runs `serving` while the client's credential is valid. Returns `None` if the client loses its permission first.
-    async fn while_valid<T>(
+    async fn until_revoked<T>(
         &self,
         caller: &Caller,
-        is_decided: bool,
+        is_authorized_once: bool,
         serving: impl Future<Output = T>,
     ) -> Option<T> {
-        if is_decided {
+        if is_authorized_once {
             // Always finish, so that a client that revokes its own access token still gets the response.
             return Some(serving.await);
         }
-        let ended = async {
-            self.until_access_ends(caller).await;
+        let revoked = async {
+            self.wait_for_revocation(caller).await;
             None
         };
-        // `ended` is polled first, so nothing is sent that happened together with the revocation or after it.
-        future::or(ended, async { Some(serving.await) }).await
+        // `revoked` is polled first, so nothing is sent that happened together with the revocation or after it.
+        future::or(revoked, async { Some(serving.await) }).await
     }
 
     /// Returns an instance for one client, whose permissions are checked again when its writes are applied.
-    fn for_client(&self, from: IpAddr) -> Api {
-        Api { member: self.member.for_client(), from, shared: self.shared.clone() }
+    fn for_client(&self, client_ip: IpAddr) -> Api {
+        Api { member: self.member.for_client(), client_ip, shared: self.shared.clone() }
     }
 
     pub fn new(member: Member, options: Options) -> Api {
-        let (counters, hashes, makers, turns, wrong_credentials) = Default::default();
-        let shared = Shared {
-            passwords: Passwords::new(options.auth.clone()),
-            wear: monitoring::Meter::new(options.wear),
+        let (counters, hash_cache, token_limiter, waiters, auth_log_limit) = Default::default();
+        let shared = ApiState {
+            passwords: PasswordChecker::new(options.auth.clone()),
+            wear: monitoring::WearMeter::new(options.wear),
             options,
             counters,
-            hashes,
-            makers,
-            turns,
-            wrong_credentials,
+            hash_cache,
+            token_limiter,
+            waiters,
+            auth_log_limit,
             services: None,
             catalogue: solder_edge::services::Catalogue::new(member::Cluster::new(&member)),
             devices: None,
-            overview: overview::State::default(),
+            overview: overview::OverviewState::default(),
             #[cfg(feature = "page")]
-            page: page::State::new(),
+            page: page::WebUiState::new(),
         };
-        Api { member: member.for_client(), from: IpAddr::from([127, 0, 0, 1]), shared: Rc::new(shared) }
+        Api { member: member.for_client(), client_ip: IpAddr::from([127, 0, 0, 1]), shared: Rc::new(shared) }
     }
 
     /// Lets clients add services to this board.
-    pub fn with_services(self, services: solder_edge::services::Handle) -> Api {
-        self.with(|shared| shared.services = Some(services))
+    pub fn with_services(self, services: solder_edge::services::ServicesHandle) -> Api {
+        self.configure(|shared| shared.services = Some(services))
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Shared)) -> Api {
+    fn configure(mut self, change: impl FnOnce(&mut ApiState)) -> Api {
         change(Rc::get_mut(&mut self.shared).expect("no request is served yet"));
         self
     }
 
     fn route(&self, exchange: &Exchange<'_>) -> Route {
         match routes::find(exchange.path()) {
-            Route::Nothing if page::is_wanted(exchange) && !self.options.discovery.alone => {
-                Route::OpenPage("/".to_owned())
+            Route::NotFound if page::is_requested(exchange) && !self.options.discovery.standalone => {
+                Route::PublicWebUi("/".to_owned())
             }
-            route if self.options.discovery.alone && !route.is_for_strangers() => Route::Nothing,
+            route if self.options.discovery.standalone && !route.is_discovery_route() => Route::NotFound,
             route => route,
         }
     }
@@ -307,23 +301,29 @@ impl Api {
 
     /// Adds an explanation to an error if the cause is known: this member has no leader, the cluster is not founded
     /// yet, voters are missing, or a disk is full.
-    fn explain(&self, refusal: Refusal) -> Refusal {
-        let stuck =
-            || refusal.is_for_lack_of_leader().then(|| Some(self.member.health().why_stuck()?.to_string())).flatten();
-        let others = || match refusal.error {
+    fn explain(&self, error: ApiError) -> ApiError {
+        let no_leader = || {
+            error
+                .may_lack_leader()
+                .then(|| Some(self.member.health().explain_blocked()?.to_string()))
+                .flatten()
+        };
+        let other_cause = || match error.cause {
             Some(Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout) => {
                 Some(self.member.health().missing_voters()?.to_string())
             }
-            Some(Error::NoSpace) => self.member.health().why_no_room(),
-            _ if refusal.code == Code::DeadlineExceeded => Some(self.member.health().why_stale()?.to_string()),
+            Some(Error::NoSpace) => self.member.health().explain_no_space(),
+            _ if error.code == Code::DeadlineExceeded => {
+                Some(self.member.health().explain_stale()?.to_string())
+            }
             _ => None,
         };
-        let explanation = refusal.explanation.clone().or_else(stuck).or_else(others);
-        Refusal { explanation, ..refusal }
+        let explanation = error.explanation.clone().or_else(no_leader).or_else(other_cause);
+        ApiError { explanation, ..error }
     }
 
     /// Counts the keys in a range.
-    async fn count(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
+    async fn count_keys(&self, range: KeyRange, serializable: bool) -> Result<u64, Error> {
         let request = RangeRequest { range, count_only: true, ..RangeRequest::default() };
         let mut reader = self.member.range(request, serializable).await?;
         loop {
@@ -334,14 +334,14 @@ impl Api {
     }
 
     /// Checks a command, and proposes it.
-    async fn propose(&self, command: Command) -> Result<Applied, Refusal> {
+    async fn propose(&self, command: Command) -> Result<Applied, ApiError> {
         store::check(&command)?;
         calls::check_size(&command, self.options.request_bytes_max)?;
-        self.member.propose(command).await.map_err(Refusal::of_write)
+        self.member.propose(command).await.map_err(ApiError::from_write)
     }
 
     /// Like [`Api::propose`], for a transaction.
-    async fn propose_txn(&self, txn: TxnRequest) -> Result<TxnOutcome, Refusal> {
+    async fn propose_txn(&self, txn: TxnRequest) -> Result<TxnOutcome, ApiError> {
         match self.propose(Command::Txn(txn)).await?.outcome {
             Outcome::Txn(txn) => Ok(txn),
             outcome => panic!("a txn led to {outcome:?}"),

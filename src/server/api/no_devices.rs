@@ -1,9 +1,11 @@
 //! Replaces the `devices` module in builds without the `gpio` feature. It has no devices, and its paths do not exist.
 
 use serde_json::Value;
-use solder_control::device::Changed;
+use solder_control::device::ChangeSet;
 
-use super::{Api, Caller, Closed, Exchange, Refusal, forms::HandlerResult, monitoring::metrics::Page, text};
+use super::codec::HandlerResult;
+use super::monitoring::metrics::MetricsWriter;
+use super::{Api, ApiError, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}
 
@@ -38,21 +40,21 @@ pub(super) async fn list_json(_: &Api, _: &Caller) -> Value {
     Value::Null
 }
 
-pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut Page) {}
+pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut MetricsWriter) {}
 
 #[derive(Default)]
-pub(super) struct Feed {}
+pub(super) struct DeviceFeed {}
 
-impl Feed {
-    pub(super) async fn start(&self, _: &Api, _: &Caller) -> Result<Vec<(&'static str, String)>, Refusal> {
+impl DeviceFeed {
+    pub(super) async fn start(&self, _: &Api, _: &Caller) -> Result<Vec<(&'static str, String)>, ApiError> {
         Ok(Vec::new())
     }
 
-    pub(super) async fn changed(&self) -> Changed {
+    pub(super) async fn changed(&self) -> ChangeSet {
         std::future::pending().await
     }
 
-    pub(super) fn drain(&self, _: &Api, _: Changed) -> Vec<(&'static str, String)> {
+    pub(super) fn drain(&self, _: &Api, _: ChangeSet) -> Vec<(&'static str, String)> {
         Vec::new()
     }
 }

@@ -1,14 +1,14 @@
 //! Replaces the `page` module in builds without the `page` feature. It has no web UI, and serves only the endpoints
 //! that `solder status` and other boards read.
 
-use super::{Api, forms::text, overview, rights::Caller};
+use super::{Api, auth::Caller, codec::text, overview};
 use crate::http::{Closed, Exchange};
 
-pub(super) fn is_wanted(_: &Exchange<'_>) -> bool {
+pub(super) fn is_requested(_: &Exchange<'_>) -> bool {
     false
 }
 
-pub(super) fn is_open(_: &str) -> bool {
+pub(super) fn is_public(_: &str) -> bool {
     false
 }
 
@@ -22,8 +22,8 @@ pub(super) async fn handle(
         return text::method_not_allowed(exchange, "GET").await;
     }
     let result = match overview::check_origin(exchange) {
-        Ok(()) => overview::read(api, caller, path, exchange).await,
-        Err(refusal) => Err(refusal.into()),
+        Ok(()) => overview::handle_get(api, caller, path, exchange).await,
+        Err(error) => Err(error.into()),
     };
-    text::conclude(api, result, exchange).await
+    text::send_if_error(api, result, exchange).await
 }

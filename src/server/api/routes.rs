@@ -2,20 +2,18 @@
 
 use std::borrow::Cow;
 
-use super::{
-    calls::{self, Row, calls},
-    discovery::{self, Place},
-    page,
-};
+use super::calls::{self, Endpoint, calls};
+use super::discovery::{self, DiscoveryPath};
+use super::page;
 
 /// The handler that a path selects.
 #[derive(Clone)]
 #[cfg_attr(test, derive(Debug, PartialEq))]
 pub(crate) enum Route {
-    Call(&'static Row),
+    Call(&'static Endpoint),
     /// A path under `/v3/` that is not a known call.
-    NoCall,
-    Page(Page),
+    UnknownCall,
+    Probe(Probe),
     /// The raw value of a key: what follows `/kv/`, still percent-encoded, is the key.
     Key(String),
     Metrics,
@@ -24,58 +22,62 @@ pub(crate) enum Route {
     /// What follows `/devices`, still percent-encoded.
     Devices(String),
     /// What follows `/self`.
-    Own(String),
-    Discovery(Place),
+    SelfInfo(String),
+    Discovery(DiscoveryPath),
     /// A web UI path that needs a credential: what follows `/page`.
-    Browser(String),
+    WebUi(String),
     /// A web UI path that needs no credential: the static files, which browsers also get at `/`, and the login.
-    OpenPage(String),
-    Moved(String),
-    Nothing,
+    PublicWebUi(String),
+    Redirect(String),
+    NotFound,
 }
 
 impl Route {
     /// Returns whether this is a call whose permissions are checked only once, at the start.
-    pub(super) fn is_decided_once(&self) -> bool {
-        matches!(self, Route::Call(row) if row.is_decided_once())
+    pub(super) fn is_authorized_once(&self) -> bool {
+        matches!(self, Route::Call(endpoint) if endpoint.is_authorized_once())
     }
 
     /// Returns whether a discovery-only server serves this route. Such routes cannot read or write arbitrary keys.
-    pub(super) fn is_for_strangers(&self) -> bool {
-        matches!(self, Route::Page(_) | Route::Metrics | Route::Discovery(_))
+    pub(super) fn is_discovery_route(&self) -> bool {
+        matches!(self, Route::Probe(_) | Route::Metrics | Route::Discovery(_))
     }
 }
 
 /// A version or health endpoint.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Page {
+pub(crate) enum Probe {
     Version,
     Health,
     /// With the name of a single check, if the path has one.
-    Livez(Option<Check>),
-    Readyz(Option<Check>),
+    Livez(Option<ProbeCheck>),
+    Readyz(Option<ProbeCheck>),
 }
 
 /// The checks of /livez and /readyz.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Check {
+pub(crate) enum ProbeCheck {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
     NonLearner,
 }
 
-impl Check {
-    pub(super) const LIVEZ: &[Check] = &[Check::SerializableRead];
-    pub(super) const READYZ: &[Check] =
-        &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+impl ProbeCheck {
+    pub(super) const LIVEZ: &[ProbeCheck] = &[ProbeCheck::SerializableRead];
+    pub(super) const READYZ: &[ProbeCheck] = &[
+        ProbeCheck::DataCorruption,
+        ProbeCheck::SerializableRead,
+        ProbeCheck::LinearizableRead,
+        ProbeCheck::NonLearner,
+    ];
 
     pub(super) fn name(self) -> &'static str {
         match self {
-            Check::DataCorruption => "data_corruption",
-            Check::SerializableRead => "serializable_read",
-            Check::LinearizableRead => "linearizable_read",
-            Check::NonLearner => "non_learner",
+            ProbeCheck::DataCorruption => "data_corruption",
+            ProbeCheck::SerializableRead => "serializable_read",
+            ProbeCheck::LinearizableRead => "linearizable_read",
+            ProbeCheck::NonLearner => "non_learner",
         }
     }
 }
@@ -92,68 +94,70 @@ pub(super) fn find(path: &str) -> Route {
         Some(rest) => Cow::Owned(format!("/v3/{rest}")),
         None => Cow::Borrowed(path),
     };
-    if let Some(row) = calls::find(&path) {
-        return Route::Call(row);
+    if let Some(endpoint) = calls::find(&path) {
+        return Route::Call(endpoint);
     }
     if let Some(key) = path.strip_prefix("/kv/") {
         return Route::Key(key.to_owned());
     }
-    if let Some(clean) = cleaned(&path) {
-        return Route::Moved(clean);
+    if let Some(clean) = clean_path(&path) {
+        return Route::Redirect(clean);
     }
     // Matches `/services` and `/services/web`, for example, and returns the rest of the path.
-    let below = |page: &str| {
+    let under = |page: &str| {
         path.strip_prefix(page).filter(|rest| rest.is_empty() || rest.starts_with('/')).map(str::to_owned)
     };
-    let found = below("/devices").map(Route::Devices);
-    let found =
-        found.or_else(|| below("/services").map(Route::Services)).or_else(|| below("/self").map(Route::Own));
-    let page = |path: String| if page::is_open(&path) { Route::OpenPage(path) } else { Route::Browser(path) };
-    if let Some(route) = found.or_else(|| below("/page").map(page)) {
+    let found = under("/devices").map(Route::Devices);
+    let found = found
+        .or_else(|| under("/services").map(Route::Services))
+        .or_else(|| under("/self").map(Route::SelfInfo));
+    let page =
+        |path: String| if page::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) };
+    if let Some(route) = found.or_else(|| under("/page").map(page)) {
         return route;
     }
     match &*path {
-        "/v3" => Route::Moved("/v3/".to_owned()),
-        "/version" => Route::Page(Page::Version),
-        "/health" => Route::Page(Page::Health),
-        "/livez" => Route::Page(Page::Livez(None)),
-        "/readyz" => Route::Page(Page::Readyz(None)),
+        "/v3" => Route::Redirect("/v3/".to_owned()),
+        "/version" => Route::Probe(Probe::Version),
+        "/health" => Route::Probe(Probe::Health),
+        "/livez" => Route::Probe(Probe::Livez(None)),
+        "/readyz" => Route::Probe(Probe::Readyz(None)),
         "/metrics" => Route::Metrics,
-        path if path.starts_with("/v3/") => Route::NoCall,
+        path if path.starts_with("/v3/") => Route::UnknownCall,
         path => match discovery::find(path) {
-            Some(place) => Route::Discovery(place),
-            None => sub_page(path).map_or(Route::Nothing, Route::Page),
+            Some(parsed) => Route::Discovery(parsed),
+            None => single_check(path).map_or(Route::NotFound, Route::Probe),
         },
     }
 }
 
-fn sub_page(path: &str) -> Option<Page> {
-    let check = |checks: &[Check], name| checks.iter().copied().find(|check| check.name() == name);
+fn single_check(path: &str) -> Option<Probe> {
+    let check = |checks: &[ProbeCheck], name| checks.iter().copied().find(|check| check.name() == name);
     if let Some(name) = path.strip_prefix("/livez/") {
-        return check(Check::LIVEZ, name).map(|check| Page::Livez(Some(check)));
+        return check(ProbeCheck::LIVEZ, name).map(|check| Probe::Livez(Some(check)));
     }
     let name = path.strip_prefix("/readyz/")?;
-    check(Check::READYZ, name).map(|check| Page::Readyz(Some(check)))
+    check(ProbeCheck::READYZ, name).map(|check| Probe::Readyz(Some(check)))
 }
 
 /// Removes empty, `.` and `..` segments from a path, like Go's ServeMux. Returns `None` if the path is already clean.
-fn cleaned(path: &str) -> Option<String> {
+fn clean_path(path: &str) -> Option<String> {
     let is_clean = path.starts_with('/')
-        && path[1..].split('/').rev().skip(1).all(|step| !matches!(step, "" | "." | ".."))
+        && path[1..].split('/').rev().skip(1).all(|segment| !matches!(segment, "" | "." | ".."))
         && !matches!(path.rsplit('/').next(), Some("." | ".."));
     if is_clean {
         return None;
     }
-    let mut steps = Vec::new();
-    for step in path.split('/') {
-        match step {
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
             "" | "." => {}
-            ".." => drop(steps.pop()),
-            step => steps.push(step),
+            ".." => drop(segments.pop()),
+            segment => segments.push(segment),
         }
     }
-    let end = if path.ends_with('/') && !steps.is_empty() { "/" } else { "" };
-    Some(format!("/{}{end}", steps.join("/")))
+    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    Some(format!("/{}{end}", segments.join("/")))
 }
 
 #[cfg(test)]
@@ -162,13 +166,13 @@ mod tests {
 
     use super::*;
 
-    impl PartialEq for Row {
-        fn eq(&self, other: &Row) -> bool {
+    impl PartialEq for Endpoint {
+        fn eq(&self, other: &Endpoint) -> bool {
             self.target == other.target
         }
     }
 
-    impl fmt::Debug for Row {
+    impl fmt::Debug for Endpoint {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str(self.target.path)
         }
@@ -176,7 +180,7 @@ mod tests {
 
     fn method(path: &str) -> Option<&'static str> {
         match find(path) {
-            Route::Call(row) => Some(row.target.method),
+            Route::Call(endpoint) => Some(endpoint.target.method),
             _ => None,
         }
     }
@@ -186,7 +190,7 @@ mod tests {
         assert_eq!(method("/v3/kv/range"), Some("Range"));
         assert_eq!(method("/v3beta/kv/range"), Some("Range"));
         assert_eq!(method("/v3/kv/lease/revoke"), Some("LeaseRevoke"));
-        let moved = |to: &str| Route::Moved(to.to_owned());
+        let moved = |to: &str| Route::Redirect(to.to_owned());
         let cases = [
             ("/v3", moved("/v3/")),
             ("/v3//kv/range", moved("/v3/kv/range")),
@@ -195,24 +199,24 @@ mod tests {
             ("/v3/.", moved("/v3")),
             ("//", moved("/")),
             ("*", moved("/*")),
-            ("/v3/", Route::NoCall),
-            ("/v3/kv/range/", Route::NoCall),
-            ("/v3/KV/range", Route::NoCall),
-            ("/v3/kv/lease/grant", Route::NoCall),
-            ("/v3alpha/kv/range", Route::Nothing),
-            ("/", Route::Nothing),
-            ("/kv", Route::Nothing),
-            ("/health/", Route::Nothing),
-            ("/livez/linearizable_read", Route::Nothing),
-            ("/livez/serializable_read", Route::Page(Page::Livez(Some(Check::SerializableRead)))),
-            ("/readyz/non_learner", Route::Page(Page::Readyz(Some(Check::NonLearner)))),
+            ("/v3/", Route::UnknownCall),
+            ("/v3/kv/range/", Route::UnknownCall),
+            ("/v3/KV/range", Route::UnknownCall),
+            ("/v3/kv/lease/grant", Route::UnknownCall),
+            ("/v3alpha/kv/range", Route::NotFound),
+            ("/", Route::NotFound),
+            ("/kv", Route::NotFound),
+            ("/health/", Route::NotFound),
+            ("/livez/linearizable_read", Route::NotFound),
+            ("/livez/serializable_read", Route::Probe(Probe::Livez(Some(ProbeCheck::SerializableRead)))),
+            ("/readyz/non_learner", Route::Probe(Probe::Readyz(Some(ProbeCheck::NonLearner)))),
             ("/kv//boards/../a", Route::Key("/boards/../a".to_owned())),
             ("/kv/", Route::Key(String::new())),
             ("/services/web/pass", Route::Services("/web/pass".to_owned())),
-            ("/self", Route::Own(String::new())),
-            ("/selfish", Route::Nothing),
-            ("/page/style.css", Route::OpenPage("/style.css".to_owned())),
-            ("/page/events", Route::Browser("/events".to_owned())),
+            ("/self", Route::SelfInfo(String::new())),
+            ("/selfish", Route::NotFound),
+            ("/page/style.css", Route::PublicWebUi("/style.css".to_owned())),
+            ("/page/events", Route::WebUi("/events".to_owned())),
         ];
         for (path, route) in cases {
             assert_eq!(find(path), route, "{path}");

@@ -4,34 +4,32 @@ use std::{collections::BTreeMap, ffi::OsString};
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use solder_base::input;
-use solder_node::join::JoinUrl;
+use solder_node::member::join::JoinUrl;
 
-use super::{
-    keys::{Handling, KEYS, Key},
-    role::Role,
-};
+use super::keys::{Handling, KEYS, Key};
+use super::role::ServerRole;
 
 /// The flags that were given, as written. Flatten it into a command that takes settings.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
     /// The values, keyed by the name or alias that the user typed.
-    pub(super) given: BTreeMap<&'static str, String>,
-    pub(super) role: Role,
+    pub(super) values: BTreeMap<&'static str, String>,
+    pub(super) role: ServerRole,
 }
 
 impl Flags {
     /// Builds the flags for a command other than `serve` from names and values. Skips values that are `None`.
-    pub fn of(given: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
-        let given = given.into_iter().filter_map(|(name, text)| {
+    pub fn from_pairs(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
+        let pairs = pairs.into_iter().filter_map(|(name, text)| {
             assert!(Key::find(name).is_some(), "there is no key {name}");
             Some((name, text?))
         });
-        Flags { given: given.collect(), role: Role::Member }
+        Flags { values: pairs.collect(), role: ServerRole::Member }
     }
 
-    /// Like `of`, but with the defaults of a standalone discovery service.
-    pub fn of_discovery(given: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
-        Flags { role: Role::Discovery, ..Flags::of(given) }
+    /// Like `from_pairs`, but with the defaults of a standalone discovery service.
+    pub fn for_discovery(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
+        Flags { role: ServerRole::Discovery, ..Flags::from_pairs(pairs) }
     }
 }
 
@@ -45,7 +43,7 @@ impl FromArgMatches for Flags {
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         for name in KEYS.iter().flat_map(Key::names) {
             if let Some(text) = matches.get_one::<String>(name) {
-                self.given.insert(name, text.clone());
+                self.values.insert(name, text.clone());
             }
         }
         Ok(())
@@ -76,12 +74,12 @@ fn arg(key: &'static Key, name: &'static str) -> Arg {
         arg.num_args(1)
     };
     match &key.handling {
-        Handling::Supported(used) if name == key.name => {
-            let help = match used.default {
-                "" => used.help.to_string(),
-                default => format!("{} [default: {default}]", used.help),
+        Handling::Supported(spec) if name == key.name => {
+            let help = match spec.default {
+                "" => spec.help.to_string(),
+                default => format!("{} [default: {default}]", spec.help),
             };
-            arg.value_name(used.value_name).help_heading(used.group).help(help)
+            arg.value_name(spec.value_name).help_heading(spec.group).help(help)
         }
         _ => arg.hide(true),
     }
@@ -93,9 +91,9 @@ fn arg(key: &'static Key, name: &'static str) -> Arg {
 ///   of commands that take settings. Flag values are not changed.
 /// - `solder serve URL` becomes `solder serve --discovery URL`.
 /// - Settings without a command imply `serve`.
-pub fn double_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
-    if is_for_serve(&arguments) {
+    if implies_serve(&arguments) {
         arguments.insert(1, "serve".into());
     }
     let mut arguments = arguments.into_iter().peekable();
@@ -107,47 +105,47 @@ pub fn double_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsStr
     }
     while let Some(argument) = arguments.next() {
         let text = argument.to_str();
-        if text.is_some_and(JoinUrl::is_meant) {
+        if text.is_some_and(JoinUrl::looks_like_url) {
             result.push("--discovery".into());
         }
-        let Some((key, flag)) = text.and_then(known) else {
+        let Some((key, flag)) = text.and_then(parse_flag) else {
             result.push(argument);
             continue;
         };
-        let is_alone = !flag.contains('=');
+        let lacks_value = !flag.contains('=');
         // Accept `--strict-reconfig-check false`, because `false` cannot belong to anything else.
-        let is_switch = |word: &OsString| word.to_str().is_some_and(|word| input::switch(word).is_some());
-        if let Some(value) = arguments.next_if(|word| key.switch && is_alone && is_switch(word)) {
+        let is_switch = |word: &OsString| word.to_str().is_some_and(|word| input::parse_bool(word).is_some());
+        if let Some(value) = arguments.next_if(|word| key.switch && lacks_value && is_switch(word)) {
             result.push(format!("{flag}={}", value.display()).into());
             continue;
         }
         result.push(flag.into());
-        result.extend(arguments.by_ref().take(usize::from(!key.switch && is_alone)));
+        result.extend(arguments.by_ref().take(usize::from(!key.switch && lacks_value)));
     }
     result
 }
 
 /// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no command follows. (etcdctl's
 /// flags may come before its commands.)
-fn is_for_serve(arguments: &[OsString]) -> bool {
+fn implies_serve(arguments: &[OsString]) -> bool {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
     let mut is_setting = false;
     while let Some(word) = words.next() {
-        match known(word) {
-            Some((key, flag)) if key.used().is_some() => {
+        match parse_flag(word) {
+            Some((key, flag)) if key.spec().is_some() => {
                 is_setting = true;
                 if !key.switch && !flag.contains('=') {
                     words.next();
                 }
             }
-            _ => return is_setting && (word.starts_with('-') || JoinUrl::is_meant(word)),
+            _ => return is_setting && (word.starts_with('-') || JoinUrl::looks_like_url(word)),
         }
     }
     is_setting
 }
 
 /// If `argument` is a known flag, returns its key and the argument rewritten with two dashes.
-fn known(argument: &str) -> Option<(&'static Key, String)> {
+fn parse_flag(argument: &str) -> Option<(&'static Key, String)> {
     let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);
     Some((Key::find(name)?, format!("--{flag}")))
@@ -181,7 +179,7 @@ mod tests {
         ] {
             let arguments = line.split(' ').map(OsString::from);
             let expected: Vec<OsString> = expected.split(' ').map(OsString::from).collect();
-            assert_eq!(double_dashes(arguments), expected, "{line}");
+            assert_eq!(normalize_args(arguments), expected, "{line}");
         }
     }
 

@@ -14,47 +14,43 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use solder_base::{input, types::scaled};
-use solder_control::device::{Failsafe, Interlock, Level, Location, Rules, controller::CounterSpec};
-use solder_edge::{
-    devices::{
-        self, Bias, Chips, Device, Drive, Pwm, Sensor, Settings, Source, level, line_of_pin, plain_name,
-        unit_of_sensor,
-    },
-    mqtt::{Broker, Tls, classes, units_of},
-    pigpio,
-    programs::Program,
+use solder_base::{input, types::scaled_timeout};
+use solder_control::device::{Failsafe, Interlock, Level, Location, OutputRules, controller::CounterSpec};
+use solder_edge::devices::{
+    self, Bias, DeviceConfig, DeviceSettings, Drive, GpioBackend, Pwm, SensorConfig, SensorSource, level,
+    parse_line_name, unit_of_sensor, validate_name,
 };
+use solder_edge::mqtt::{Broker, Tls, classes, units_of};
+use solder_edge::{pigpio, programs::Program};
 
-use super::{
-    file::{Entry, Kind, Section, hint},
-    reading::{Reading, none_of, switch},
-    services::{command_socket, place},
-};
+use super::file::{FileEntry, Section, TableKind, unknown_key_hint};
+use super::reader::{SettingsReader, invalid_choice, parse_bool};
+use super::services::{command_socket, parse_listen_address};
 
 /// The key that selects a kind of device, the groups of other keys that it allows, and its parser.
-type KindParser = (&'static str, &'static [&'static [&'static str]], fn(&Section) -> Result<Device, String>);
+type KindParser =
+    (&'static str, &'static [&'static [&'static str]], fn(&Section) -> Result<DeviceConfig, String>);
 
 /// The kinds of device. The first of these keys that a table has determines its kind. Every kind also allows `class`.
 const KINDS: [KindParser; 7] = [
-    ("led", &[&RULES], |table| table.led()),
-    ("pwm", &[&PWM_KEYS, &RULES], |table| table.pwm_output()),
-    ("command", &[&["time-limit", "run-at-startup"], &RULES], |table| table.program_output()),
-    ("sensor", &[&VALUE_KEYS, &SENSOR], |table| table.file_sensor()),
-    ("sensor-command", &[&["time-limit"], &VALUE_KEYS, &SENSOR], |table| table.program_sensor()),
-    ("counter", &[&["line"], &LINE, &VALUE_KEYS], |table| table.counter()),
-    ("line", &[&LINE, &OUTPUT, &RULES], |table| table.line()),
+    ("led", &[&RULE_KEYS], |table| table.led()),
+    ("pwm", &[&PWM_KEYS, &RULE_KEYS], |table| table.pwm_output()),
+    ("command", &[&["time-limit", "run-at-startup"], &RULE_KEYS], |table| table.program_output()),
+    ("sensor", &[&VALUE_KEYS, &SENSOR_KEYS], |table| table.file_sensor()),
+    ("sensor-command", &[&["time-limit"], &VALUE_KEYS, &SENSOR_KEYS], |table| table.program_sensor()),
+    ("counter", &[&["line"], &LINE_KEYS, &VALUE_KEYS], |table| table.counter()),
+    ("line", &[&LINE_KEYS, &OUTPUT_KEYS, &RULE_KEYS], |table| table.line()),
 ];
-const LINE: [&str; 4] = ["direction", "active-low", "bias", "debounce"];
+const LINE_KEYS: [&str; 4] = ["direction", "active-low", "bias", "debounce"];
 const PWM_KEYS: [&str; 5] = ["line", "active-low", "period", "shortest-pulse", "longest-pulse"];
-/// Keys that imply that a line is an input. `OUTPUT` has those that imply an output.
-const INPUT: [&str; 1] = ["debounce"];
-const OUTPUT: [&str; 1] = ["drive"];
+/// Keys that imply that a line is an input. `OUTPUT_KEYS` has those that imply an output.
+const INPUT_KEYS: [&str; 1] = ["debounce"];
+const OUTPUT_KEYS: [&str; 1] = ["drive"];
 /// Keys of devices whose state is a number: sensors and counters.
 const VALUE_KEYS: [&str; 4] = ["scale", "offset", "unit", "interval"];
-const SENSOR: [&str; 4] = ["change", "min", "max", "retries"];
+const SENSOR_KEYS: [&str; 4] = ["change", "min", "max", "retries"];
 /// Keys that every kind of output allows.
-const RULES: [&str; 9] = [
+const RULE_KEYS: [&str; 9] = [
     "pulse",
     "initial",
     "restore",
@@ -67,55 +63,63 @@ const RULES: [&str; 9] = [
 ];
 
 const FAILSAFE_AFTER: Duration = Duration::from_secs(30);
-const COMMAND_TIME: Duration = Duration::from_secs(10);
+const PROGRAM_TIME_LIMIT: Duration = Duration::from_secs(10);
 const PIGPIO_PORT: u16 = 8888;
 const MQTT_PORT: u16 = 1883;
 const MQTTS_PORT: u16 = 8883;
-const RETRIES: i64 = 2;
-const MEASURE_EVERY: Duration = Duration::from_secs(60);
+const DEFAULT_RETRIES: i64 = 2;
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns `None` if GPIO is off, or if no setting needs it.
-pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<Settings>, String> {
+pub(super) fn settings(reading: &mut SettingsReader<'_>) -> Result<Option<DeviceSettings>, String> {
     let text = reading.text("gpio");
-    let is_all = reading.switch("gpio-all")?;
-    let report_bytes_a_day = reading.bytes("device-report-bytes", 4096..=i64::MAX)? as u64;
+    let allows_free_lines = reading.parse_bool("gpio-all")?;
+    let report_bytes_per_day = reading.bytes("device-report-bytes", 4096..=i64::MAX)? as u64;
     let mut devices = devices(reading)?;
-    devices.iter_mut().for_each(|(name, device)| reading.warnings.extend(only_switches(name, device)));
-    reading.warnings.extend(shared(&devices));
-    reading.warnings.extend(join_interlocks(&mut devices));
+    devices.iter_mut().for_each(|(name, device)| reading.warnings.extend(round_up_levels(name, device)));
+    reading.warnings.extend(shared_line_warnings(&devices));
+    reading.warnings.extend(unify_interlock_pauses(&mut devices));
     warn_without_unit(reading);
     let location = reading.optional("location", Location::parse)?;
-    let trusts_clock = reading.switch("trust-clock")?;
+    let trusts_clock = reading.parse_bool("trust-clock")?;
     let has_clients = !reading.list("pigpio").is_empty();
     let chips = match text.to_ascii_lowercase().as_str() {
         "off" | "false" | "no" => return Ok(None),
-        "" if devices.is_empty() && !is_all && !has_clients => return Ok(None),
-        "" | "auto" | "on" | "true" | "yes" => Chips::Kernel,
-        "simulated" => Chips::Simulated(Vec::new()),
-        _ => Chips::Simulated(pairs(&text).map_err(|error| reading.error("gpio", error))?),
+        "" if devices.is_empty() && !allows_free_lines && !has_clients => return Ok(None),
+        "" | "auto" | "on" | "true" | "yes" => GpioBackend::Kernel,
+        "simulated" => GpioBackend::Simulated(Vec::new()),
+        _ => GpioBackend::Simulated(pairs(&text).map_err(|error| reading.error("gpio", error))?),
     };
-    let is_all = is_all || chips != Chips::Kernel;
+    let allows_free_lines = allows_free_lines || chips != GpioBackend::Kernel;
     let command_socket = command_socket(reading)?;
-    Ok(Some(Settings { chips, is_all, report_bytes_a_day, devices, command_socket, location, trusts_clock }))
+    Ok(Some(DeviceSettings {
+        chips,
+        allows_free_lines,
+        report_bytes_per_day,
+        devices,
+        command_socket,
+        location,
+        trusts_clock,
+    }))
 }
 
 /// Parses the listen addresses and options for pigpiod's protocol.
-pub(super) fn pigpio(reading: &mut Reading<'_>) -> Result<pigpio::Settings, String> {
+pub(super) fn pigpio(reading: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSettings, String> {
     let mut listen = Vec::new();
     for item in reading.list("pigpio") {
         let (address, board) =
             item.split_once('=').map_or((&*item, None), |(address, board)| (address, Some(board)));
-        let wrong =
+        let invalid =
             || reading.error("pigpio", format!("{item:?} is no address: write for example 127.0.0.1:8888"));
-        let address = place(address, PIGPIO_PORT).ok_or_else(wrong)?;
-        let board = board.map(|board| input::bare(board).to_owned());
+        let address = parse_listen_address(address, PIGPIO_PORT).ok_or_else(invalid)?;
+        let board = board.map(|board| input::unquote(board).to_owned());
         listen.push((address, board));
     }
     let mut allow: Vec<IpAddr> = Vec::new();
     for item in reading.list("pigpio-allow") {
-        let wrong =
+        let invalid =
             || reading.error("pigpio-allow", format!("{item:?} is no IP address such as 192.168.1.20"));
-        allow.push(item.parse().map_err(|_| wrong())?);
+        allow.push(item.parse().map_err(|_| invalid())?);
     }
     if let Some((address, _)) =
         listen.iter().find(|(address, _)| !address.ip().is_loopback() && allow.is_empty())
@@ -124,18 +128,18 @@ pub(super) fn pigpio(reading: &mut Reading<'_>) -> Result<pigpio::Settings, Stri
             format!("{address} is open to other machines: name those that may use it with --pigpio-allow");
         return Err(reading.error("pigpio", what));
     }
-    let keeps_first = reading.word("pigpio-first-write", &[("obey", false), ("keep", true)])?;
-    Ok(pigpio::Settings { listen, allow, keeps_first })
+    let ignores_first_off = reading.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
+    Ok(pigpio::PigpioSettings { listen, allow, ignores_first_off })
 }
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
-pub(super) fn mqtt(reading: &mut Reading<'_>) -> Result<Option<Broker>, String> {
+pub(super) fn mqtt(reading: &mut SettingsReader<'_>) -> Result<Option<Broker>, String> {
     let text = reading.text("mqtt");
-    let ca = reading.file("mqtt-ca")?;
+    let ca = reading.optional_path("mqtt-ca")?;
     if text.is_empty() {
         return Ok(None);
     }
-    let wrong = |what: &str| reading.error("mqtt", format!("{what}: write for example mqtt://10.0.0.5"));
+    let invalid = |what: &str| reading.error("mqtt", format!("{what}: write for example mqtt://10.0.0.5"));
     let (scheme, rest) = text.split_once("://").unwrap_or(("mqtt", &text));
     let tls = match (&*scheme.to_ascii_lowercase(), ca) {
         ("mqtt", None) => Tls::Off,
@@ -144,7 +148,7 @@ pub(super) fn mqtt(reading: &mut Reading<'_>) -> Result<Option<Broker>, String> 
         }
         ("mqtts", None) => Tls::SystemCas,
         ("mqtts", Some(file)) => Tls::Ca(file),
-        _ => return Err(wrong("the URL does not begin with mqtt:// or mqtts://")),
+        _ => return Err(invalid("the URL does not begin with mqtt:// or mqtts://")),
     };
     let (user, place) = rest.rsplit_once('@').map_or((None, rest), |(user, place)| (Some(user), place));
     let user = user.map(|user| user.split_once(':').unwrap_or((user, "")));
@@ -152,54 +156,54 @@ pub(super) fn mqtt(reading: &mut Reading<'_>) -> Result<Option<Broker>, String> 
     let (host, port) = match place.rsplit_once(':') {
         // A colon inside an IPv6 address does not start the port.
         Some((host, port)) if !port.ends_with(']') => {
-            (host, port.parse().map_err(|_| wrong("that is no port"))?)
+            (host, port.parse().map_err(|_| invalid("that is no port"))?)
         }
         _ => (place, if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT }),
     };
     let host = host.trim_matches(['[', ']']).to_owned();
     if host.is_empty() {
-        return Err(wrong("there is no host"));
+        return Err(invalid("there is no host"));
     }
     let user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
     let broker = Broker { host, port, user, tls };
     // Reports must not show the password.
-    reading.note("mqtt", format!("{broker:?}"));
+    reading.record("mqtt", format!("{broker:?}"));
     Ok(Some(broker))
 }
 
 /// Parses the simulated lines that are connected to each other: `simulated:GPIO22=GPIO27,GPIO5=GPIO6`.
 fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
-    let wrong = || format!("{text:?} is not known: write auto, off or for example simulated:GPIO22=GPIO27");
-    let (kind, pairs) = text.split_once(':').ok_or_else(wrong)?;
+    let invalid = || format!("{text:?} is not known: write auto, off or for example simulated:GPIO22=GPIO27");
+    let (kind, pairs) = text.split_once(':').ok_or_else(invalid)?;
     if !kind.trim().eq_ignore_ascii_case("simulated") {
-        return Err(wrong());
+        return Err(invalid());
     }
     let pair = |pair: &str| {
-        let (one, other) = pair.split_once('=').ok_or_else(wrong)?;
-        Ok((line_of_pin(one)?, line_of_pin(other)?))
+        let (one, other) = pair.split_once('=').ok_or_else(invalid)?;
+        Ok((parse_line_name(one)?, parse_line_name(other)?))
     };
-    input::items(pairs).map(pair).collect()
+    input::split_commas(pairs).map(pair).collect()
 }
 
-fn devices(reading: &Reading<'_>) -> Result<BTreeMap<String, Device>, String> {
+fn devices(reading: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>, String> {
     let device = |section: Section<'_>| {
-        let name = plain_name(section.name).map_err(|error| section.wrong(error))?;
+        let name = validate_name(section.name).map_err(|error| section.error(error))?;
         let device = section.device()?;
-        let is_sensor = device.counter.is_some() || matches!(device.kind, devices::Kind::Sensor(_));
+        let is_sensor = device.counter.is_some() || matches!(device.kind, devices::HardwareKind::Sensor(_));
         let classes = Vec::from_iter(classes(device.is_output(), is_sensor).map(|class| (class, class)));
-        let class = section.word("class", &classes)?.unwrap_or_default();
+        let class = section.keyword("class", &classes)?.unwrap_or_default();
         if is_sensor && !class.is_empty() && !units_of(class).contains(&device.unit()) {
             let units = units_of(class).join(", ");
-            return Err(section.wrong(format_args!("the class {class} needs one of these units: {units}")));
+            return Err(section.error(format_args!("the class {class} needs one of these units: {units}")));
         }
-        Ok((name, Device { class: class.to_owned(), ..device }))
+        Ok((name, DeviceConfig { class: class.to_owned(), ..device }))
     };
-    reading.written.sections(Kind::Device).into_iter().map(device).collect()
+    reading.raw.sections(TableKind::Device).into_iter().map(device).collect()
 }
 
 /// Gives every output of an interlock group the group's longest pause, so that the pause applies in both directions.
 /// Returns a warning for each group with only one output.
-fn join_interlocks(devices: &mut BTreeMap<String, Device>) -> Vec<String> {
+fn unify_interlock_pauses(devices: &mut BTreeMap<String, DeviceConfig>) -> Vec<String> {
     let all = Vec::from_iter(devices.values().filter_map(|device| device.rules.interlock.clone()));
     let mut warnings = Vec::new();
     for (name, device) in devices {
@@ -217,26 +221,26 @@ fn join_interlocks(devices: &mut BTreeMap<String, Device>) -> Vec<String> {
 }
 
 /// A GPIO line is either on or off. Rounds partial `initial` and `failsafe` levels up to on, and returns warnings.
-fn only_switches(name: &str, device: &mut Device) -> Vec<String> {
-    let devices::Kind::Output(_) = device.kind else { return Vec::new() };
+fn round_up_levels(name: &str, device: &mut DeviceConfig) -> Vec<String> {
+    let devices::HardwareKind::Output(_) = device.kind else { return Vec::new() };
     let rules = &mut device.rules;
     let failsafe = rules.failsafe.as_mut().map(|failsafe| ("failsafe", &mut failsafe.level));
     let levels = [("initial", &mut rules.initial)].into_iter().chain(failsafe);
-    let between = levels.filter(|(_, level)| **level != Level::from(level.is_on()));
+    let partial = levels.filter(|(_, level)| **level != Level::from(level.is_on()));
     let switched = |(key, level): (&str, &mut Level)| {
         let given = std::mem::replace(level, Level::ON);
         format!("device {name}: {key}: its line can only be on or off, so {given} is on")
     };
-    between.map(switched).collect()
+    partial.map(switched).collect()
 }
 
 /// Warns if `debounce` or `pulse` is 1 or more without a unit. Solder reads seconds, but other programs use
 /// milliseconds.
-fn warn_without_unit(reading: &mut Reading<'_>) {
-    let sections = reading.written.sections(Kind::Device);
+fn warn_without_unit(reading: &mut SettingsReader<'_>) {
+    let sections = reading.raw.sections(TableKind::Device);
     for (section, key) in sections.iter().flat_map(|section| [(section, "debounce"), (section, "pulse")]) {
-        if let Some(Entry { text, line, .. }) = section.entry(key)
-            && input::bare(text).parse().is_ok_and(|seconds: f64| seconds >= 1.0)
+        if let Some(FileEntry { text, line, .. }) = section.entry(key)
+            && input::unquote(text).parse().is_ok_and(|seconds: f64| seconds >= 1.0)
         {
             reading.warnings.push(format!(
                 "line {line}: device {}: {key} = {text} is {text} seconds: for milliseconds write \"{text}ms\"",
@@ -248,11 +252,11 @@ fn warn_without_unit(reading: &mut Reading<'_>) {
 
 /// Warns about devices that share a line, because only one of them can work. This is not an error, so that the
 /// store and the other devices still run.
-fn shared(devices: &BTreeMap<String, Device>) -> Vec<String> {
+fn shared_line_warnings(devices: &BTreeMap<String, DeviceConfig>) -> Vec<String> {
     let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut warnings = Vec::new();
     for (name, device) in devices {
-        if matches!(device.kind, devices::Kind::Command(_) | devices::Kind::Sensor(_)) {
+        if matches!(device.kind, devices::HardwareKind::Program(_) | devices::HardwareKind::Sensor(_)) {
             continue;
         }
         let (line, other) = (&device.line, *first.entry(&device.line).or_insert(name));
@@ -268,216 +272,223 @@ impl Section<'_> {
     /// Parses the value of `key` with `read`. Returns `None` if the key is absent.
     fn get<T>(&self, key: &str, read: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
         let Some(entry) = self.entry(key) else { return Ok(None) };
-        let wrong = |error| self.wrong_at(Some(entry), format_args!("{key}: {error}"));
-        read(&entry.text).map(Some).map_err(wrong)
+        let invalid = |error| self.error_at(Some(entry), format_args!("{key}: {error}"));
+        read(&entry.text).map(Some).map_err(invalid)
     }
 
     /// Parses a value that must be one of `words`.
-    fn word<T: Copy>(&self, key: &str, words: &[(&str, T)]) -> Result<Option<T>, String> {
+    fn keyword<T: Copy>(&self, key: &str, words: &[(&str, T)]) -> Result<Option<T>, String> {
         self.get(key, |text| {
-            let plain = input::bare(text).to_ascii_lowercase().replace(['_', ' '], "-");
-            let found = words.iter().find(|(word, _)| word.replace('_', "-") == plain);
-            found.map(|(_, meaning)| *meaning).ok_or_else(|| none_of(text, words))
+            let normalized = input::unquote(text).to_ascii_lowercase().replace(['_', ' '], "-");
+            let found = words.iter().find(|(word, _)| word.replace('_', "-") == normalized);
+            found.map(|(_, value)| *value).ok_or_else(|| invalid_choice(text, words))
         })
     }
 
-    fn time(&self, key: &str) -> Result<Option<Duration>, String> {
-        self.get(key, |text| input::duration(text, input::SECOND))
+    fn duration(&self, key: &str) -> Result<Option<Duration>, String> {
+        self.get(key, |text| input::parse_duration(text, input::SECOND))
     }
 
     /// Determines the kind of device, rejects keys that this kind does not allow, and parses the table.
-    fn device(&self) -> Result<Device, String> {
+    fn device(&self) -> Result<DeviceConfig, String> {
         let mut kinds = KINDS.iter().filter(|(kind, ..)| self.entry(kind).is_some());
         let Some(&(kind, groups, parse)) = kinds.next() else {
-            return Err(self.wrong("it has no line: write for example line = \"GPIO17\""));
+            return Err(self.error("it has no line: write for example line = \"GPIO17\""));
         };
         let allowed = [&[kind][..], &groups.concat(), &["class"]].concat();
         if let Some((other, ..)) = kinds.find(|(other, ..)| !allowed.contains(other)) {
-            return Err(self.wrong(format_args!("it has both a `{kind}` and a `{other}`")));
+            return Err(self.error(format_args!("it has both a `{kind}` and a `{other}`")));
         }
         for entry in &self.entries {
             if !allowed.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
-                let hint = hint(&entry.key, allowed.iter().copied());
-                return Err(self.wrong_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key)));
+                let hint = unknown_key_hint(&entry.key, allowed.iter().copied());
+                return Err(self.error_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key)));
             }
         }
         parse(self)
     }
 
-    fn led(&self) -> Result<Device, String> {
-        let name = self.get("led", |text| Ok(input::bare(text).to_owned()))?.unwrap_or_default();
-        self.output(&format!("led {name}"), devices::Kind::Led(name))
+    fn led(&self) -> Result<DeviceConfig, String> {
+        let name = self.get("led", |text| Ok(input::unquote(text).to_owned()))?.unwrap_or_default();
+        self.output(&format!("led {name}"), devices::HardwareKind::Led(name))
     }
 
-    fn pwm_output(&self) -> Result<Device, String> {
+    fn pwm_output(&self) -> Result<DeviceConfig, String> {
         let pwm = self.pwm()?;
-        let line = self.get("line", line_of_pin)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
-        let is_active_low = self.get("active-low", switch)?.unwrap_or_default();
-        Ok(Device { is_active_low, ..self.output(&line, devices::Kind::Pwm(pwm))? })
+        let line = self.get("line", parse_line_name)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
+        let is_active_low = self.get("active-low", parse_bool)?.unwrap_or_default();
+        Ok(DeviceConfig { is_active_low, ..self.output(&line, devices::HardwareKind::Pwm(pwm))? })
     }
 
-    fn program_output(&self) -> Result<Device, String> {
+    fn program_output(&self) -> Result<DeviceConfig, String> {
         let program = self.program("command")?;
-        self.output(&program.words[0], devices::Kind::Command(program.clone()))
+        self.output(&program.argv[0], devices::HardwareKind::Program(program.clone()))
     }
 
-    fn file_sensor(&self) -> Result<Device, String> {
-        let file = self.get("sensor", |text| input::path(text, None))?.unwrap_or_default();
-        self.sensor(&file.display().to_string(), Source::File(file.clone()))
+    fn file_sensor(&self) -> Result<DeviceConfig, String> {
+        let file = self.get("sensor", |text| input::expand_home(text, None))?.unwrap_or_default();
+        self.sensor(&file.display().to_string(), SensorSource::File(file.clone()))
     }
 
-    fn program_sensor(&self) -> Result<Device, String> {
+    fn program_sensor(&self) -> Result<DeviceConfig, String> {
         let program = self.program("sensor-command")?;
-        self.sensor(&program.words[0], Source::Program(program.clone()))
+        self.sensor(&program.argv[0], SensorSource::Program(program.clone()))
     }
 
-    fn output(&self, line: &str, kind: devices::Kind) -> Result<Device, String> {
-        Ok(Device { rules: self.rules()?, ..Device::plain(line, kind) })
+    fn output(&self, line: &str, kind: devices::HardwareKind) -> Result<DeviceConfig, String> {
+        Ok(DeviceConfig { rules: self.rules()?, ..DeviceConfig::new(line, kind) })
     }
 
-    fn line(&self) -> Result<Device, String> {
+    fn line(&self) -> Result<DeviceConfig, String> {
         let is_output = self.is_output()?;
-        let line = self.get("line", line_of_pin)?.unwrap_or_default();
-        let debounce = self.time("debounce")?.unwrap_or_default();
+        let line = self.get("line", parse_line_name)?.unwrap_or_default();
+        let debounce = self.duration("debounce")?.unwrap_or_default();
         let device = if is_output {
-            self.output(&line, devices::Kind::Output(self.word("drive", &DRIVES)?.unwrap_or_default()))?
+            self.output(
+                &line,
+                devices::HardwareKind::Output(self.keyword("drive", &DRIVES)?.unwrap_or_default()),
+            )?
         } else {
-            Device::plain(&line, devices::Kind::Input(debounce))
+            DeviceConfig::new(&line, devices::HardwareKind::Input(debounce))
         };
-        Ok(Device {
-            is_active_low: self.get("active-low", switch)?.unwrap_or_default(),
-            bias: self.word("bias", &BIASES)?.unwrap_or_default(),
+        Ok(DeviceConfig {
+            is_active_low: self.get("active-low", parse_bool)?.unwrap_or_default(),
+            bias: self.keyword("bias", &BIASES)?.unwrap_or_default(),
             ..device
         })
     }
 
     fn pwm(&self) -> Result<Pwm, String> {
         let channel = |text: &str| {
-            let wrong = || format!("{text:?} is no channel: write CHIP:CHANNEL, for example pwmchip0:0");
-            let (chip, number) = input::bare(text).rsplit_once(':').ok_or_else(wrong)?;
-            Ok((chip.to_owned(), number.parse().map_err(|_| wrong())?))
+            let invalid = || format!("{text:?} is no channel: write CHIP:CHANNEL, for example pwmchip0:0");
+            let (chip, number) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
+            Ok((chip.to_owned(), number.parse().map_err(|_| invalid())?))
         };
         let (chip, channel) = self.get("pwm", channel)?.unwrap_or_default();
-        let pulses = match (self.time("shortest-pulse")?, self.time("longest-pulse")?) {
+        let servo_range = match (self.duration("shortest-pulse")?, self.duration("longest-pulse")?) {
             (None, None) => None,
             (Some(shortest), Some(longest)) if shortest < longest => Some((shortest, longest)),
             _ => {
-                return Err(self.wrong(
+                return Err(self.error(
                     "a servo needs both: for example shortest-pulse = \"1ms\", longest-pulse = \"2ms\"",
                 ));
             }
         };
         // Servos need a period of 20 ms. LEDs and fans work well with 1 ms.
-        let usual = Duration::from_millis(if pulses.is_some() { 20 } else { 1 });
-        let period = self.time("period")?.unwrap_or(usual);
-        match pulses {
-            _ if period.is_zero() => Err(self.wrong("a period has some length")),
+        let default_period = Duration::from_millis(if servo_range.is_some() { 20 } else { 1 });
+        let period = self.duration("period")?.unwrap_or(default_period);
+        match servo_range {
+            _ if period.is_zero() => Err(self.error("a period has some length")),
             Some((_, longest)) if longest > period => {
-                Err(self.wrong("the longest pulse is longer than the period"))
+                Err(self.error("the longest pulse is longer than the period"))
             }
-            _ => Ok(Pwm { chip, channel, period, pulses }),
+            _ => Ok(Pwm { chip, channel, period, servo_range }),
         }
     }
 
     fn program(&self, key: &str) -> Result<Program, String> {
-        let time_limit = self.time("time-limit")?.unwrap_or(COMMAND_TIME);
+        let time_limit = self.duration("time-limit")?.unwrap_or(PROGRAM_TIME_LIMIT);
         if time_limit.is_zero() {
-            return Err(self.wrong("a time limit has some length"));
+            return Err(self.error("a time limit has some length"));
         }
         let program = self.get(key, |text| Program::parse(text, time_limit))?;
-        Ok(program.unwrap_or(Program { words: Vec::new(), time_limit }))
+        Ok(program.unwrap_or(Program { argv: Vec::new(), time_limit }))
     }
 
     fn number(&self, key: &str) -> Result<Option<f64>, String> {
         self.get(key, |text| {
             let number =
-                input::bare(text).replace('−', "-").parse().ok().filter(|number: &f64| number.is_finite());
+                input::unquote(text).replace('−', "-").parse().ok().filter(|number: &f64| number.is_finite());
             number.ok_or_else(|| format!("{text:?} is not a number like 0.001"))
         })
     }
 
-    fn sensor(&self, line: &str, source: Source) -> Result<Device, String> {
+    fn sensor(&self, line: &str, source: SensorSource) -> Result<DeviceConfig, String> {
         let unit = self.get("unit", |text| Ok(text.to_owned()))?;
         // The kernel's unit no longer applies if the user sets a scale.
         let kernel_unit =
             unit_of_sensor(line).filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
-        let sensor = Sensor {
+        let sensor = SensorConfig {
             source,
             scale: self.number("scale")?.unwrap_or(1.0),
             offset: self.number("offset")?.unwrap_or_default(),
             plausible: self.number("min")?.unwrap_or(f64::NEG_INFINITY)
                 ..=self.number("max")?.unwrap_or(f64::INFINITY),
-            retries: self.get("retries", |text| input::whole(text, 0..=100))?.unwrap_or(RETRIES) as u32,
+            retries: self
+                .get("retries", |text| input::parse_integer(text, 0..=100))?
+                .unwrap_or(DEFAULT_RETRIES) as u32,
             unit: unit.or(kernel_unit.map(str::to_owned)).unwrap_or_default(),
-            interval: self.time("interval")?.unwrap_or(MEASURE_EVERY).max(Duration::from_secs(1)),
-            change: self.number("change")?.unwrap_or_default(),
+            interval: self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL).max(Duration::from_secs(1)),
+            min_change: self.number("change")?.unwrap_or_default(),
         };
         if sensor.plausible.is_empty() {
-            return Err(self.wrong("`min` is greater than `max`"));
+            return Err(self.error("`min` is greater than `max`"));
         }
-        Ok(Device::plain(line, devices::Kind::Sensor(sensor)))
+        Ok(DeviceConfig::new(line, devices::HardwareKind::Sensor(sensor)))
     }
 
-    fn counter(&self) -> Result<Device, String> {
-        if self.get("counter", switch)? != Some(true) {
+    fn counter(&self) -> Result<DeviceConfig, String> {
+        if self.get("counter", parse_bool)? != Some(true) {
             return self.line();
         }
-        let (device, interval) = (self.line()?, self.time("interval")?.unwrap_or(MEASURE_EVERY));
+        let (device, interval) = (self.line()?, self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL));
         if device.line.is_empty() || device.is_output() {
-            return Err(self.wrong("a counter needs an input line: write for example line = \"GPIO17\""));
+            return Err(self.error("a counter needs an input line: write for example line = \"GPIO17\""));
         }
-        if interval < MEASURE_EVERY {
-            return Err(self.wrong("a counter's `interval` is at least a minute, to protect the SD card"));
+        if interval < DEFAULT_INTERVAL {
+            return Err(self.error("a counter's `interval` is at least a minute, to protect the SD card"));
         }
         let counter = CounterSpec {
             unit: self.get("unit", |text| Ok(text.to_owned()))?.unwrap_or_default(),
             scale: self.number("scale")?.unwrap_or(1.0),
             offset: self.number("offset")?.unwrap_or_default(),
-            interval: scaled(interval),
+            interval: scaled_timeout(interval),
         };
-        Ok(Device { counter: Some(counter), ..device })
+        Ok(DeviceConfig { counter: Some(counter), ..device })
     }
 
     /// A line is an input unless `direction` or an output-only key makes it an output.
     fn is_output(&self) -> Result<bool, String> {
         let has = |keys: &[&'static str]| keys.iter().copied().find(|key| self.entry(key).is_some());
-        let given = self.word("direction", &[("input", false), ("output", true)])?;
-        match (given, has(&INPUT), has(&OUTPUT).or_else(|| has(&RULES))) {
-            (Some(false), _, Some(key)) => Err(self.wrong(format_args!("an input has no `{key}`"))),
-            (Some(true), Some(key), _) => Err(self.wrong(format_args!("an output has no `{key}`"))),
+        let given = self.keyword("direction", &[("input", false), ("output", true)])?;
+        match (given, has(&INPUT_KEYS), has(&OUTPUT_KEYS).or_else(|| has(&RULE_KEYS))) {
+            (Some(false), _, Some(key)) => Err(self.error(format_args!("an input has no `{key}`"))),
+            (Some(true), Some(key), _) => Err(self.error(format_args!("an output has no `{key}`"))),
             (None, Some(input), Some(output)) => Err(self
-                .wrong(format_args!("`{input}` is for inputs, and `{output}` for outputs: leave one out"))),
+                .error(format_args!("`{input}` is for inputs, and `{output}` for outputs: leave one out"))),
             (given, _, output) => Ok(given.unwrap_or(output.is_some())),
         }
     }
 
-    fn rules(&self) -> Result<Rules, String> {
-        let after = self.time("failsafe-after")?;
+    fn rules(&self) -> Result<OutputRules, String> {
+        let after = self.duration("failsafe-after")?;
         let failsafe = self.get("failsafe", |text| {
-            if input::bare(text).eq_ignore_ascii_case("hold") { Ok(None) } else { level(text).map(Some) }
+            if input::unquote(text).eq_ignore_ascii_case("hold") { Ok(None) } else { level(text).map(Some) }
         })?;
         let failsafe = failsafe.flatten();
         if after.is_some() && failsafe.is_none() {
             return Err(
-                self.wrong("`failsafe-after` needs a `failsafe`: write for example failsafe = \"off\"")
+                self.error("`failsafe-after` needs a `failsafe`: write for example failsafe = \"off\"")
             );
         }
-        let pause = self.time("interlock-pause")?;
-        let group = self.get("interlock", |text| Ok(input::bare(text).to_lowercase()))?;
+        let pause = self.duration("interlock-pause")?;
+        let group = self.get("interlock", |text| Ok(input::unquote(text).to_lowercase()))?;
         if pause.is_some() && group.is_none() {
-            return Err(self.wrong("`interlock-pause` needs an `interlock`, the name that its outputs share"));
+            return Err(self.error("`interlock-pause` needs an `interlock`, the name that its outputs share"));
         }
-        let rules = Rules {
+        let rules = OutputRules {
             initial: self.get("initial", level)?.unwrap_or(Level::OFF),
-            is_restored: self.word("restore", &[("wanted", true), ("initial", false)])?.unwrap_or(true),
+            is_restored: self.keyword("restore", &[("wanted", true), ("initial", false)])?.unwrap_or(true),
             failsafe: failsafe.map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
-            on_max: self.time("longest-on")?,
+            longest_on: self.duration("longest-on")?,
             interlock: group.map(|group| Interlock { group, pause: pause.unwrap_or_default() }),
-            is_shut_alone: self.word("when-cut-off", &[("obey", false), ("wires-only", true)])? == Some(true),
-            pulse: self.time("pulse")?,
-            runs_at_startup: self.get("run-at-startup", switch)?.unwrap_or(true),
+            wires_only_when_cut_off: self
+                .keyword("when-cut-off", &[("obey", false), ("wires-only", true)])?
+                == Some(true),
+            pulse: self.duration("pulse")?,
+            runs_at_startup: self.get("run-at-startup", parse_bool)?.unwrap_or(true),
         };
-        rules.check().map_err(|error| self.wrong(error))?;
+        rules.validate().map_err(|error| self.error(error))?;
         Ok(rules)
     }
 }

@@ -2,47 +2,47 @@
 
 use solder_base::input;
 
-use super::file::{self, Entry};
+use super::file::{self, FileEntry};
 
 /// Returns the file's text with `key = "value"` set. It replaces the line that sets the key. If there is none, the
 /// setting goes below a commented-out example of the key, or else at the end of the top-level settings. An error names
 /// the line number.
 pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, String> {
-    let is_key = |entry: &&Entry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
+    let is_key = |entry: &&FileEntry| entry.table.is_none() && entry.key.eq_ignore_ascii_case(key);
     let entries = file::parse_entries(file)?;
-    let text = input::text(file)?;
+    let text = input::decode_text(file)?;
     let mut lines: Vec<&str> = text.lines().collect();
     let setting = format!("{key} = {}", toml::Value::from(value));
-    let place = entries.iter().find(is_key).map(|entry| entry.line - 1);
-    match place {
-        Some(place) => lines[place] = &setting,
+    let index = entries.iter().find(is_key).map(|entry| entry.line - 1);
+    match index {
+        Some(index) => lines[index] = &setting,
         None => {
             // Everything after the first table header belongs to a table, so insert before it.
             let end = lines.iter().position(|line| line.trim_start().starts_with('[')).unwrap_or(lines.len());
-            let shown = lines[..end].iter().rposition(|line| shows(line, key));
-            lines.insert(shown.map_or(end, |shown| shown + 1), &setting);
+            let example = lines[..end].iter().rposition(|line| is_example_of(line, key));
+            lines.insert(example.map_or(end, |example| example + 1), &setting);
         }
     }
     let changed = lines.join("\n") + "\n";
     // Only the first line of a multi-line value was replaced. Parse the result to check that nothing else changed.
-    let others = |entries: Vec<Entry>| -> Vec<_> {
+    let others = |entries: Vec<FileEntry>| -> Vec<_> {
         let others = entries.into_iter().filter(|entry| !is_key(&entry));
         others.map(|entry| (entry.table, entry.key, entry.text)).collect()
     };
-    let is_right = file::parse_entries(changed.as_bytes()).is_ok_and(|new| {
+    let is_intact = file::parse_entries(changed.as_bytes()).is_ok_and(|new| {
         new.iter().find(is_key).is_some_and(|entry| entry.text == value) && others(new) == others(entries)
     });
-    if is_right {
+    if is_intact {
         return Ok(changed);
     }
-    let line = place.map_or(lines.len(), |place| place + 1);
+    let line = index.map_or(lines.len(), |index| index + 1);
     Err(format!(
         "line {line}: `{key}` cannot be changed here without changing other settings: write it as one line"
     ))
 }
 
 /// Returns true if `line` is a commented-out example of `key`, such as `#discovery = ..`.
-fn shows(line: &str, key: &str) -> bool {
+fn is_example_of(line: &str, key: &str) -> bool {
     let setting = line.trim_start().strip_prefix('#').map(str::trim_start);
     setting.and_then(|line| line.strip_prefix(key)).is_some_and(|rest| rest.trim_start().starts_with('='))
 }

@@ -3,7 +3,7 @@
 
 use solder_base::input;
 
-use super::reading::Reading;
+use super::reader::SettingsReader;
 
 const KEY: &str = "card-endurance";
 
@@ -11,16 +11,16 @@ const KEY: &str = "card-endurance";
 const BYTES_MIN: i64 = 1 << 30;
 
 /// Returns the endurance in bytes, or `None` if it is unknown.
-pub(super) fn settings(reading: &mut Reading<'_>) -> Result<Option<u64>, String> {
-    let bytes = reading.read(KEY, parse_size)?;
+pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<Option<u64>, String> {
+    let bytes = reader.read(KEY, parse_size)?;
     Ok(u64::try_from(bytes).ok().filter(|bytes| *bytes > 0))
 }
 
 fn parse_size(text: &str) -> Result<i64, String> {
-    let text = input::bare(text);
-    let is_written = text.len() > 2 && text.to_ascii_lowercase().ends_with("bw");
-    let size = if is_written { &text[..text.len() - 1] } else { text };
-    match input::bytes(size)? {
+    let text = input::unquote(text);
+    let has_tbw_suffix = text.len() > 2 && text.to_ascii_lowercase().ends_with("bw");
+    let size = if has_tbw_suffix { &text[..text.len() - 1] } else { text };
+    match input::parse_size(size)? {
         bytes @ (0 | BYTES_MIN..) => Ok(bytes),
         _ => Err(format!("{text:?} is too little for a card: write what its maker states, for example 30TB")),
     }

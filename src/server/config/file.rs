@@ -16,40 +16,38 @@
 use std::{borrow::Cow, collections::BTreeMap, fmt, path::Path};
 
 use solder_base::input;
-use toml::{
-    Spanned,
-    de::{DeString, DeTable, DeValue},
-};
+use toml::Spanned;
+use toml::de::{DeString, DeTable, DeValue};
 
-use super::{keys::Key, nearest::suggestion, yaml};
+use super::{keys::Key, suggest::suggestion, yaml};
 
 /// A table with a name: `[devices.lamp]`, `[service.web]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Table {
-    pub(super) kind: Kind,
+pub(super) struct TableName {
+    pub(super) kind: TableKind,
     pub(super) name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display(rename_all = "lowercase")]
-pub(super) enum Kind {
+pub(super) enum TableKind {
     Device,
     Service,
 }
 
-impl Kind {
+impl TableKind {
     /// The prefix in the table header, such as `devices` in `[devices.lamp]`.
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn prefix(self) -> &'static str {
         match self {
-            Kind::Device => "devices",
-            Kind::Service => "service",
+            TableKind::Device => "devices",
+            TableKind::Service => "service",
         }
     }
 
-    fn of(key: &str) -> Option<Kind> {
+    fn parse(key: &str) -> Option<TableKind> {
         match key.to_ascii_lowercase().as_str() {
-            "device" | "devices" => Some(Kind::Device),
-            "service" | "services" => Some(Kind::Service),
+            "device" | "devices" => Some(TableKind::Device),
+            "service" | "services" => Some(TableKind::Service),
             _ => None,
         }
     }
@@ -57,9 +55,9 @@ impl Kind {
 
 /// One setting from a file. Its value is converted to the text that the equivalent flag would take.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct FileEntry {
     /// The table that contains the setting. `None` for a top-level setting.
-    pub(super) table: Option<Table>,
+    pub(super) table: Option<TableName>,
     /// Empty in the placeholder entry of a table without settings.
     pub(super) key: String,
     pub(super) text: String,
@@ -69,31 +67,31 @@ pub(super) struct Entry {
 /// All entries of one device or service table.
 pub(super) struct Section<'a> {
     pub(super) path: &'a Path,
-    pub(super) kind: Kind,
+    pub(super) kind: TableKind,
     pub(super) name: &'a str,
-    pub(super) entries: Vec<&'a Entry>,
+    pub(super) entries: Vec<&'a FileEntry>,
 }
 
 impl Section<'_> {
-    pub(super) fn entry(&self, key: &str) -> Option<&Entry> {
+    pub(super) fn entry(&self, key: &str) -> Option<&FileEntry> {
         self.entries.iter().copied().find(|entry| entry.key.eq_ignore_ascii_case(key))
     }
 
     /// Formats an error about the table as a whole.
-    pub(super) fn wrong(&self, what: impl fmt::Display) -> String {
-        self.wrong_at(None, what)
+    pub(super) fn error(&self, problem: impl fmt::Display) -> String {
+        self.error_at(None, problem)
     }
 
     /// Formats an error with the line number of `entry`, or of the table's first entry if it is `None`.
-    pub(super) fn wrong_at(&self, entry: Option<&Entry>, what: impl fmt::Display) -> String {
+    pub(super) fn error_at(&self, entry: Option<&FileEntry>, problem: impl fmt::Display) -> String {
         let line = entry.or(self.entries.first().copied()).map_or(0, |entry| entry.line);
-        format!("{}: line {line}: {} {}: {what}", self.path.display(), self.kind, self.name)
+        format!("{}: line {line}: {} {}: {problem}", self.path.display(), self.kind, self.name)
     }
 }
 
 /// Returns the hint to append to an "unknown key" error: a similar key, or advice to move a top-level setting out of
 /// the table. Empty if neither applies.
-pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn unknown_key_hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
     match (suggestion(key, known), Key::find(key)) {
         (similar, Some(key)) if similar.is_empty() => format!(
             ": it is a setting of the board, and what stands below a [..] belongs to that: move the line above the first [..] ({})",
@@ -104,15 +102,15 @@ pub(super) fn hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Strin
 }
 
 /// Parses a file into entries, in file order. An error starts with the line number.
-pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, String> {
-    let file = input::text(file)?;
-    let entries = read(&file).or_else(|_| {
+pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
+    let file = input::decode_text(file)?;
+    let entries = parse_toml(&file).or_else(|_| {
         let lines = yaml::flatten(&file);
-        read(&lines.iter().map(|line| quoted(line)).collect::<Vec<_>>().join("\n"))
+        parse_toml(&lines.iter().map(|line| repair_line(line)).collect::<Vec<_>>().join("\n"))
     })?;
     // TOML refuses a key that is given twice, but not in different letter cases.
     let mut lines = BTreeMap::new();
-    for Entry { table, key, line, .. } in &entries {
+    for FileEntry { table, key, line, .. } in &entries {
         if let Some(first) = lines.insert((table, key.to_ascii_lowercase()), line) {
             return Err(format!("line {line}: `{key}` is set in line {first} already"));
         }
@@ -121,17 +119,17 @@ pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<Entry>, String> {
 }
 
 /// Converts `key = text`, `key: text` and `key = "text";` to valid TOML. Drops Markdown fences around pasted text.
-fn quoted(line: &str) -> Cow<'_, str> {
+fn repair_line(line: &str) -> Cow<'_, str> {
     if line.starts_with("```") {
         return Cow::Borrowed("");
     }
-    let line = input::straight_quotes(line);
+    let line = input::straighten_quotes(line);
     let text = line.trim_start();
-    if let Some(header) = table_header(text) {
+    if let Some(header) = quote_table_header(text) {
         return Cow::Owned(header);
     }
-    let is_of_name = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
-    let (name, rest) = text.split_at(text.find(|char| !is_of_name(char)).unwrap_or(text.len()));
+    let is_key_char = |char: char| char.is_ascii_alphanumeric() || "-_".contains(char);
+    let (name, rest) = text.split_at(text.find(|char| !is_key_char(char)).unwrap_or(text.len()));
     let value = rest.trim_start().strip_prefix('=').or_else(|| rest.strip_prefix(": "));
     let value = without_comment(value.unwrap_or_default());
     if value.is_empty() || DeTable::parse(&line).is_ok() {
@@ -144,82 +142,88 @@ fn quoted(line: &str) -> Cow<'_, str> {
 }
 
 /// Rewrites `[devices.küche]` as `[devices."küche"]`, because TOML allows few characters in unquoted keys.
-fn table_header(text: &str) -> Option<String> {
+fn quote_table_header(text: &str) -> Option<String> {
     let (word, rest) = text.strip_prefix('[')?.split_once('.')?;
     let (name, _) = rest.split_once(']')?;
     let is_plain = !name.contains(['"', '\'', '[', '.']) && !name.trim().is_empty();
-    let is_meant = is_plain && Kind::of(word.trim()).is_some() && DeTable::parse(text).is_err();
-    is_meant.then(|| format!("[{}.{}]", word.trim(), toml::Value::from(name.trim())))
+    let needs_quotes = is_plain && TableKind::parse(word.trim()).is_some() && DeTable::parse(text).is_err();
+    needs_quotes.then(|| format!("[{}.{}]", word.trim(), toml::Value::from(name.trim())))
 }
 
 /// Removes a trailing comment and a trailing `;` or `,`. A comment starts with `#`, `;` or `//` after whitespace, so
 /// the `#` in a URL is kept.
 fn without_comment(value: &str) -> &str {
-    let is_comment = |place: &usize| {
-        let (before, rest) = value.split_at(*place);
+    let is_comment = |offset: &usize| {
+        let (before, rest) = value.split_at(*offset);
         before.chars().next_back().is_none_or(char::is_whitespace)
             && ["#", ";", "//"].iter().any(|mark| rest.starts_with(mark))
     };
-    let end = value.char_indices().map(|(place, _)| place).find(is_comment).unwrap_or(value.len());
+    let end = value.char_indices().map(|(offset, _)| offset).find(is_comment).unwrap_or(value.len());
     value[..end].trim().trim_end_matches([',', ';'])
 }
 
 /// Parses strict TOML into entries.
-fn read(file: &str) -> Result<Vec<Entry>, String> {
-    let line = |place: usize| 1 + file[..place.min(file.len())].bytes().filter(|byte| *byte == b'\n').count();
+fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
+    let line =
+        |offset: usize| 1 + file[..offset.min(file.len())].bytes().filter(|byte| *byte == b'\n').count();
     let table = DeTable::parse(file).map_err(|error| {
-        let place = error.span().map_or(0, |span| span.start);
-        let what = match error.message() {
+        let offset = error.span().map_or(0, |span| span.start);
+        let problem = match error.message() {
             "duplicate key" => "this key is set above already".to_owned(),
             message => {
                 let is_table =
-                    file.lines().nth(line(place) - 1).is_some_and(|line| line.trim().starts_with('['));
+                    file.lines().nth(line(offset) - 1).is_some_and(|line| line.trim().starts_with('['));
                 let example = if is_table { "[service.web]" } else { "name = \"kitchen\"" };
                 format!("{}: write for example {example}", message.replace('\n', ", "))
             }
         };
-        format!("line {}: {what}", line(place))
+        format!("line {}: {problem}", line(offset))
     })?;
     let mut entries = Vec::new();
     for (key, value) in table.get_ref() {
-        match (value.get_ref(), Kind::of(key.get_ref())) {
+        match (value.get_ref(), TableKind::parse(key.get_ref())) {
             (DeValue::Table(tables), Some(kind)) => {
                 for (name, value) in tables {
                     let DeValue::Table(table) = value.get_ref() else {
-                        let (line, name, word) = (line(name.span().start), name.get_ref(), kind.word());
+                        let (line, name, word) = (line(name.span().start), name.get_ref(), kind.prefix());
                         return Err(format!(
                             "line {line}: {name} stands alone: write [{word}.{name}], and its settings below"
                         ));
                     };
-                    let of = || Some(Table { kind, name: name.get_ref().to_string() });
+                    let table_name = || Some(TableName { kind, name: name.get_ref().to_string() });
                     if table.is_empty() {
                         let line = line(name.span().start);
-                        entries.push(Entry { table: of(), key: String::new(), text: String::new(), line });
+                        entries.push(FileEntry {
+                            table: table_name(),
+                            key: String::new(),
+                            text: String::new(),
+                            line,
+                        });
                     }
                     for entry in table {
-                        entries.push(entry_of(of(), entry, &line)?);
+                        entries.push(parse_entry(table_name(), entry, &line)?);
                     }
                 }
             }
-            _ => entries.push(entry_of(None, (key, value), &line)?),
+            _ => entries.push(parse_entry(None, (key, value), &line)?),
         }
     }
     entries.sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 
-fn entry_of(
-    table: Option<Table>,
+fn parse_entry(
+    table: Option<TableName>,
     (key, value): (&Spanned<DeString<'_>>, &Spanned<DeValue<'_>>),
     line: &impl Fn(usize) -> usize,
-) -> Result<Entry, String> {
+) -> Result<FileEntry, String> {
     let line = line(key.span().start);
     let text = match (value.get_ref(), &table) {
-        (DeValue::Table(pairs), Some(Table { kind: Kind::Service, .. })) => pairs_text(pairs),
+        (DeValue::Table(pairs), Some(TableName { kind: TableKind::Service, .. })) => pairs_text(pairs),
         (value, _) => text(value),
     };
     let text = text.map_err(|error| format!("line {line}: {}: {error}", key.get_ref()))?;
-    Ok(Entry { table, key: key.get_ref().to_string(), text, line })
+    Ok(FileEntry { table, key: key.get_ref().to_string(), text, line })
 }
 
 /// Converts a TOML value to the text that the equivalent flag would take.
@@ -264,7 +268,7 @@ fn item_text(value: &DeValue<'_>) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn told(file: &str) -> String {
+    fn parsed(file: &str) -> String {
         match parse_entries(file.as_bytes()) {
             Ok(entries) => {
                 let lines = entries.iter().map(|entry| {
@@ -337,7 +341,7 @@ mod tests {
             ("a = /x\t# y\nb = x; // y\nc = 'x',\nd: x\n e = x ; y", "1:a=/x 2:b=x 3:c=x 4:d=x 5:e=x"),
             ("a = x\nb = 'x ; y'\nc = [\n  “x”,\n  'y',\n]\n", "1:a=x 2:b=x ; y 3:c=x,y"),
         ] {
-            assert_eq!(told(file), expected, "{file:?}");
+            assert_eq!(parsed(file), expected, "{file:?}");
         }
     }
 }

@@ -66,14 +66,14 @@ impl Key {
     }
 
     const fn in_profiles(mut self) -> Key {
-        if let Handling::Supported(used) = &mut self.handling {
-            used.in_profiles = true;
+        if let Handling::Supported(spec) = &mut self.handling {
+            spec.in_profiles = true;
         }
         self
     }
 
     /// The environment variable of a name.
-    pub(super) fn variable(name: &str) -> String {
+    pub(super) fn env_name(name: &str) -> String {
         format!("SOLDER_{}", name.to_ascii_uppercase().replace('-', "_"))
     }
 
@@ -81,9 +81,9 @@ impl Key {
         [Some(self.name), self.alias].into_iter().flatten()
     }
 
-    pub(super) fn used(&self) -> Option<&KeySpec> {
+    pub(super) fn spec(&self) -> Option<&KeySpec> {
         match &self.handling {
-            Handling::Supported(used) => Some(used),
+            Handling::Supported(spec) => Some(spec),
             _ => None,
         }
     }

@@ -21,54 +21,54 @@
 //! Reading settings has no side effects. This module opens no sockets and does not read the store.
 
 mod arguments;
-mod board;
+mod authentication;
 mod compat;
 #[cfg(feature = "gpio")]
 mod devices;
 mod edit;
 mod endurance;
 mod file;
+mod host;
 mod keys;
-mod nearest;
+mod profile;
 mod quota;
-mod reading;
+mod raw;
+mod reader;
 mod report;
 mod resolve;
 mod role;
 mod services;
 mod settings;
-mod surroundings;
-mod users;
-mod written;
+mod suggest;
 mod yaml;
 
-pub use arguments::{Flags, double_dashes};
-pub use board::Profile;
+pub use arguments::{Flags, normalize_args};
 pub use edit::with_setting;
-pub use quota::{Room, quota_bytes};
-pub use settings::{Budget, ClientTls, Settings};
-pub use surroundings::Surroundings;
+pub use host::HostInfo;
+pub use profile::Profile;
+pub use quota::{DiskSpace, default_quota_bytes};
+pub use settings::{ClientTls, ResourceLimits, Settings};
 
 /// Loads the settings of `solder serve` on this machine. An error is one line with the setting's source and the fix.
 pub fn load(flags: &Flags) -> Result<Settings, String> {
-    resolve(flags, &Surroundings::here()?)
+    resolve(flags, &HostInfo::detect()?)
 }
 
-/// Like `load`, but for the machine that `surroundings` describes.
-pub fn resolve(flags: &Flags, surroundings: &Surroundings) -> Result<Settings, String> {
-    let written = written::Written::gather(flags, surroundings)?;
-    resolve::settings(&written, surroundings).map(|(settings, _)| settings)
+/// Like `load`, but for the machine that `host` describes.
+pub fn resolve(flags: &Flags, host: &HostInfo) -> Result<Settings, String> {
+    let raw = raw::RawSettings::load(flags, host)?;
+    resolve::settings(&raw, host).map(|(settings, _)| settings)
 }
 
 /// Returns true if a flag or environment variable sets any server setting or the config directory.
-pub fn is_described(flags: &Flags, surroundings: &Surroundings) -> bool {
-    !written::Written::given(flags, surroundings).is_empty()
-        || surroundings.environment.contains_key("CONFIGURATION_DIRECTORY")
+pub fn has_explicit_settings(flags: &Flags, host: &HostInfo) -> bool {
+    !raw::RawSettings::from_flags_and_env(flags, host).is_empty()
+        || host.environment.contains_key("CONFIGURATION_DIRECTORY")
 }
 
 /// The output of `solder check-config`: a configuration file with all settings, each with its source.
-pub fn check(flags: &Flags, surroundings: &Surroundings) -> Result<String, String> {
-    let written = written::Written::gather(flags, surroundings)?;
-    let (settings, report) = resolve::settings(&written, surroundings)?;
-    Ok(report::text(&settings, &report, &written))
+pub fn check(flags: &Flags, host: &HostInfo) -> Result<String, String> {
+    let raw = raw::RawSettings::load(flags, host)?;
+    let (settings, report) = resolve::settings(&raw, host)?;
+    Ok(report::text(&settings, &report, &raw))
 }

@@ -13,7 +13,7 @@ pub(super) fn map_bytes_max(word_bits: u32) -> u64 {
 
 /// Disk space figures for the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     /// The space available to users other than root.
     pub free_bytes: u64,
     /// The size of the existing database.
@@ -28,11 +28,11 @@ pub struct Room {
 ///   second copy. Without a profile the disk is ignored, as in etcd.
 ///
 /// A small disk does not lower the quota below 16 MiB.
-pub fn quota_bytes(profile_bytes: Option<u64>, map_bytes: u64, room: Option<Room>) -> u64 {
+pub fn default_quota_bytes(profile_bytes: Option<u64>, map_bytes: u64, disk: Option<DiskSpace>) -> u64 {
     let by_map = profile_bytes.unwrap_or(QUOTA_DEFAULT_BYTES).min(map_bytes / 2);
-    match (profile_bytes, room) {
-        (Some(_), Some(room)) => {
-            let by_disk = room.free_bytes.saturating_add(room.database_bytes) / 2;
+    match (profile_bytes, disk) {
+        (Some(_), Some(disk)) => {
+            let by_disk = disk.free_bytes.saturating_add(disk.database_bytes) / 2;
             // In whole MiB, so that the value does not change with every restart.
             let by_disk = (by_disk >> 20 << 20).max(QUOTA_BYTES_MIN);
             by_map.min(by_disk)
@@ -47,20 +47,20 @@ mod tests {
 
     #[test]
     fn the_least_of_three() {
-        let room = |free_bytes, database_bytes| Some(Room { free_bytes, database_bytes });
+        let disk = |free_bytes, database_bytes| Some(DiskSpace { free_bytes, database_bytes });
         const MIB: u64 = 1 << 20;
-        for (profile, map, room, expected) in [
+        for (profile, map, disk, expected) in [
             (None, 16 << 30, None, 2048 * MIB),
-            (None, 16 << 30, room(MIB, 0), 2048 * MIB),
+            (None, 16 << 30, disk(MIB, 0), 2048 * MIB),
             (None, 1 << 30, None, 512 * MIB),
             (Some(256 * MIB), 1 << 30, None, 256 * MIB),
             (Some(256 * MIB), 256 * MIB, None, 128 * MIB),
-            (Some(256 * MIB), 1 << 30, room(300 * MIB + 7, 0), 150 * MIB),
-            (Some(256 * MIB), 1 << 30, room(100 * MIB, 200 * MIB), 150 * MIB),
-            (Some(256 * MIB), 1 << 30, room(0, 0), 16 * MIB),
-            (Some(256 * MIB), 1 << 30, room(u64::MAX, 5), 256 * MIB),
+            (Some(256 * MIB), 1 << 30, disk(300 * MIB + 7, 0), 150 * MIB),
+            (Some(256 * MIB), 1 << 30, disk(100 * MIB, 200 * MIB), 150 * MIB),
+            (Some(256 * MIB), 1 << 30, disk(0, 0), 16 * MIB),
+            (Some(256 * MIB), 1 << 30, disk(u64::MAX, 5), 256 * MIB),
         ] {
-            assert_eq!(quota_bytes(profile, map, room), expected, "{profile:?} {map} {room:?}");
+            assert_eq!(default_quota_bytes(profile, map, disk), expected, "{profile:?} {map} {disk:?}");
         }
     }
 }

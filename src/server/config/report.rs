@@ -2,27 +2,27 @@
 
 use std::fmt::Write as _;
 
-use super::{Settings, keys::KEYS, reading::Report, written::Written};
+use super::{Settings, keys::KEYS, raw::RawSettings, reader::SettingsReport};
 
-pub(super) fn text(settings: &Settings, report: &Report, written: &Written) -> String {
+pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettings) -> String {
     let mut text = String::new();
     for warning in &settings.warnings {
         let _ = writeln!(text, "# warning: {warning}");
     }
     let mut group = "";
-    for (key, used) in KEYS.iter().filter_map(|key| Some((key, key.used()?))) {
+    for (key, spec) in KEYS.iter().filter_map(|key| Some((key, key.spec()?))) {
         let Some((value, source)) = report.get(key.name) else { continue };
-        if group != used.group {
-            group = used.group;
+        if group != spec.group {
+            group = spec.group;
             let _ = writeln!(text, "\n# {group}");
         }
         let _ = writeln!(text, "{:<60} # {source}", format!("{} = {value}", key.name));
     }
-    let (mut current_table, path) = (None, written.config_file.display());
-    for entry in &written.tables {
+    let (mut current_table, path) = (None, raw.config_file.display());
+    for entry in &raw.tables {
         if let Some(table) = entry.table.as_ref().filter(|table| current_table != Some(*table)) {
             current_table = Some(table);
-            let _ = writeln!(text, "\n[{}.{}]", table.kind.word(), toml::Value::from(&*table.name));
+            let _ = writeln!(text, "\n[{}.{}]", table.kind.prefix(), toml::Value::from(&*table.name));
         }
         if entry.key.is_empty() {
             continue;

@@ -2,7 +2,7 @@
 
 /// What this process runs as.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ServerRole {
     /// A member of a cluster, or a single store.
     #[default]
     Member,
@@ -10,22 +10,22 @@ pub(super) enum Role {
     Discovery,
 }
 
-impl Role {
+impl ServerRole {
     /// The default for this role, if it differs from the table's.
-    pub(super) fn default(self, key: &str) -> Option<&'static str> {
+    pub(super) fn default_value(self, key: &str) -> Option<&'static str> {
         match (self, key) {
-            (Role::Discovery, "listen-client-urls") => Some("http://[::]:2379"),
-            (Role::Discovery, "listen-peer-urls") => Some(""),
-            (Role::Discovery, "auto-compaction-retention") => Some("1h"),
-            (Role::Discovery, "discovery-public") => Some("true"),
+            (ServerRole::Discovery, "listen-client-urls") => Some("http://[::]:2379"),
+            (ServerRole::Discovery, "listen-peer-urls") => Some(""),
+            (ServerRole::Discovery, "auto-compaction-retention") => Some("1h"),
+            (ServerRole::Discovery, "discovery-public") => Some("true"),
             _ => None,
         }
     }
 
-    pub(super) fn data_dir(self, name: &str) -> String {
+    pub(super) fn default_data_dir(self, name: &str) -> String {
         match self {
-            Role::Member => format!("{name}.solder"),
-            Role::Discovery => "solder-discovery".to_owned(),
+            ServerRole::Member => format!("{name}.solder"),
+            ServerRole::Discovery => "solder-discovery".to_owned(),
         }
     }
 }

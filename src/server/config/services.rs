@@ -6,82 +6,80 @@
 //! check = "/health"
 //! ```
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    path::PathBuf,
-};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use solder_base::input;
-use solder_edge::services::{KEYS, Service, Settings, plain_name};
+use solder_edge::services::{KEYS, Service, ServiceSettings, validate_name};
 
-use super::{
-    file::{Kind, hint},
-    reading::Reading,
-};
+use super::file::{TableKind, unknown_key_hint};
+use super::reader::SettingsReader;
 
 const DNS_PORT: u16 = 8600;
 
-/// `joins` is true if this board's cluster is one that boards join by URL.
-pub(super) fn settings(reading: &mut Reading<'_>, joins: bool) -> Result<Settings, String> {
-    let services = services(reading)?;
-    let given = reading.list("dns");
-    let is_for_boards = joins || !services.is_empty() || reading.written.profile.is_some();
-    let dns_is_optional = given.is_empty();
-    let dns = match &given[..] {
-        [] if is_for_boards => {
+/// `joins_by_url` is true if this board's cluster is one that boards join by URL.
+pub(super) fn settings(
+    reader: &mut SettingsReader<'_>,
+    joins_by_url: bool,
+) -> Result<ServiceSettings, String> {
+    let services = services(reader)?;
+    let configured = reader.list("dns");
+    let dns_by_default = joins_by_url || !services.is_empty() || reader.raw.profile.is_some();
+    let dns_is_optional = configured.is_empty();
+    let dns = match &configured[..] {
+        [] if dns_by_default => {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
-            reading.derive("dns", Vec::<String>::new(), format!("default, which is {address} here"));
+            reader.record_derived("dns", Vec::<String>::new(), format!("default, which is {address} here"));
             vec![address]
         }
-        [off] if input::switch(off) == Some(false) => Vec::new(),
-        places => {
+        [off] if input::parse_bool(off) == Some(false) => Vec::new(),
+        addresses => {
             let read = |text: &String| {
-                let wrong =
+                let invalid =
                     || format!("{text:?} is no address: write for example 127.0.0.1:{DNS_PORT}, or off");
-                place(text, DNS_PORT).ok_or_else(|| reading.error("dns", wrong()))
+                parse_listen_address(text, DNS_PORT).ok_or_else(|| reader.error("dns", invalid()))
             };
-            places.iter().map(read).collect::<Result<_, _>>()?
+            addresses.iter().map(read).collect::<Result<_, _>>()?
         }
     };
-    let announces = !reading.switch("no-mdns")?;
-    let command_socket = if cfg!(feature = "gpio") { command_socket(reading)? } else { None };
-    Ok(Settings { services, command_socket, dns, dns_is_optional, announces })
+    let mdns_enabled = !reader.parse_bool("no-mdns")?;
+    let command_socket = if cfg!(feature = "gpio") { command_socket(reader)? } else { None };
+    Ok(ServiceSettings { services, command_socket, dns, dns_is_optional, mdns_enabled })
 }
 
 /// The socket of the systemd unit that runs external programs. With `None`, they run as children of this process.
-pub(super) fn command_socket(reading: &mut Reading<'_>) -> Result<Option<PathBuf>, String> {
-    reading.optional("command-socket", |path| input::path(path, None))
+pub(super) fn command_socket(reader: &mut SettingsReader<'_>) -> Result<Option<PathBuf>, String> {
+    reader.optional("command-socket", |path| input::expand_home(path, None))
 }
 
 /// Parses a listen address such as `127.0.0.1:8600`, `localhost` or `8600`. `port` is the default port.
-pub(super) fn place(text: &str, port: u16) -> Option<SocketAddr> {
-    let text = input::bare(text).replace("localhost", "127.0.0.1");
+pub(super) fn parse_listen_address(text: &str, port: u16) -> Option<SocketAddr> {
+    let text = input::unquote(text).replace("localhost", "127.0.0.1");
     let address = text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, port)));
     address.or_else(|| Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), text.parse().ok()?)))
 }
 
-fn services(reading: &Reading<'_>) -> Result<BTreeMap<String, Service>, String> {
+fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, String> {
     let mut all = BTreeMap::new();
-    for section in reading.written.sections(Kind::Service) {
-        let wrong = |key: &str, what: String| match key {
-            "" => section.wrong(what),
-            key => section.wrong_at(section.entry(key), format_args!("{key}: {what}")),
+    for section in reader.raw.sections(TableKind::Service) {
+        let invalid = |key: &str, message: String| match key {
+            "" => section.error(message),
+            key => section.error_at(section.entry(key), format_args!("{key}: {message}")),
         };
-        let name = plain_name(section.name).map_err(|error| wrong("", error))?;
+        let name = validate_name(section.name).map_err(|error| invalid("", error))?;
         let settings = || section.entries.iter().filter(|entry| !entry.key.is_empty());
         if let Some(unknown) = settings().find(|entry| !KEYS.contains(&&*entry.key.to_ascii_lowercase())) {
-            let hint = match hint(&unknown.key, KEYS.into_iter()) {
+            let hint = match unknown_key_hint(&unknown.key, KEYS.into_iter()) {
                 hint if hint.is_empty() => format!(": there are {}", KEYS.join(", ")),
                 hint => hint,
             };
-            return Err(wrong(&unknown.key, format!("there is no such key{hint}")));
+            return Err(invalid(&unknown.key, format!("there is no such key{hint}")));
         }
         let pairs = settings().map(|entry| (entry.key.to_ascii_lowercase(), entry.text.clone())).collect();
-        let service = Service::read(&pairs, true).map_err(|found| wrong(&found.key, found.what))?;
+        let service = Service::parse(&pairs, true).map_err(|found| invalid(&found.key, found.message))?;
         // `[service.web]` and `[service.Web]` name the same service.
         if all.insert(name.clone(), service).is_some() {
-            return Err(wrong("", format!("another table describes {name} already")));
+            return Err(invalid("", format!("another table describes {name} already")));
         }
     }
     Ok(all)

@@ -4,12 +4,9 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 
 use solder_base::logging;
 use solder_edge::services;
-use solder_node::{
-    auth,
-    join::JoinUrl,
-    member::{AutoCompaction, Autopilot, Reach},
-    peer::{PeerUrl, TlsFiles},
-};
+use solder_node::member::{AutoCompaction, AutopilotOptions, PeerNetwork};
+use solder_node::peer::{PeerUrl, TlsFiles};
+use solder_node::{auth, member::join::JoinUrl};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -22,7 +19,7 @@ pub struct Settings {
     pub https_only: Vec<SocketAddr>,
     /// Certificates that an administrator provides for https.
     pub client_tls: Option<ClientTls>,
-    pub tls_policy: solder_base::tls::Policy,
+    pub tls_policy: solder_base::tls::ClientPolicy,
     /// Additional addresses for /metrics and /health only.
     pub listen_metrics: Vec<SocketAddr>,
     /// The URLs on which to listen for peers.
@@ -38,15 +35,15 @@ pub struct Settings {
     /// The name of the member that this board replaces when it joins.
     pub replaces: Option<String>,
     /// How other boards reach this one once they are invited.
-    pub reach: Option<Reach>,
+    pub reach: Option<PeerNetwork>,
     /// Autopilot's settings for a cluster that this board founds, once boards join it.
-    pub autopilot: Autopilot,
+    pub autopilot: AutopilotOptions,
     /// Autopilot is on from the founding of the cluster.
-    pub is_autopilot_from_the_first: bool,
+    pub starts_with_autopilot: bool,
     /// Make a cluster of this member alone from the surviving data.
     pub force_new_cluster: bool,
     /// The config file line or environment variable that sets `force_new_cluster`. `None` if a flag or nothing does.
-    pub force_source: Option<String>,
+    pub force_new_cluster_source: Option<String>,
     /// For https peer URLs.
     pub peer_tls: Option<TlsFiles>,
     pub cluster_token: String,
@@ -69,22 +66,22 @@ pub struct Settings {
     /// If true, clients on other boards may create discovery tokens.
     pub discovery_public: bool,
     /// Only discovery is served.
-    pub discovery_alone: bool,
+    pub discovery_only: bool,
     /// Slower requests are logged.
     pub slow_request: Duration,
     pub log: logging::Options,
     /// The profile's name.
     pub board: Option<String>,
-    pub budget: Budget,
+    pub resources: ResourceLimits,
     /// How much can be written to a new SD card before it wears out. `None` if unknown.
     pub card_endurance_bytes: Option<u64>,
-    pub services: services::Settings,
+    pub services: services::ServiceSettings,
     pub on_alert: Option<solder_edge::programs::Program>,
     /// `None`: this board has no devices.
     #[cfg(feature = "gpio")]
-    pub devices: Option<solder_edge::devices::Settings>,
+    pub devices: Option<solder_edge::devices::DeviceSettings>,
     #[cfg(feature = "gpio")]
-    pub pigpio: solder_edge::pigpio::Settings,
+    pub pigpio: solder_edge::pigpio::PigpioSettings,
     /// The MQTT broker to which the devices of all boards are published.
     #[cfg(feature = "gpio")]
     pub mqtt: Option<solder_edge::mqtt::Broker>,
@@ -110,7 +107,7 @@ pub struct ClientTls {
 
 /// The resource limits for this kind of board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Budget {
+pub struct ResourceLimits {
     /// `store::Options::pending_bytes_max`.
     pub pending_bytes_max: u64,
     /// Changes are flushed when half of `pending_bytes_max` is reached, and at the latest after this time.

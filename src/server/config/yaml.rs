@@ -21,15 +21,15 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
     let mut lines = file.lines();
     let mut plain = Vec::new();
     while let Some(line) = lines.next() {
-        let key = line_of_key(line);
-        let is_inner = line.starts_with([' ', '\t']);
-        if !is_inner && !line.is_empty() && !line.starts_with('#') {
+        let key = key_without_value(line);
+        let is_nested = line.starts_with([' ', '\t']);
+        if !is_nested && !line.is_empty() && !line.starts_with('#') {
             section = key.and_then(|key| SECTIONS.iter().find(|(name, _)| *name == key));
         }
         plain.push(match (key, section) {
             (Some(_), _) => Cow::Borrowed(""),
-            (None, Some((_, start))) if is_inner && !line.trim_start().starts_with('#') => {
-                Cow::Owned(format!("{start}{}", line.trim_start()))
+            (None, Some((_, prefix))) if is_nested && !line.trim_start().starts_with('#') => {
+                Cow::Owned(format!("{prefix}{}", line.trim_start()))
             }
             _ => Cow::Borrowed(line),
         });
@@ -44,7 +44,7 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
                 plain.push(Cow::Borrowed(""));
             }
             let items = items.split(']').next().unwrap_or_default();
-            let items: Vec<toml::Value> = input::items(items).map(toml::Value::from).collect();
+            let items: Vec<toml::Value> = input::split_commas(items).map(toml::Value::from).collect();
             plain[last] = Cow::Owned(format!("{key} = {}", toml::Value::Array(items)));
         }
     }
@@ -52,7 +52,7 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
 }
 
 /// Returns the key if the line has a key but no value, such as `data-dir:`.
-fn line_of_key(line: &str) -> Option<&str> {
+fn key_without_value(line: &str) -> Option<&str> {
     let (key, rest) = line.trim_start().split_once(':')?;
     let is_key = key.starts_with(|first: char| first.is_ascii_lowercase())
         && key.chars().all(|char| char.is_ascii_alphanumeric() || char == '-');

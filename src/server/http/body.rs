@@ -2,40 +2,38 @@
 
 use std::io;
 
-use solder_base::input::chunked::Chunked;
+use solder_base::input::chunked::ChunkedDecoder;
 
-use super::{
-    BodyError,
-    connection::Connection,
-    limits::{BODY_BYTES_FREE, BUFFER_BYTES},
-    link::Phase,
-};
+use super::limits::{BODY_BYTES_EXEMPT, BUFFER_BYTES};
+use super::{BodyError, connection::Connection, socket::Phase};
 
 /// Memory for a body is allocated as its bytes arrive: a large Content-Length alone costs nothing.
 const GROWTH_BYTES_MIN: usize = 4 * BUFFER_BYTES;
 
 impl Connection {
     /// Reads a body of known length. The caller has checked the length against its limit, so it fits in a `usize`.
-    pub(super) async fn read_length(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
+    pub(super) async fn read_sized(&mut self, length: usize) -> Result<Vec<u8>, BodyError> {
         let mut body = Vec::new();
-        let come = self.unread().len().min(length);
-        body.extend_from_slice(&self.unread()[..come]);
-        self.consume(come);
-        self.read_into(&mut body, length - come).await?;
+        let buffered = self.unread().len().min(length);
+        body.extend_from_slice(&self.unread()[..buffered]);
+        self.consume(buffered);
+        self.read_into(&mut body, length - buffered).await?;
         Ok(body)
     }
 
     pub(super) async fn read_chunked(&mut self, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
         let (mut body, mut has_share) = (Vec::new(), false);
-        let mut chunked = Chunked::default();
+        let mut chunked = ChunkedDecoder::default();
         loop {
             let piece = chunked.decode(self.unread()).map_err(|_| BodyError::Malformed)?;
-            if piece.data.len() as u64 + chunked.data_ahead() > (bytes_max - body.len()) as u64 {
+            if piece.data.len() as u64 + chunked.pending_data() > (bytes_max - body.len()) as u64 {
                 return Err(BodyError::TooLarge { bytes_max });
             }
             // The total length is unknown, so reserve memory for the largest allowed body.
-            if !has_share && body.len() + piece.data.len() + chunked.data_ahead() as usize > BODY_BYTES_FREE {
-                Box::pin(self.wait_for_body(bytes_max)).await?;
+            if !has_share
+                && body.len() + piece.data.len() + chunked.pending_data() as usize > BODY_BYTES_EXEMPT
+            {
+                Box::pin(self.reserve_body(bytes_max)).await?;
                 has_share = true;
             }
             body.extend_from_slice(&self.unread()[piece.data]);
@@ -50,15 +48,15 @@ impl Connection {
     }
 
     /// Reads the rest of a large chunk directly into the body, and anything else into the input.
-    async fn read_more(&mut self, body: &mut Vec<u8>, chunked: &mut Chunked) -> Result<(), BodyError> {
-        match usize::try_from(chunked.data_ahead()) {
-            Ok(ahead) if ahead >= BUFFER_BYTES => {
-                self.read_into(body, ahead).await?;
-                chunked.take(ahead as u64);
+    async fn read_more(&mut self, body: &mut Vec<u8>, chunked: &mut ChunkedDecoder) -> Result<(), BodyError> {
+        match usize::try_from(chunked.pending_data()) {
+            Ok(remaining) if remaining >= BUFFER_BYTES => {
+                self.read_into(body, remaining).await?;
+                chunked.consume_data(remaining as u64);
                 Ok(())
             }
             _ => {
-                self.enter(Phase::Body);
+                self.set_phase(Phase::Body);
                 self.fill().await.ok().filter(|&bytes| bytes > 0).map(drop).ok_or(BodyError::Closed)
             }
         }
@@ -72,12 +70,12 @@ impl Connection {
                 let step = (length - body.len()).min(body.len().max(GROWTH_BYTES_MIN));
                 body.reserve_exact(step);
             }
-            match self.link.try_read(body) {
+            match self.socket.try_read(body) {
                 Ok(0) => return Err(BodyError::Closed),
-                Ok(read) => self.shared.received(read),
+                Ok(read) => self.shared.count_received(read),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.enter(Phase::Body);
-                    self.link.readable().await.map_err(|_| BodyError::Closed)?;
+                    self.set_phase(Phase::Body);
+                    self.socket.readable().await.map_err(|_| BodyError::Closed)?;
                 }
                 Err(_) => return Err(BodyError::Closed),
             }

@@ -2,56 +2,53 @@
 
 use std::{io::IoSlice, net::IpAddr};
 
-use solder_base::budget::Share;
+use solder_base::budget::BudgetPermit;
 
-use super::{
-    BodyError, Closed, Head,
-    answer::{self, Afterwards, Extent},
-    connection::Connection,
-    guard,
-    head::{Framing, RequestHead},
-    limits::{BODY_BYTES_FREE, COPIED_BYTES_MAX, DROPPED_BYTES_MAX, Traffic},
-    link::Phase,
-    requester::{Headers, Requester},
-    shared::Room,
-};
+use super::connection::Connection;
+use super::head::{Framing, RequestHead};
+use super::limits::{BODY_BYTES_EXEMPT, COPIED_BYTES_MAX, DISCARDED_BYTES_MAX, Traffic};
+use super::requester::{Headers, Requester};
+use super::response::{self, ConnectionHeader, ResponseFraming};
+use super::shared::Backpressure;
+use super::socket::Phase;
+use super::{BodyError, Closed, ResponseHead, guard};
 
 /// The state of the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum ResponseState {
     /// Not started yet.
-    Owed,
+    NotStarted,
     /// Being sent, in chunks or, for HTTP/1.0, up to the end of the connection.
     Streaming {
-        in_chunks: bool,
+        is_chunked: bool,
     },
-    Given,
+    Complete,
 }
 
 /// The state of the request's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Body {
+enum BodyState {
     Unread,
     Read,
     /// The end of the body is unknown, so no other request can follow.
-    Lost,
+    Failed,
 }
 
 /// One request and its response.
 pub struct Exchange<'a> {
     pub(super) connection: &'a mut Connection,
     pub(super) head: RequestHead,
-    body: Body,
-    answer: Answer,
+    body: BodyState,
+    response: ResponseState,
     /// True if the connection closes after this exchange. The response tells the client.
-    last: bool,
+    is_last: bool,
 }
 
 /// The request.
 impl<'a> Exchange<'a> {
     pub(super) fn new(connection: &'a mut Connection, head: RequestHead) -> Exchange<'a> {
-        let body = if head.framing == Framing::Length(0) { Body::Read } else { Body::Unread };
-        Exchange { connection, head, body, answer: Answer::Owed, last: false }
+        let body = if head.framing == Framing::Length(0) { BodyState::Read } else { BodyState::Unread };
+        Exchange { connection, head, body, response: ResponseState::NotStarted, is_last: false }
     }
 
     pub fn method(&self) -> &str {
@@ -74,13 +71,13 @@ impl<'a> Exchange<'a> {
     }
 
     /// Does the client run on this board?
-    pub fn is_from_here(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.peer().to_canonical().is_loopback() && !self.is_forwarded()
     }
 
     pub fn requester(&self) -> Requester<'_> {
         let headers = Headers::Http1(&self.head, self.connection.head_bytes());
-        Requester { headers, link: &self.connection.link, from: self.peer() }
+        Requester { headers, socket: &self.connection.socket, from: self.peer() }
     }
 
     /// See [`Requester::is_forwarded`].
@@ -89,8 +86,8 @@ impl<'a> Exchange<'a> {
     }
 
     /// Returns true unless a web page from another origin sent this request. `--cors` has no effect on the result.
-    pub fn is_of_own_page(&self) -> bool {
-        let is_own = |origin| guard::is_own(origin, self.header("host"), self.is_tls());
+    pub fn is_same_origin(&self) -> bool {
+        let is_own = |origin| guard::is_same_origin(origin, self.header("host"), self.is_tls());
         let site = self.header("sec-fetch-site");
         self.header("origin").is_none_or(is_own)
             && site.is_none_or(|site| [&b"same-origin"[..], b"none"].contains(&site))
@@ -98,24 +95,24 @@ impl<'a> Exchange<'a> {
 
     /// The client uses TLS.
     pub fn is_tls(&self) -> bool {
-        self.connection.link.is_tls()
+        self.connection.socket.is_tls()
     }
 
     /// The client's address.
     pub fn peer(&self) -> IpAddr {
-        self.connection.ends.from
+        self.connection.addresses.peer
     }
 
     /// Reads the whole body. Later calls return an empty body. Sends `100 Continue` first if the client expects it.
     /// After an error the handler should still send a response, and then the connection is closed.
     pub async fn body(&mut self, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
-        if self.body != Body::Unread {
+        if self.body != BodyState::Unread {
             return Ok(Vec::new());
         }
-        self.body = Body::Lost;
+        self.body = BodyState::Failed;
         let body = self.read_body(bytes_max).await?;
-        self.body = Body::Read;
-        self.connection.enter(Phase::Busy);
+        self.body = BodyState::Read;
+        self.connection.set_phase(Phase::Busy);
         Ok(body)
     }
 
@@ -127,15 +124,15 @@ impl<'a> Exchange<'a> {
         if length.is_some_and(|length| length > bytes_max) {
             return Err(BodyError::TooLarge { bytes_max });
         }
-        if let Some(length) = length.filter(|&length| length > BODY_BYTES_FREE) {
-            Box::pin(self.connection.wait_for_body(length)).await?;
+        if let Some(length) = length.filter(|&length| length > BODY_BYTES_EXEMPT) {
+            Box::pin(self.connection.reserve_body(length)).await?;
         }
         if self.head.expects_continue && self.connection.unread().is_empty() {
-            let sent = self.connection.send(&mut [IoSlice::new(answer::CONTINUE)]).await;
+            let sent = self.connection.send(&mut [IoSlice::new(response::CONTINUE)]).await;
             sent.map_err(|Closed| BodyError::Closed)?;
         }
         match length {
-            Some(length) => self.connection.read_length(length).await,
+            Some(length) => self.connection.read_sized(length).await,
             None => self.connection.read_chunked(bytes_max).await,
         }
     }
@@ -157,30 +154,35 @@ impl<'a> Exchange<'a> {
     }
 
     /// Returns the back-pressure handle. Wait on it before producing a large part of a response that has started.
-    pub fn room(&self) -> Room {
-        Room(self.connection.shared.clone())
+    pub fn backpressure(&self) -> Backpressure {
+        Backpressure(self.connection.shared.clone())
     }
 
-    /// Holds the memory reservation of a large response until the response is sent or `keep` is called again. While
+    /// Holds the memory reservation of a large response until the response is sent or `hold_memory` is called again. While
     /// holding a share, the caller must not wait for another one.
-    pub(crate) fn keep(&self, share: Option<Share>) {
-        self.connection.link.keep(share);
+    pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
+        self.connection.socket.hold_memory(share);
     }
 }
 
 /// The response.
 impl Exchange<'_> {
     /// Sends a complete response.
-    pub async fn reply(&mut self, head: Head<'_>, body: &[u8]) -> Result<(), Closed> {
-        assert!(self.answer == Answer::Owed, "{} {} is answered twice", self.method(), self.path());
-        let extent = match head.status {
-            204 | 304 => Extent::Untold,
-            _ => Extent::Length(body.len()),
+    pub async fn reply(&mut self, head: ResponseHead<'_>, body: &[u8]) -> Result<(), Closed> {
+        assert!(
+            self.response == ResponseState::NotStarted,
+            "{} {} is answered twice",
+            self.method(),
+            self.path()
+        );
+        let framing = match head.status {
+            204 | 304 => ResponseFraming::Implicit,
+            _ => ResponseFraming::Length(body.len()),
         };
-        let body = if extent == Extent::Untold || self.method() == "HEAD" { b"" } else { body };
+        let body = if framing == ResponseFraming::Implicit || self.method() == "HEAD" { b"" } else { body };
         let mut out = self.connection.shared.pool.take();
-        answer::write_head(&mut out, &head, extent, self.afterwards());
-        self.answer = Answer::Given;
+        response::write_head(&mut out, &head, framing, self.connection_header());
+        self.response = ResponseState::Complete;
         self.send(out, body, b"").await
     }
 
@@ -193,62 +195,71 @@ impl Exchange<'_> {
         } else {
             self.connection.send(&mut [IoSlice::new(&out), IoSlice::new(body), IoSlice::new(end)]).await
         };
-        self.connection.shared.pool.give(out);
+        self.connection.shared.pool.put_back(out);
         sent
     }
 
     /// Sends a complete response, and closes the connection afterwards.
-    pub(super) async fn reply_and_close(&mut self, head: Head<'_>, body: &[u8]) -> Result<(), Closed> {
-        self.last = true;
+    pub(super) async fn reply_and_close(
+        &mut self,
+        head: ResponseHead<'_>,
+        body: &[u8],
+    ) -> Result<(), Closed> {
+        self.is_last = true;
         self.reply(head, body).await
     }
 
     /// Switches the connection to another protocol.
-    pub(super) async fn switch(&mut self, headers: &[(&str, &str)]) -> Result<(), Closed> {
-        self.last = true;
-        self.answer = Answer::Given;
-        let head = Head { status: 101, content_type: "", headers };
+    pub(super) async fn switch_protocol(&mut self, headers: &[(&str, &str)]) -> Result<(), Closed> {
+        self.is_last = true;
+        self.response = ResponseState::Complete;
+        let head = ResponseHead { status: 101, content_type: "", headers };
         let mut out = self.connection.shared.pool.take();
-        answer::write_head(&mut out, &head, Extent::Untold, Afterwards::Upgrade);
+        response::write_head(&mut out, &head, ResponseFraming::Implicit, ConnectionHeader::Upgrade);
         self.send(out, b"", b"").await
     }
 
     /// Returns true if a response has been started or completed.
-    pub fn is_answered(&self) -> bool {
-        self.answer != Answer::Owed
+    pub fn has_responded(&self) -> bool {
+        self.response != ResponseState::NotStarted
     }
 
     /// Calls [`Exchange::start`] unless the response has already started.
-    pub async fn ensure_started(&mut self, head: Head<'_>) -> Result<(), Closed> {
-        if self.is_answered() { Ok(()) } else { self.start(head).await }
+    pub async fn ensure_started(&mut self, head: ResponseHead<'_>) -> Result<(), Closed> {
+        if self.has_responded() { Ok(()) } else { self.start(head).await }
     }
 
     /// Begins a chunked response.
-    pub async fn start(&mut self, head: Head<'_>) -> Result<(), Closed> {
-        assert!(self.answer == Answer::Owed, "{} {} is answered twice", self.method(), self.path());
-        let in_chunks = !self.head.is_http_1_0;
-        self.last |= !in_chunks;
-        let extent = if in_chunks { Extent::Chunked } else { Extent::Untold };
+    pub async fn start(&mut self, head: ResponseHead<'_>) -> Result<(), Closed> {
+        assert!(
+            self.response == ResponseState::NotStarted,
+            "{} {} is answered twice",
+            self.method(),
+            self.path()
+        );
+        let is_chunked = !self.head.is_http_1_0;
+        self.is_last |= !is_chunked;
+        let framing = if is_chunked { ResponseFraming::Chunked } else { ResponseFraming::Implicit };
         let mut out = self.connection.shared.pool.take();
-        answer::write_head(&mut out, &head, extent, self.afterwards());
-        self.answer = Answer::Streaming { in_chunks };
+        response::write_head(&mut out, &head, framing, self.connection_header());
+        self.response = ResponseState::Streaming { is_chunked };
         self.send(out, b"", b"").await
     }
 
     /// Sends one chunk immediately.
     pub async fn chunk(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         // An empty chunk would end the response.
-        if !self.in_chunks() || bytes.is_empty() || self.method() == "HEAD" {
+        if !self.is_chunked() || bytes.is_empty() || self.method() == "HEAD" {
             return self.write(bytes).await;
         }
         let mut out = self.connection.shared.pool.take();
-        answer::write_chunk_size(&mut out, bytes.len());
+        response::write_chunk_size(&mut out, bytes.len());
         self.send(out, bytes, b"\r\n").await
     }
 
     /// Starts a chunk of this size. Send its data with `write`, then call `end_chunk`.
     pub async fn begin_chunk(&mut self, bytes: usize) -> Result<(), Closed> {
-        if self.in_chunks() { self.write(format!("{bytes:x}\r\n").as_bytes()).await } else { Ok(()) }
+        if self.is_chunked() { self.write(format!("{bytes:x}\r\n").as_bytes()).await } else { Ok(()) }
     }
 
     pub async fn write(&mut self, bytes: &[u8]) -> Result<(), Closed> {
@@ -260,69 +271,69 @@ impl Exchange<'_> {
     }
 
     pub async fn end_chunk(&mut self) -> Result<(), Closed> {
-        if self.in_chunks() { self.write(b"\r\n").await } else { Ok(()) }
+        if self.is_chunked() { self.write(b"\r\n").await } else { Ok(()) }
     }
 
-    fn in_chunks(&self) -> bool {
-        let Answer::Streaming { in_chunks } = self.answer else {
-            panic!("{} {} is no stream: {:?}", self.method(), self.path(), self.answer);
+    fn is_chunked(&self) -> bool {
+        let ResponseState::Streaming { is_chunked } = self.response else {
+            panic!("{} {} is no stream: {:?}", self.method(), self.path(), self.response);
         };
-        in_chunks
+        is_chunked
     }
 
     /// Ends a chunked response.
     pub async fn finish(&mut self) -> Result<(), Closed> {
-        let in_chunks = self.in_chunks();
-        self.answer = Answer::Given;
-        if in_chunks { self.write(b"0\r\n\r\n").await } else { Ok(()) }
+        let is_chunked = self.is_chunked();
+        self.response = ResponseState::Complete;
+        if is_chunked { self.write(b"0\r\n\r\n").await } else { Ok(()) }
     }
 
     /// Decides whether the connection ends after this exchange, and how to tell the client.
-    fn afterwards(&mut self) -> Afterwards {
-        self.last |= !self.head.keep_alive || self.connection.shared.is_stopping() || !self.can_go_on();
-        match self.last {
-            true => Afterwards::Close,
-            false if self.head.is_http_1_0 => Afterwards::KeepAlive,
-            false => Afterwards::Untold,
+    fn connection_header(&mut self) -> ConnectionHeader {
+        self.is_last |= !self.head.keep_alive || self.connection.shared.is_stopping() || !self.can_reuse();
+        match self.is_last {
+            true => ConnectionHeader::Close,
+            false if self.head.is_http_1_0 => ConnectionHeader::KeepAlive,
+            false => ConnectionHeader::Omit,
         }
     }
 
     /// Returns true if the start of the next request can be found: the body was read, or the unread rest is certain to
     /// arrive and is not known to be too long to discard.
-    fn can_go_on(&self) -> bool {
+    fn can_reuse(&self) -> bool {
         match (self.body, self.head.framing) {
-            (Body::Read, _) => true,
-            (Body::Lost, _) => false,
-            (Body::Unread, _) if self.head.expects_continue => false,
-            (Body::Unread, Framing::Length(length)) => length <= DROPPED_BYTES_MAX as u64,
-            (Body::Unread, Framing::Chunked) => true,
+            (BodyState::Read, _) => true,
+            (BodyState::Failed, _) => false,
+            (BodyState::Unread, _) if self.head.expects_continue => false,
+            (BodyState::Unread, Framing::Length(length)) => length <= DISCARDED_BYTES_MAX as u64,
+            (BodyState::Unread, Framing::Chunked) => true,
         }
     }
 
     /// Finishes the exchange after the handler returns. Returns true if another request may follow. Rare cases are
     /// boxed to keep this future small.
     pub(super) async fn end(&mut self) -> bool {
-        if self.answer == Answer::Owed && Box::pin(self.confess()).await.is_err() {
+        if self.response == ResponseState::NotStarted && Box::pin(self.reply_unhandled()).await.is_err() {
             return false;
         }
         // An unfinished response must not look complete, so the connection ends.
-        if self.answer != Answer::Given {
+        if self.response != ResponseState::Complete {
             return false;
         }
-        if self.body == Body::Unread && !self.last {
-            self.last = Box::pin(self.body(DROPPED_BYTES_MAX)).await.is_err();
+        if self.body == BodyState::Unread && !self.is_last {
+            self.is_last = Box::pin(self.body(DISCARDED_BYTES_MAX)).await.is_err();
         }
-        if self.last && (self.body != Body::Read || !self.connection.unread().is_empty()) {
+        if self.is_last && (self.body != BodyState::Read || !self.connection.unread().is_empty()) {
             Box::pin(self.connection.linger()).await;
-        } else if self.last || self.connection.ended {
-            self.connection.link.end_output();
+        } else if self.is_last || self.connection.is_eof {
+            self.connection.socket.shutdown_write();
         }
-        !self.last && !self.connection.ended
+        !self.is_last && !self.connection.is_eof
     }
 
     /// Responds with 500, because the handler has returned without a response.
-    async fn confess(&mut self) -> Result<(), Closed> {
+    async fn reply_unhandled(&mut self) -> Result<(), Closed> {
         log::error!("{} {} was not answered by its handler", self.method(), self.path());
-        self.reply_and_close(Head { status: 500, content_type: "", headers: &[] }, b"").await
+        self.reply_and_close(ResponseHead { status: 500, content_type: "", headers: &[] }, b"").await
     }
 }

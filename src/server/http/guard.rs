@@ -17,16 +17,16 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 /// Checks the `Host` and `Origin` headers. The lists come from `--host-whitelist` and `--cors`, and `*` allows all.
-pub struct Guard {
+pub struct OriginGuard {
     hosts: Vec<String>,
     origins: Vec<String>,
 }
 
 /// The parts of a request that show its target and its origin.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller<'a> {
+pub struct RequestSource<'a> {
     /// The board's address to which the client has connected.
-    pub to: IpAddr,
+    pub local_ip: IpAddr,
     pub is_tls: bool,
     pub host: Option<&'a [u8]>,
     pub origin: Option<&'a [u8]>,
@@ -34,7 +34,7 @@ pub struct Caller<'a> {
 }
 
 /// Provides the board's current names and addresses. It is consulted only if the request alone is not conclusive.
-pub trait Own {
+pub trait BoardIdentity {
     fn has_address(&self, address: IpAddr) -> bool;
 
     /// Returns host names, or URLs that contain them. `kitchen` also matches `kitchen.local`.
@@ -43,7 +43,7 @@ pub trait Own {
 
 /// Why a request is rejected. The message is the body of the response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum GuardError {
     #[error(
         "this board does not answer to \"{0}\": use one of its own names or addresses, or add this one to --host-whitelist"
     )]
@@ -52,79 +52,84 @@ pub enum Refusal {
     Origin(String),
 }
 
-impl Refusal {
+impl GuardError {
     pub fn status(&self) -> u16 {
         403
     }
 }
 
-fn allows(list: &[String], is_it: impl Fn(&str) -> bool) -> bool {
-    list.iter().any(|one| one == "*" || is_it(one))
+fn allows(list: &[String], matches: impl Fn(&str) -> bool) -> bool {
+    list.iter().any(|entry| entry == "*" || matches(entry))
 }
 
-impl Caller<'_> {
+impl RequestSource<'_> {
     /// Browsers send a `User-Agent` of `Mozilla/..`, and the page's origin where it matters.
     fn is_browser(&self) -> bool {
-        let is_of_browser = |agent: &[u8]| {
+        let is_browser_agent = |agent: &[u8]| {
             BROWSERS.iter().any(|name| agent.starts_with(name))
-                && !SCRIPTS.iter().any(|name| agent.windows(name.len()).any(|part| part == *name))
+                && !NON_BROWSERS.iter().any(|name| agent.windows(name.len()).any(|part| part == *name))
         };
-        self.origin.is_some() || self.user_agent.is_some_and(is_of_browser)
+        self.origin.is_some() || self.user_agent.is_some_and(is_browser_agent)
     }
 }
 
 const BROWSERS: [&[u8]; 2] = [b"Mozilla/", b"Opera/"];
 
 /// Programs on Windows that send a `User-Agent` like a browser's.
-const SCRIPTS: [&[u8]; 2] = [b"PowerShell/", b"WinHttp."];
+const NON_BROWSERS: [&[u8]; 2] = [b"PowerShell/", b"WinHttp."];
 
-impl Guard {
+impl OriginGuard {
     /// From the settings, see [`Options`](super::Options).
-    pub fn new(host_whitelist: &[String], cors: &[String]) -> Guard {
-        Guard { hosts: host_whitelist.to_vec(), origins: cors.to_vec() }
+    pub fn new(host_whitelist: &[String], cors: &[String]) -> OriginGuard {
+        OriginGuard { hosts: host_whitelist.to_vec(), origins: cors.to_vec() }
     }
 
-    pub fn check(&self, caller: &Caller<'_>, own: &impl Own) -> Result<(), Refusal> {
+    pub fn check(&self, request: &RequestSource<'_>, board: &impl BoardIdentity) -> Result<(), GuardError> {
         // Only old clients send no `Host`. Browsers always do.
-        if let Some(host) = caller.host {
+        if let Some(host) = request.host {
             let host = String::from_utf8_lossy(host);
             let name = host_of(&host);
-            if !self.may_call(caller, name, own) {
-                return Err(Refusal::Host(name.to_owned()));
+            if !self.is_host_allowed(request, name, board) {
+                return Err(GuardError::Host(name.to_owned()));
             }
         }
-        match caller.origin {
-            Some(origin) if !is_own(origin, caller.host, caller.is_tls) => self.check_origin(origin),
+        match request.origin {
+            Some(origin) if !is_same_origin(origin, request.host, request.is_tls) => {
+                self.check_origin(origin)
+            }
             _ => Ok(()),
         }
     }
 
-    fn may_call(&self, caller: &Caller<'_>, name: &str, own: &impl Own) -> bool {
-        let (is_browser, address) = (caller.is_browser(), address_of(name));
-        let is_free = match address {
-            Some(address) => !is_browser || address.is_loopback() || address == caller.to.to_canonical(),
+    fn is_host_allowed(&self, request: &RequestSource<'_>, name: &str, board: &impl BoardIdentity) -> bool {
+        let (is_browser, address) = (request.is_browser(), address_of(name));
+        let is_exempt = match address {
+            Some(address) => {
+                !is_browser || address.is_loopback() || address == request.local_ip.to_canonical()
+            }
             None => {
-                (!is_browser && !caller.to.to_canonical().is_loopback() && self.hosts.is_empty())
-                    || is_same(name, "localhost")
+                (!is_browser && !request.local_ip.to_canonical().is_loopback() && self.hosts.is_empty())
+                    || is_same_name(name, "localhost")
             }
         };
-        is_free
-            || allows(&self.hosts, |one| is_same(name, host_of(one)))
-            || address.is_some_and(|address| own.has_address(address))
-            || own.names().iter().any(|one| is_named(name, host_of(one)))
+        is_exempt
+            || allows(&self.hosts, |entry| is_same_name(name, host_of(entry)))
+            || address.is_some_and(|address| board.has_address(address))
+            || board.names().iter().any(|entry| matches_own_name(name, host_of(entry)))
     }
 
-    fn check_origin(&self, origin: &[u8]) -> Result<(), Refusal> {
+    fn check_origin(&self, origin: &[u8]) -> Result<(), GuardError> {
         let origin = String::from_utf8_lossy(origin).into_owned();
-        let is_allowed = allows(&self.origins, |one| one.trim_end_matches('/').eq_ignore_ascii_case(&origin));
-        if is_allowed { Ok(()) } else { Err(Refusal::Origin(origin)) }
+        let is_allowed =
+            allows(&self.origins, |entry| entry.trim_end_matches('/').eq_ignore_ascii_case(&origin));
+        if is_allowed { Ok(()) } else { Err(GuardError::Origin(origin)) }
     }
 }
 
 /// The host `board` of `http://board:2379/`, of `board:2379`, and of `board` itself.
 fn host_of(url: &str) -> &str {
-    let behind = url.split_once("://").map_or(url, |(_, behind)| behind);
-    let authority = behind.split('/').next().unwrap_or_default();
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let authority = rest.split('/').next().unwrap_or_default();
     match authority.rfind(']') {
         Some(bracket) => &authority[..=bracket],
         None => authority.split(':').next().unwrap_or_default(),
@@ -140,18 +145,19 @@ fn address_of(name: &str) -> Option<IpAddr> {
 }
 
 /// Compares names without regard to case or a final dot.
-fn is_same(name: &str, other: &str) -> bool {
-    let plain = |name: &str| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-    !name.is_empty() && plain(name) == plain(other)
+fn is_same_name(name: &str, other: &str) -> bool {
+    let normalize = |name: &str| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+    !name.is_empty() && normalize(name) == normalize(other)
 }
 
-/// Returns true if `name` is `own`, or its mDNS form with `.local` appended.
-fn is_named(name: &str, own: &str) -> bool {
-    is_same(name, own) || (!own.contains('.') && !own.is_empty() && is_same(name, &format!("{own}.local")))
+/// Returns true if `name` is `board`, or its mDNS form with `.local` appended.
+fn matches_own_name(name: &str, board: &str) -> bool {
+    is_same_name(name, board)
+        || (!board.contains('.') && !board.is_empty() && is_same_name(name, &format!("{board}.local")))
 }
 
 /// Returns true if `origin` is this server itself, with the same scheme, host and port.
-pub(super) fn is_own(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -> bool {
+pub(super) fn is_same_origin(origin: &[u8], host: Option<&[u8]>, is_tls: bool) -> bool {
     let (scheme, port): (&[u8], &[u8]) = if is_tls { (b"https://", b":443") } else { (b"http://", b":80") };
     let without_default = |host: &[u8]| host.strip_suffix(port).unwrap_or(host).to_ascii_lowercase();
     let (Some((found, authority)), Some(host)) = (origin.split_at_checked(scheme.len()), host) else {
@@ -172,7 +178,7 @@ mod tests {
     /// A board with two addresses.
     struct Kitchen;
 
-    impl Own for Kitchen {
+    impl BoardIdentity for Kitchen {
         fn has_address(&self, address: IpAddr) -> bool {
             [LOOPBACK, LAN, "fd00::7".parse().expect("an address")].contains(&address)
         }
@@ -184,17 +190,17 @@ mod tests {
         }
     }
 
-    fn guard(hosts: &[&str], origins: &[&str]) -> Guard {
-        let strings = |list: &[&str]| list.iter().map(|one| one.to_string()).collect::<Vec<_>>();
-        Guard::new(&strings(hosts), &strings(origins))
+    fn guard(hosts: &[&str], origins: &[&str]) -> OriginGuard {
+        let strings = |list: &[&str]| list.iter().map(|entry| entry.to_string()).collect::<Vec<_>>();
+        OriginGuard::new(&strings(hosts), &strings(origins))
     }
 
     const CURL: &str = "curl/8.5.0";
     const FIREFOX: &str = "Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0";
 
-    fn caller<'a>(to: IpAddr, host: &'a str, user_agent: &'a str) -> Caller<'a> {
-        Caller {
-            to,
+    fn caller<'a>(local_ip: IpAddr, host: &'a str, user_agent: &'a str) -> RequestSource<'a> {
+        RequestSource {
+            local_ip,
             is_tls: false,
             host: Some(host.as_bytes()),
             origin: None,
@@ -203,8 +209,8 @@ mod tests {
     }
 
     /// Returns the entries of `names` that the guard rejects.
-    fn refused<'a>(guard: &Guard, to: IpAddr, agent: &str, names: &[&'a str]) -> Vec<&'a str> {
-        let is_refused = |name: &&&str| guard.check(&caller(to, name, agent), &Kitchen).is_err();
+    fn refused<'a>(guard: &OriginGuard, local_ip: IpAddr, agent: &str, names: &[&'a str]) -> Vec<&'a str> {
+        let is_refused = |name: &&&str| guard.check(&caller(local_ip, name, agent), &Kitchen).is_err();
         names.iter().filter(is_refused).copied().collect()
     }
 
@@ -259,8 +265,14 @@ mod tests {
     fn own_pages_have_the_scheme_of_the_connection() {
         let of_page = |is_tls, origin: &str| {
             let host = Some(&b"kitchen:2379"[..]);
-            let caller = Caller { to: LAN, is_tls, host, origin: Some(origin.as_bytes()), user_agent: None };
-            guard(&[], &[]).check(&caller, &Kitchen).is_ok()
+            let request = RequestSource {
+                local_ip: LAN,
+                is_tls,
+                host,
+                origin: Some(origin.as_bytes()),
+                user_agent: None,
+            };
+            guard(&[], &[]).check(&request, &Kitchen).is_ok()
         };
         assert!(of_page(true, "https://kitchen:2379") && of_page(false, "http://kitchen:2379"));
         assert!(!of_page(true, "http://kitchen:2379") && !of_page(false, "https://kitchen:2379"));
@@ -270,10 +282,10 @@ mod tests {
     #[test]
     fn browsers_call_a_board_by_its_own_names_and_addresses() {
         let guard = guard(&[], &[]);
-        for to in [LOOPBACK, LAN] {
-            assert_eq!(refused(&guard, to, FIREFOX, &OWN), [""; 0]);
-            assert_eq!(refused(&guard, to, FIREFOX, &OTHER_ADDRESSES), OTHER_ADDRESSES);
-            assert_eq!(refused(&guard, to, FIREFOX, &OTHER_NAMES), OTHER_NAMES);
+        for local_ip in [LOOPBACK, LAN] {
+            assert_eq!(refused(&guard, local_ip, FIREFOX, &OWN), [""; 0]);
+            assert_eq!(refused(&guard, local_ip, FIREFOX, &OTHER_ADDRESSES), OTHER_ADDRESSES);
+            assert_eq!(refused(&guard, local_ip, FIREFOX, &OTHER_NAMES), OTHER_NAMES);
         }
     }
 
@@ -285,42 +297,43 @@ mod tests {
         {
             assert_eq!(refused(&guard, LAN, agent, &OTHER_NAMES), [""; 0], "{agent}");
             assert_eq!(refused(&guard, LOOPBACK, agent, &OTHER_NAMES), OTHER_NAMES, "{agent}");
-            for to in [LOOPBACK, LAN] {
-                assert_eq!(refused(&guard, to, agent, &OWN), [""; 0], "{agent}");
-                assert_eq!(refused(&guard, to, agent, &OTHER_ADDRESSES), [""; 0], "{agent}");
+            for local_ip in [LOOPBACK, LAN] {
+                assert_eq!(refused(&guard, local_ip, agent, &OWN), [""; 0], "{agent}");
+                assert_eq!(refused(&guard, local_ip, agent, &OTHER_ADDRESSES), [""; 0], "{agent}");
             }
         }
-        let old = Caller { to: LOOPBACK, is_tls: false, host: None, origin: None, user_agent: None };
+        let old =
+            RequestSource { local_ip: LOOPBACK, is_tls: false, host: None, origin: None, user_agent: None };
         assert_eq!(guard.check(&old, &Kitchen), Ok(()), "an old client");
     }
 
     #[test]
     fn a_whitelist_counts_everywhere() {
         let listed = guard(&["http://board:2379", "Board.Lan.", "10.0.0.1:2379"], &[]);
-        for (to, agent) in [(LOOPBACK, CURL), (LAN, CURL), (LOOPBACK, FIREFOX), (LAN, FIREFOX)] {
-            assert_eq!(refused(&listed, to, agent, &OWN), [""; 0]);
-            assert_eq!(refused(&listed, to, agent, &OTHER_NAMES), OTHER_NAMES);
+        for (local_ip, agent) in [(LOOPBACK, CURL), (LAN, CURL), (LOOPBACK, FIREFOX), (LAN, FIREFOX)] {
+            assert_eq!(refused(&listed, local_ip, agent, &OWN), [""; 0]);
+            assert_eq!(refused(&listed, local_ip, agent, &OTHER_NAMES), OTHER_NAMES);
             assert_eq!(
-                refused(&listed, to, agent, &["board:2379", "BOARD.", "board.lan", "10.0.0.1"]),
+                refused(&listed, local_ip, agent, &["board:2379", "BOARD.", "board.lan", "10.0.0.1"]),
                 [""; 0]
             );
             let any = guard(&["board", "*"], &[]);
-            assert_eq!(refused(&any, to, agent, &OTHER_NAMES), [""; 0]);
-            assert_eq!(refused(&any, to, agent, &OTHER_ADDRESSES), [""; 0]);
+            assert_eq!(refused(&any, local_ip, agent, &OTHER_NAMES), [""; 0]);
+            assert_eq!(refused(&any, local_ip, agent, &OTHER_ADDRESSES), [""; 0]);
         }
     }
 
     /// DNS rebinding: the page's own host name resolves to the board, so the request is same-origin.
     #[test]
     fn a_rebound_name_is_refused() {
-        for to in [LOOPBACK, LAN] {
+        for local_ip in [LOOPBACK, LAN] {
             for agent in [FIREFOX, CURL] {
-                let rebound = Caller {
+                let rebound = RequestSource {
                     origin: Some(b"http://evil.example:2379"),
-                    ..caller(to, "evil.example:2379", agent)
+                    ..caller(local_ip, "evil.example:2379", agent)
                 };
                 let refusal = guard(&[], &[]).check(&rebound, &Kitchen);
-                assert_eq!(refusal, Err(Refusal::Host("evil.example".into())), "{to} {agent}");
+                assert_eq!(refusal, Err(GuardError::Host("evil.example".into())), "{local_ip} {agent}");
             }
         }
     }
@@ -328,9 +341,12 @@ mod tests {
     #[test]
     fn pages_may_come_from_the_server_itself_and_from_those_named() {
         let listed = guard(&["board"], &["http://friend:8080", "https://App.example/"]);
-        let of_page = |guard: &Guard, host: Option<&str>, origin: &str| {
+        let of_page = |guard: &OriginGuard, host: Option<&str>, origin: &str| {
             let (host, origin) = (host.map(str::as_bytes), Some(origin.as_bytes()));
-            guard.check(&Caller { to: LAN, is_tls: false, host, origin, user_agent: None }, &Kitchen)
+            guard.check(
+                &RequestSource { local_ip: LAN, is_tls: false, host, origin, user_agent: None },
+                &Kitchen,
+            )
         };
         let table: [(&str, &str, bool); 18] = [
             ("board:2379", "http://board:2379", true),
@@ -356,12 +372,12 @@ mod tests {
             assert_eq!(of_page(&listed, Some(host), origin).is_ok(), may, "{origin} at {host}");
         }
         let none = of_page(&guard(&[], &[]), None, "http://board");
-        assert_eq!(none, Err(Refusal::Origin("http://board".into())));
+        assert_eq!(none, Err(GuardError::Origin("http://board".into())));
         let any = guard(&[], &["*"]);
         assert_eq!(of_page(&any, Some("localhost"), "null"), Ok(()));
         assert_eq!(
             of_page(&any, Some("evil"), "http://evil"),
-            Err(Refusal::Host("evil".into())),
+            Err(GuardError::Host("evil".into())),
             "whoever may come must call the board by its name"
         );
     }

@@ -27,7 +27,7 @@ type Span = Range<u32>;
 
 /// Hashes a header name to one bit, using its length and its lowercased first letter. The bits of all headers form a
 /// Bloom filter, so most lookups of absent headers need no scan.
-fn bit_of(name: &[u8]) -> u64 {
+fn bloom_bit(name: &[u8]) -> u64 {
     let first = name.first().map_or(0, u8::to_ascii_lowercase);
     1 << ((name.len() * 7 + usize::from(first)) % 64)
 }
@@ -46,8 +46,8 @@ pub struct RequestHead {
     path: Span,
     query: Option<Span>,
     headers: Span,
-    /// A Bloom filter of the header names. See `bit_of`.
-    names: u64,
+    /// A Bloom filter of the header names. See `bloom_bit`.
+    name_filter: u64,
     pub framing: Framing,
     /// Clients of HTTP/1.0 do not understand chunks.
     pub is_http_1_0: bool,
@@ -72,14 +72,14 @@ pub fn parse_head(bytes: &[u8], head_bytes_max: usize) -> Result<Option<RequestH
     let mut headers = [MaybeUninit::uninit(); HEADERS_MAX];
     let mut request = httparse::Request::new(&mut []);
     let parsed = ParserConfig::default().parse_request_with_uninit_headers(&mut request, bytes, &mut headers);
-    match parsed.map_err(explain)? {
-        Status::Complete(length) => understand(&bytes[..length], &request).map(Some),
+    match parsed.map_err(convert_error)? {
+        Status::Complete(length) => validate_head(&bytes[..length], &request).map(Some),
         Status::Partial if bytes.len() == head_bytes_max => Err(HeadError::TooLarge),
         Status::Partial => Ok(None),
     }
 }
 
-fn explain(error: Error) -> HeadError {
+fn convert_error(error: Error) -> HeadError {
     match error {
         Error::TooManyHeaders => HeadError::TooLarge,
         Error::Version => HeadError::Version,
@@ -91,7 +91,7 @@ fn explain(error: Error) -> HeadError {
 }
 
 /// Validates a syntactically complete head, and records the offsets of its parts.
-fn understand(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<RequestHead, HeadError> {
+fn validate_head(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<RequestHead, HeadError> {
     let (Some(method), Some(target), Some(version)) = (request.method, request.path, request.version) else {
         return Err(HeadError::Malformed("the request line is malformed"));
     };
@@ -99,8 +99,8 @@ fn understand(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<Reques
         return Err(HeadError::Malformed("a line does not end with CR LF"));
     }
     let is_http_1_0 = version == 0;
-    let meaning = Meaning::of(request.headers, is_http_1_0)?;
-    let (path, query) = local_target(method, target, meaning.host)?;
+    let control = ControlHeaders::parse(request.headers, is_http_1_0)?;
+    let (path, query) = split_target(method, target, control.host)?;
     // The request line ends with the version, after the target.
     let target_end = span(head, query.unwrap_or(path)).end as usize;
     let line_end = head[target_end..].iter().position(|&byte| byte == b'\n');
@@ -110,11 +110,14 @@ fn understand(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<Reques
         path: span(head, path),
         query: query.map(|query| span(head, query)),
         headers: offset(headers_start)..offset(head.len()),
-        names: request.headers.iter().fold(0, |names, header| names | bit_of(header.name.as_bytes())),
-        framing: meaning.framing()?,
+        name_filter: request
+            .headers
+            .iter()
+            .fold(0, |names, header| names | bloom_bit(header.name.as_bytes())),
+        framing: control.framing()?,
         is_http_1_0,
-        keep_alive: if is_http_1_0 { meaning.keep_alive && !meaning.close } else { !meaning.close },
-        expects_continue: meaning.expects_continue && !is_http_1_0,
+        keep_alive: if is_http_1_0 { control.keep_alive && !control.close } else { !control.close },
+        expects_continue: control.expects_continue && !is_http_1_0,
     })
 }
 
@@ -134,7 +137,7 @@ fn offset(at: usize) -> u32 {
 }
 
 /// The path and the query of the target.
-fn local_target<'a>(
+fn split_target<'a>(
     method: &str,
     target: &'a str,
     host: Option<&[u8]>,
@@ -162,7 +165,7 @@ fn strip_scheme(target: &str) -> Option<&str> {
 
 /// The values of the headers that affect framing, connection handling and validation.
 #[derive(Default)]
-struct Meaning<'a> {
+struct ControlHeaders<'a> {
     host: Option<&'a [u8]>,
     length: Option<u64>,
     chunked: bool,
@@ -172,32 +175,32 @@ struct Meaning<'a> {
     has_origin: bool,
 }
 
-impl<'a> Meaning<'a> {
-    fn of(headers: &[Header<'a>], is_http_1_0: bool) -> Result<Meaning<'a>, HeadError> {
-        let mut meaning = Meaning::default();
+impl<'a> ControlHeaders<'a> {
+    fn parse(headers: &[Header<'a>], is_http_1_0: bool) -> Result<ControlHeaders<'a>, HeadError> {
+        let mut control = ControlHeaders::default();
         for header in headers {
-            meaning.take(header)?;
+            control.add(header)?;
         }
-        if meaning.host.is_none() && !is_http_1_0 {
+        if control.host.is_none() && !is_http_1_0 {
             return Err(HeadError::Malformed("there is no Host header"));
         }
-        if meaning.chunked && is_http_1_0 {
+        if control.chunked && is_http_1_0 {
             return Err(HeadError::Malformed("HTTP/1.0 knows no Transfer-Encoding"));
         }
-        Ok(meaning)
+        Ok(control)
     }
 
-    fn take(&mut self, header: &Header<'a>) -> Result<(), HeadError> {
+    fn add(&mut self, header: &Header<'a>) -> Result<(), HeadError> {
         // Comparing lengths first rules out most names.
         let is = |name: &str| header.name.eq_ignore_ascii_case(name);
-        let refuse = |reason| Err(HeadError::Malformed(reason));
+        let reject = |reason| Err(HeadError::Malformed(reason));
         match header.name.len() {
             4 if is("host") => {
                 if self.host.replace(header.value).is_some() {
-                    return refuse("there are two Host headers");
+                    return reject("there are two Host headers");
                 }
                 if !is_host(header.value) {
-                    return refuse("the Host header is malformed");
+                    return reject("the Host header is malformed");
                 }
             }
             6 if is("expect") => {
@@ -207,24 +210,24 @@ impl<'a> Meaning<'a> {
                 self.expects_continue = true;
             }
             6 if is("origin") && std::mem::replace(&mut self.has_origin, true) => {
-                return refuse("there are two Origin headers");
+                return reject("there are two Origin headers");
             }
             10 if is("connection") => {
                 self.close |= has_token(header.value, "close");
                 self.keep_alive |= has_token(header.value, "keep-alive");
             }
             14 if is("content-length") => {
-                let Some(length) = decimal(header.value) else {
-                    return refuse("the Content-Length is not a number");
+                let Some(length) = parse_decimal(header.value) else {
+                    return reject("the Content-Length is not a number");
                 };
                 if self.length.replace(length).is_some() {
-                    return refuse("there are two Content-Length headers");
+                    return reject("there are two Content-Length headers");
                 }
             }
             17 if is("transfer-encoding") => {
-                let again = std::mem::replace(&mut self.chunked, true);
-                if again || !header.value.eq_ignore_ascii_case(b"chunked") {
-                    return refuse("the Transfer-Encoding is not chunked");
+                let is_repeated = std::mem::replace(&mut self.chunked, true);
+                if is_repeated || !header.value.eq_ignore_ascii_case(b"chunked") {
+                    return reject("the Transfer-Encoding is not chunked");
                 }
             }
             _ => {}
@@ -249,7 +252,7 @@ fn is_host(value: &[u8]) -> bool {
 }
 
 /// Parses a number that consists only of digits. Returns `None` on overflow.
-fn decimal(digits: &[u8]) -> Option<u64> {
+fn parse_decimal(digits: &[u8]) -> Option<u64> {
     if digits.is_empty() {
         return None;
     }
@@ -290,7 +293,7 @@ impl RequestHead {
 
     /// The value of the first header with this name, ignoring case.
     pub fn header<'b>(&self, head: &'b [u8], name: &str) -> Option<&'b [u8]> {
-        if self.names & bit_of(name.as_bytes()) == 0 {
+        if self.name_filter & bloom_bit(name.as_bytes()) == 0 {
             return None;
         }
         let (name, mut rest) = (name.as_bytes(), bytes(head, &self.headers));

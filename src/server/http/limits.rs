@@ -1,14 +1,10 @@
 //! The options of the server, and the limits of a connection with their reasons.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use super::tls::Certificate;
+use super::tls::CertificateSlot;
 
 /// Counts the bytes on all client connections. For TLS connections it counts the plaintext.
 #[derive(Debug, Default)]
@@ -39,7 +35,7 @@ pub struct Options {
     /// Origins (`http://name:port`) whose web pages may use this board, besides its own. `*`: any.
     pub cors: Vec<String>,
     /// While this holds a certificate, clients may also use TLS. With `None`, this server never accepts TLS.
-    pub certificate: Option<Certificate>,
+    pub certificate: Option<CertificateSlot>,
 }
 
 /// The limits of a connection.
@@ -56,7 +52,7 @@ pub struct Limits {
     /// The total memory for response data that clients have not read yet. Above this limit, large responses wait
     /// ([`Room`](super::Room)) and stalled clients are disconnected. An HTTP/1.1 client is disconnected after a tenth
     /// of `body_timeout`, or after a hundredth if twice the limit is in use. Watchers resume at their revision.
-    pub answers_bytes_max: usize,
+    pub unsent_bytes_max: usize,
     /// The time allowed for a complete head, counted from its first byte or from the start of the connection.
     pub head_timeout: Duration,
     /// The time allowed for a client to send each 4 KiB of a body, or to read each 4 KiB of a response.
@@ -73,7 +69,7 @@ impl Default for Limits {
             head_bytes_max: 16 * 1024,
             connections_max: 16_384,
             bodies_bytes_max: 16 << 20,
-            answers_bytes_max: 4 << 20,
+            unsent_bytes_max: 4 << 20,
             head_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(300),
@@ -94,23 +90,23 @@ pub(super) const BUFFERS_MAX: usize = 16;
 /// A response body up to this size is copied into the buffer after its head, which is cheaper than a vectored write.
 pub(super) const COPIED_BYTES_MAX: usize = 3072;
 
-/// Unsent response data up to this size does not count against `answers_bytes_max`.
-pub(super) const REST_BYTES_FREE: usize = 4096;
+/// Unsent response data up to this size does not count against `unsent_bytes_max`.
+pub(super) const UNSENT_BYTES_EXEMPT: usize = 4096;
 
 /// The bytes that a client must send or read within `body_timeout`.
 pub(super) const PROGRESS_BYTES_MIN: usize = 4096;
 
 /// Like `PROGRESS_BYTES_MIN`, but applies while other requests wait for the memory of a large body or response.
-pub(super) const SHARED_PROGRESS_BYTES_MIN: u64 = 256 << 10;
+pub(super) const CONTENDED_PROGRESS_BYTES_MIN: u64 = 256 << 10;
 
 /// Bodies up to this size need no share of `bodies_bytes_max`, so they never wait for large ones.
-pub(super) const BODY_BYTES_FREE: usize = 8 << 10;
+pub(super) const BODY_BYTES_EXEMPT: usize = 8 << 10;
 
 /// How long a large body waits for memory. No proxy or client waits longer for a response.
-pub(super) const BODY_PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const BODY_MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Unread bodies up to this size are read and dropped, so that the connection can be used again.
-pub(super) const DROPPED_BYTES_MAX: usize = 64 * 1024;
+pub(super) const DISCARDED_BYTES_MAX: usize = 64 * 1024;
 
 /// How long the server discards input before closing, so that a client that is still sending can read the response.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -119,4 +115,4 @@ pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const LINGER_BYTES_MAX: usize = 8 << 20;
 
 /// The most bytes of pipelined requests that are buffered while a response is being streamed.
-pub(super) const AHEAD_BYTES_MAX: usize = 16 * 1024;
+pub(super) const PIPELINED_BYTES_MAX: usize = 16 * 1024;

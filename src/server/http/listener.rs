@@ -1,11 +1,7 @@
 //! The listening sockets of the server.
 
-use std::{
-    io,
-    net::{SocketAddr, TcpListener},
-    os::fd::AsRawFd,
-    time::Duration,
-};
+use std::net::{SocketAddr, TcpListener};
+use std::{io, os::fd::AsRawFd, time::Duration};
 
 use async_io::Async;
 use rustix::net::sockopt;
@@ -29,15 +25,15 @@ pub struct Listener {
 impl Listener {
     /// Binds an address. `[::]` means all addresses, including IPv4. An error is one line that includes the fix.
     pub fn bind(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
-        Listener::with(address, needs_tls, system::listen)
+        Listener::bind_with(address, needs_tls, system::listen)
     }
 
     /// Like `bind`, but also accepts an address that the board does not have yet. It works once the address appears.
     pub fn bind_early(address: SocketAddr, needs_tls: bool) -> Result<Listener, String> {
-        Listener::with(address, needs_tls, system::listen_early)
+        Listener::bind_with(address, needs_tls, system::listen_freebind)
     }
 
-    fn with(
+    fn bind_with(
         address: SocketAddr,
         needs_tls: bool,
         listen: fn(SocketAddr) -> io::Result<TcpListener>,
@@ -45,7 +41,7 @@ impl Listener {
         let bound = listen(address).and_then(|socket| {
             // The standard library's queue is too short for the clients that reconnect after a restart.
             rustix::net::listen(&socket, BACKLOG)?;
-            tune(&socket)?;
+            set_socket_options(&socket)?;
             let address = socket.local_addr()?;
             Ok(Listener { socket: Async::new(socket)?, address, needs_tls })
         });
@@ -53,7 +49,7 @@ impl Listener {
     }
 
     /// Duplicates the socket handle. Each incoming connection is accepted by only one of the two handles.
-    pub fn again(&self) -> io::Result<Listener> {
+    pub fn try_clone(&self) -> io::Result<Listener> {
         let socket = self.socket.get_ref().try_clone()?;
         Ok(Listener { socket: Async::new(socket)?, address: self.address, needs_tls: self.needs_tls })
     }
@@ -66,7 +62,7 @@ impl Listener {
 
 /// Sets the socket options that every accepted connection inherits. Nagle's algorithm is off, because responses are
 /// written whole. TCP keepalive detects a watcher that has lost power after two minutes.
-fn tune(socket: &TcpListener) -> io::Result<()> {
+fn set_socket_options(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;
     limit_unsent(socket)?;
     sockopt::set_socket_keepalive(socket, true)?;

@@ -17,7 +17,6 @@
 //! This module knows nothing about etcd's API or JSON. It is single-threaded and needs no locking, except for the
 //! thread that computes TLS handshakes (`tls`).
 
-mod answer;
 mod body;
 mod connection;
 mod exchange;
@@ -26,29 +25,30 @@ mod head;
 #[cfg(feature = "grpc")]
 mod http2;
 mod limits;
-mod link;
 mod listener;
 mod pool;
 mod requester;
+mod response;
 mod server;
 mod shared;
+mod socket;
 mod sweeper;
 mod tls;
 mod websocket;
 
 pub use exchange::Exchange;
-pub use guard::{Caller, Guard, Own};
+pub use guard::{BoardIdentity, OriginGuard, RequestSource};
 pub use head::{Framing, HeadError, RequestHead, parse_head};
 #[cfg(feature = "grpc")]
-pub use http2::{Pace, Stream};
+pub use http2::{MessageProgress, Stream};
 pub use limits::{Limits, Options, Traffic};
 pub use listener::Listener;
 pub use requester::Requester;
 pub use server::{HttpServer, serve};
-pub use shared::Room;
-pub use solder_base::input::chunked::{BadChunk, Chunked};
+pub use shared::Backpressure;
+pub use solder_base::input::chunked::{BadChunk, ChunkedDecoder};
 pub use solder_base::input::percent::{decode_path, decode_query};
-pub use tls::Certificate;
+pub use tls::CertificateSlot;
 pub use websocket::WebSocket;
 
 /// The client has disconnected, or the connection is unusable. Handlers cannot recover, and propagate it with `?`.
@@ -84,7 +84,7 @@ pub trait Handler: 'static {
     }
 
     /// Returns further names under which browsers may address the board, as host names or URLs.
-    fn names(&self) -> Vec<String> {
+    fn host_names(&self) -> Vec<String> {
         Vec::new()
     }
 }
@@ -92,7 +92,7 @@ pub trait Handler: 'static {
 /// The head of a response. The server adds Content-Length or Transfer-Encoding and the headers of every response (CORS), but no
 /// Date.
 #[derive(Clone, Copy, Debug)]
-pub struct Head<'a> {
+pub struct ResponseHead<'a> {
     pub status: u16,
     /// If empty, the header is omitted.
     pub content_type: &'a str,

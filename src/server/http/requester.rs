@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use super::{head::RequestHead, link::Link};
+use super::{head::RequestHead, socket::ClientSocket};
 
 pub struct Requester<'a> {
     pub(super) headers: Headers<'a>,
-    pub(super) link: &'a Link,
+    pub(super) socket: &'a ClientSocket,
     pub(super) from: IpAddr,
 }
 
@@ -43,11 +43,11 @@ impl<'a> Requester<'a> {
 
     /// The client uses TLS.
     pub fn is_tls(&self) -> bool {
-        self.link.is_tls()
+        self.socket.is_tls()
     }
 
     /// The client's certificate in DER, if it presented one that the server trusts.
     pub fn client_certificate(&self) -> Option<Vec<u8>> {
-        self.link.client_certificate()
+        self.socket.client_certificate()
     }
 }

@@ -1,40 +1,33 @@
 //! Accepts connections, and shuts down cleanly.
 
-use std::{
-    cell::RefCell,
-    collections::BTreeMap,
-    future::Future,
-    io::{self, Write},
-    net::{IpAddr, SocketAddr, TcpStream},
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+use std::{cell::RefCell, collections::BTreeMap, future::Future, rc::Rc};
 
 use async_io::{Async, Timer};
 use futures_lite::future::{or, yield_now};
 use smol::{LocalExecutor, Task};
 use solder_base::{logging::RateLimit, signal::within};
 
+use super::connection::{self, Connection, ConnectionAddresses};
 #[cfg(feature = "grpc")]
 use super::http2;
-use super::{
-    Handler, Listener, answer,
-    connection::{self, Connection, Ends},
-    limits::Options,
-    link::Link,
-    shared::Shared,
-    sweeper::sweep,
-};
+use super::limits::Options;
+use super::shared::ServerState;
+use super::socket::ClientSocket;
+use super::sweeper::sweep;
+use super::{Handler, Listener, response};
 
 /// The most connections that are accepted before other tasks get their turn.
-const ACCEPTED_MAX: usize = 16;
+const ACCEPT_BATCH: usize = 16;
 
 /// The pause after an error: if the system lacks descriptors or memory, some may be free by then.
-const PAUSE: Duration = Duration::from_millis(200);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A running server, whose listeners may change.
 pub struct HttpServer<H> {
-    shared: Rc<Shared>,
+    shared: Rc<ServerState>,
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
     /// One accept task per address. Dropping a task closes its listener, but not its connections.
@@ -43,7 +36,12 @@ pub struct HttpServer<H> {
 
 impl<H: Handler> HttpServer<H> {
     pub fn new(options: Options, handler: Rc<H>, executor: Rc<LocalExecutor<'static>>) -> HttpServer<H> {
-        HttpServer { shared: Rc::new(Shared::new(options)), handler, executor, accepting: RefCell::default() }
+        HttpServer {
+            shared: Rc::new(ServerState::new(options)),
+            handler,
+            executor,
+            accepting: RefCell::default(),
+        }
     }
 
     /// Accepts connections on one more address.
@@ -64,9 +62,9 @@ impl<H: Handler> HttpServer<H> {
         or(stop, sweep(shared)).await;
         drop(self.accepting.take());
         shared.stop();
-        within(shared.limits.stop_timeout, or(all_gone(shared), sweep(shared))).await;
-        for link in shared.links.borrow().values() {
-            link.cut();
+        within(shared.limits.stop_timeout, or(all_closed(shared), sweep(shared))).await;
+        for socket in shared.sockets.borrow().values() {
+            socket.abort();
         }
     }
 }
@@ -84,27 +82,27 @@ pub async fn serve<H: Handler>(
     server.run(stop).await;
 }
 
-async fn all_gone(shared: &Shared) {
-    while !shared.links.borrow().is_empty() {
-        shared.all_gone.raised().await;
+async fn all_closed(shared: &ServerState) {
+    while !shared.sockets.borrow().is_empty() {
+        shared.all_closed.notified().await;
     }
 }
 
 async fn accept<H: Handler>(
     listener: Listener,
-    shared: Rc<Shared>,
+    shared: Rc<ServerState>,
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
 ) {
-    let mut told = RateLimit::default();
+    let mut log_limit = RateLimit::default();
     loop {
-        for _ in 0..ACCEPTED_MAX {
+        for _ in 0..ACCEPT_BATCH {
             match listener.socket.accept().await {
                 Ok((socket, from)) => {
                     let from = (from.ip().to_canonical(), listener.needs_tls);
-                    welcome(socket, from, &shared, &handler, &executor);
+                    spawn_connection(socket, from, &shared, &handler, &executor);
                 }
-                Err(error) => recover(&listener, &error, &mut told).await,
+                Err(error) => handle_accept_error(&listener, &error, &mut log_limit).await,
             }
         }
         yield_now().await;
@@ -113,31 +111,34 @@ async fn accept<H: Handler>(
 
 /// Handles an `accept` error. An interrupted call or a client that disconnected early is ignored. After any other error
 /// this pauses: a shortage of system resources lasts a while, so an immediate retry would only waste CPU time.
-async fn recover(listener: &Listener, error: &io::Error, told: &mut RateLimit) {
+async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: &mut RateLimit) {
     if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
-        if let Some(left_out) = told.may(Instant::now()) {
-            log::warn!("accepting on {}: {error}; trying again in {PAUSE:?}{left_out}", listener.address());
+        if let Some(suppressed) = log_limit.try_acquire(Instant::now()) {
+            log::warn!(
+                "accepting on {}: {error}; trying again in {ACCEPT_RETRY_DELAY:?}{suppressed}",
+                listener.address()
+            );
         }
-        Timer::after(PAUSE).await;
+        Timer::after(ACCEPT_RETRY_DELAY).await;
     }
 }
 
 /// Spawns the task that serves an accepted connection, or rejects the client if there are too many connections.
-fn welcome<H: Handler>(
+fn spawn_connection<H: Handler>(
     socket: Async<TcpStream>,
-    (from, needs_tls): (IpAddr, bool),
-    shared: &Rc<Shared>,
+    (peer, needs_tls): (IpAddr, bool),
+    shared: &Rc<ServerState>,
     handler: &Rc<H>,
     executor: &Rc<LocalExecutor<'static>>,
 ) {
-    if shared.links.borrow().len() >= shared.limits.connections_max {
-        shared.warn("connections", format_args!("refused a client at {from}: --max-connections is reached"));
-        return turn_away(&socket);
+    if shared.sockets.borrow().len() >= shared.limits.connections_max {
+        shared.warn("connections", format_args!("refused a client at {peer}: --max-connections is reached"));
+        return reject_busy(&socket);
     }
     // This fails if the client has already disconnected.
     let Ok(to) = socket.get_ref().local_addr() else { return };
-    let ends = Ends { to: to.ip().to_canonical(), from };
-    let connection = Connection::new(shared.clone(), Link::new(socket), ends, needs_tls);
+    let addresses = ConnectionAddresses { local: to.ip().to_canonical(), peer };
+    let connection = Connection::new(shared.clone(), ClientSocket::new(socket), addresses, needs_tls);
     let serving = connection::run(connection, handler.clone());
     #[cfg(feature = "grpc")]
     let serving = {
@@ -153,9 +154,9 @@ fn welcome<H: Handler>(
 }
 
 /// Sends a 503 response, if that is possible without blocking.
-fn turn_away(socket: &Async<TcpStream>) {
+fn reject_busy(socket: &Async<TcpStream>) {
     let mut out = Vec::new();
-    answer::write_error(&mut out, 503, &[], "too many connections");
+    response::write_error(&mut out, 503, &[], "too many connections");
     let _ = (&mut socket.get_ref()).write(&out);
     let _ = socket.get_ref().shutdown(std::net::Shutdown::Write);
 }

@@ -1,52 +1,39 @@
 //! The state that all connections of a server share.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-    fmt,
-    future::poll_fn,
-    rc::Rc,
-    sync::{Arc, atomic::Ordering},
-    task::{Poll, Waker},
-    time::Instant,
-};
+use std::cell::{Cell, RefCell};
+use std::sync::{Arc, atomic::Ordering};
+use std::task::{Poll, Waker};
+use std::{collections::BTreeMap, fmt, future::poll_fn, rc::Rc, time::Instant};
 
 use smol::channel::{Receiver, Sender, unbounded};
-use solder_base::{
-    budget::{Budget, Share},
-    logging::RateLimit,
-    signal::{Signal, within},
-};
+use solder_base::budget::{Budget, BudgetPermit};
+use solder_base::logging::RateLimit;
+use solder_base::signal::{Signal, within};
 
-use super::{
-    BodyError,
-    guard::Guard,
-    limits::{BODY_BYTES_FREE, BODY_PATIENCE, Limits, Options, REST_BYTES_FREE, Traffic},
-    link::{Link, Phase},
-    pool::Pool,
-    tls::Handshakes,
-};
+use super::limits::{BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, Limits, Options, Traffic, UNSENT_BYTES_EXEMPT};
+use super::socket::{ClientSocket, Phase};
+use super::{BodyError, guard::OriginGuard, pool::BufferPool, tls::HandshakeWorker};
 
-pub(super) struct Shared {
+pub(super) struct ServerState {
     pub limits: Limits,
-    pub guard: Guard,
+    pub guard: OriginGuard,
     /// `None`: this server never uses TLS.
-    pub handshakes: Option<Handshakes>,
-    pub pool: Pool,
+    pub handshakes: Option<HandshakeWorker>,
+    pub pool: BufferPool,
     pub traffic: Arc<Traffic>,
     /// All open connections, in the order in which they were accepted.
-    pub links: RefCell<BTreeMap<u64, Rc<Link>>>,
-    next_link: Cell<u64>,
+    pub sockets: RefCell<BTreeMap<u64, Rc<ClientSocket>>>,
+    next_id: Cell<u64>,
     /// Memory for large bodies of requests.
     pub bodies: Rc<Budget>,
     /// Memory for messages of WebSockets.
     messages_bytes: Cell<usize>,
     /// Memory for responses that clients have not read yet.
-    rests_bytes: Cell<usize>,
-    /// Tasks that wait for `rests_bytes` to return to within its limit.
-    for_room: RefCell<Vec<Waker>>,
+    unsent_bytes: Cell<usize>,
+    /// Tasks that wait for `unsent_bytes` to return to within its limit.
+    capacity_waiters: RefCell<Vec<Waker>>,
     #[cfg(feature = "grpc")]
-    pub http2: super::http2::Totals,
+    pub http2: super::http2::Http2Budgets,
     /// One rate limiter per warning topic.
     warnings: RefCell<BTreeMap<&'static str, RateLimit>>,
     /// A channel that is closed when the server stops, which wakes every task that waits on it.
@@ -54,111 +41,117 @@ pub(super) struct Shared {
     /// The sweeper's current sleep time. `u64::MAX` means that it sleeps until it is woken.
     pub sweep_after_ms: Cell<u64>,
     pub sweep_now: Signal,
-    pub all_gone: Signal,
+    pub all_closed: Signal,
 }
 
-impl Shared {
-    pub(super) fn new(options: Options) -> Shared {
-        Shared {
-            handshakes: options.certificate.map(Handshakes::new),
-            guard: Guard::new(&options.host_whitelist, &options.cors),
+impl ServerState {
+    pub(super) fn new(options: Options) -> ServerState {
+        ServerState {
+            handshakes: options.certificate.map(HandshakeWorker::new),
+            guard: OriginGuard::new(&options.host_whitelist, &options.cors),
             bodies: Budget::new(options.limits.bodies_bytes_max),
             #[cfg(feature = "grpc")]
-            http2: super::http2::Totals::new(&options.limits),
+            http2: super::http2::Http2Budgets::new(&options.limits),
             limits: options.limits,
-            pool: Pool::default(),
+            pool: BufferPool::default(),
             traffic: options.traffic,
-            links: RefCell::default(),
-            next_link: Cell::new(0),
+            sockets: RefCell::default(),
+            next_id: Cell::new(0),
             messages_bytes: Cell::new(0),
-            rests_bytes: Cell::new(0),
-            for_room: RefCell::default(),
+            unsent_bytes: Cell::new(0),
+            capacity_waiters: RefCell::default(),
             warnings: RefCell::default(),
             running: unbounded(),
             sweep_after_ms: Cell::new(u64::MAX),
             sweep_now: Signal::new(),
-            all_gone: Signal::new(),
+            all_closed: Signal::new(),
         }
     }
 
     /// Logs a warning that clients can cause at any rate, unless one of this topic was logged recently.
     pub(super) fn warn(&self, topic: &'static str, message: fmt::Arguments<'_>) {
-        if let Some(left_out) = self.warnings.borrow_mut().entry(topic).or_default().may(Instant::now()) {
-            log::warn!("{message}{left_out}");
+        if let Some(suppressed) =
+            self.warnings.borrow_mut().entry(topic).or_default().try_acquire(Instant::now())
+        {
+            log::warn!("{message}{suppressed}");
         }
     }
 
-    pub(super) fn received(&self, bytes: usize) {
+    pub(super) fn count_received(&self, bytes: usize) {
         self.traffic.received.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn sent(&self, bytes: usize) {
+    pub(super) fn count_sent(&self, bytes: usize) {
         self.traffic.sent.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn add(&self, link: &Rc<Link>) -> u64 {
-        let id = self.next_link.get();
-        self.next_link.set(id + 1);
-        self.links.borrow_mut().insert(id, link.clone());
+    pub(super) fn register(&self, socket: &Rc<ClientSocket>) -> u64 {
+        let id = self.next_id.get();
+        self.next_id.set(id + 1);
+        self.sockets.borrow_mut().insert(id, socket.clone());
         id
     }
 
-    pub(super) fn remove(&self, id: u64) {
-        let mut links = self.links.borrow_mut();
-        links.remove(&id);
-        if links.is_empty() {
-            self.all_gone.raise();
+    pub(super) fn unregister(&self, id: u64) {
+        let mut sockets = self.sockets.borrow_mut();
+        sockets.remove(&id);
+        if sockets.is_empty() {
+            self.all_closed.notify();
         }
     }
 
     /// Reserves memory for a body and the values decoded from it, waiting if needed. Returns `None` for a small body.
-    pub(super) async fn share_for_body(&self, bytes: usize) -> Result<Option<Share>, BodyError> {
-        if bytes <= BODY_BYTES_FREE {
+    pub(super) async fn reserve_body(&self, bytes: usize) -> Result<Option<BudgetPermit>, BodyError> {
+        if bytes <= BODY_BYTES_EXEMPT {
             return Ok(None);
         }
-        within(BODY_PATIENCE, self.bodies.share(2 * bytes)).await.map(Some).ok_or(BodyError::Busy)
+        within(BODY_MEMORY_TIMEOUT, self.bodies.acquire(2 * bytes)).await.map(Some).ok_or(BodyError::Busy)
     }
 
     /// Reserves `bytes` more for a WebSocket message that has already reserved `held`. Returns false if that exceeds
     /// the limit while other messages also hold memory.
-    pub(super) fn hold(&self, bytes: usize, held: usize) -> bool {
-        let all = self.messages_bytes.get();
-        let fits = all <= held || all + bytes <= self.limits.bodies_bytes_max;
+    pub(super) fn reserve_message(&self, bytes: usize, held: usize) -> bool {
+        let total = self.messages_bytes.get();
+        let fits = total <= held || total + bytes <= self.limits.bodies_bytes_max;
         if fits {
-            self.messages_bytes.set(all + bytes);
+            self.messages_bytes.set(total + bytes);
         }
         fits
     }
 
-    pub(super) fn release(&self, held: usize) {
-        let all = self.messages_bytes.get();
-        assert!(all >= held, "released {held} bytes of {all}");
-        self.messages_bytes.set(all - held);
+    pub(super) fn release_message(&self, held: usize) {
+        let total = self.messages_bytes.get();
+        assert!(total >= held, "released {held} bytes of {total}");
+        self.messages_bytes.set(total - held);
     }
 
-    /// Counts unsent response data against `answers_bytes_max` until the guard is dropped. Returns `None` if the data
+    /// Counts unsent response data against `unsent_bytes_max` until the guard is dropped. Returns `None` if the data
     /// is small or already covered by a share.
     ///
-    /// While memory is short, the sweeper closes `link` if it stalls. An HTTP/2 stream passes no link, and aborts
+    /// While memory is short, the sweeper closes `socket` if it stalls. An HTTP/2 stream passes no link, and aborts
     /// itself instead.
-    pub(super) fn hold_rest(self: &Rc<Shared>, link: Option<&Rc<Link>>, bytes: usize) -> Option<Rest> {
-        if bytes <= REST_BYTES_FREE || link.is_some_and(|link| link.has_share()) {
+    pub(super) fn track_unsent(
+        self: &Rc<ServerState>,
+        socket: Option<&Rc<ClientSocket>>,
+        bytes: usize,
+    ) -> Option<UnsentGuard> {
+        if bytes <= UNSENT_BYTES_EXEMPT || socket.is_some_and(|socket| socket.has_share()) {
             return None;
         }
-        self.rests_bytes.set(self.rests_bytes.get() + bytes);
-        link.inspect(|link| link.has_rest.set(true));
-        if self.shortage_step_ms() < self.sweep_after_ms.get() {
-            self.sweep_now.raise();
+        self.unsent_bytes.set(self.unsent_bytes.get() + bytes);
+        socket.inspect(|socket| socket.has_unsent.set(true));
+        if self.shortage_interval_ms() < self.sweep_after_ms.get() {
+            self.sweep_now.notify();
         }
-        Some(Rest { shared: self.clone(), link: link.cloned(), bytes })
+        Some(UnsentGuard { shared: self.clone(), socket: socket.cloned(), bytes })
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.rests_bytes.get() <= self.limits.answers_bytes_max
+    pub(super) fn has_capacity(&self) -> bool {
+        self.unsent_bytes.get() <= self.limits.unsent_bytes_max
     }
 
     fn is_exhausted(&self) -> bool {
-        self.rests_bytes.get() / 2 > self.limits.answers_bytes_max
+        self.unsent_bytes.get() / 2 > self.limits.unsent_bytes_max
     }
 
     /// The factor by which the timeout of a stalled reader shrinks while memory is short.
@@ -167,16 +160,16 @@ impl Shared {
     }
 
     /// How often the sweeper looks for stalled readers: never, unless memory is short.
-    pub(super) fn shortage_step_ms(&self) -> u64 {
-        let step_ms = sweep_step_ms(Phase::Write, &self.limits) / u64::from(self.shortage_factor());
-        if self.has_room() { u64::MAX } else { step_ms.max(1) }
+    pub(super) fn shortage_interval_ms(&self) -> u64 {
+        let interval_ms = sweep_interval_ms(Phase::Write, &self.limits) / u64::from(self.shortage_factor());
+        if self.has_capacity() { u64::MAX } else { interval_ms.max(1) }
     }
 
     /// Sets the link's phase, and wakes the sweeper if its next pass would be too late for that phase's timeout.
-    pub(super) fn enter(&self, link: &Link, phase: Phase) {
-        link.enter(phase);
-        if sweep_step_ms(phase, &self.limits) < self.sweep_after_ms.get() {
-            self.sweep_now.raise();
+    pub(super) fn set_phase(&self, socket: &ClientSocket, phase: Phase) {
+        socket.set_phase(phase);
+        if sweep_interval_ms(phase, &self.limits) < self.sweep_after_ms.get() {
+            self.sweep_now.notify();
         }
     }
 
@@ -194,46 +187,46 @@ impl Shared {
     /// Starts the shutdown. Wakes the connections that wait for input, and lets responses in progress finish.
     pub(super) fn stop(&self) {
         self.running.0.close();
-        for link in self.links.borrow().values().filter(|link| link.phase().may_end()) {
-            link.end_input();
+        for socket in self.sockets.borrow().values().filter(|socket| socket.phase().is_interruptible()) {
+            socket.shutdown_read();
         }
     }
 }
 
 /// A guard that accounts for response data that the client has not read yet.
-pub(super) struct Rest {
-    shared: Rc<Shared>,
-    link: Option<Rc<Link>>,
+pub(super) struct UnsentGuard {
+    shared: Rc<ServerState>,
+    socket: Option<Rc<ClientSocket>>,
     bytes: usize,
 }
 
-impl Drop for Rest {
+impl Drop for UnsentGuard {
     fn drop(&mut self) {
-        let Rest { shared, link, bytes } = self;
-        link.iter().for_each(|link| link.has_rest.set(false));
-        shared.rests_bytes.set(shared.rests_bytes.get() - *bytes);
-        if shared.has_room() {
-            shared.for_room.take().into_iter().for_each(Waker::wake);
+        let UnsentGuard { shared, socket, bytes } = self;
+        socket.iter().for_each(|socket| socket.has_unsent.set(false));
+        shared.unsent_bytes.set(shared.unsent_bytes.get() - *bytes);
+        if shared.has_capacity() {
+            shared.capacity_waiters.take().into_iter().for_each(Waker::wake);
         }
     }
 }
 
 /// Back-pressure from responses that clients have not read yet. Wait on it before producing a large response.
 #[derive(Clone)]
-pub struct Room(pub(super) Rc<Shared>);
+pub struct Backpressure(pub(super) Rc<ServerState>);
 
-impl Room {
-    pub fn is_free(&self) -> bool {
-        self.0.has_room()
+impl Backpressure {
+    pub fn has_capacity(&self) -> bool {
+        self.0.has_capacity()
     }
 
     /// Waits until unsent response data is within its limit. Returns immediately unless clients read slowly.
     pub async fn wait(&self) {
         poll_fn(|context| {
-            if self.is_free() {
+            if self.has_capacity() {
                 return Poll::Ready(());
             }
-            self.0.for_room.borrow_mut().push(context.waker().clone());
+            self.0.capacity_waiters.borrow_mut().push(context.waker().clone());
             Poll::Pending
         })
         .await;
@@ -249,7 +242,7 @@ impl Room {
 
 /// The sweep interval that a connection in this phase needs. It is a quarter of the timeout, so a connection is closed
 /// after at most 1.5 times its timeout.
-pub(super) fn sweep_step_ms(phase: Phase, limits: &Limits) -> u64 {
+pub(super) fn sweep_interval_ms(phase: Phase, limits: &Limits) -> u64 {
     let timeout = phase.timeout(limits).map(|timeout| timeout.as_millis() / 4);
     timeout.map_or(u64::MAX, |step| u64::try_from(step).unwrap_or(u64::MAX - 1).max(1))
 }

@@ -9,13 +9,9 @@
 //! at a time, so that the main thread keeps serving connected clients. Waiting for a client does not occupy that
 //! thread. A connection that sends nothing costs no more than a plain one, and has the same timeout.
 
-use std::{
-    cell::OnceCell,
-    io::{self, IoSlice, Read as _, Write as _},
-    net::TcpStream,
-    sync::{Arc, PoisonError, RwLock},
-    thread,
-};
+use std::io::{self, IoSlice, Read as _, Write as _};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::{cell::OnceCell, net::TcpStream, thread};
 
 use async_io::Async;
 use rustix::net::sockopt;
@@ -24,45 +20,45 @@ use smol::channel::{Receiver, Sender, bounded};
 use solder_base::system;
 
 /// The first byte of a TLS handshake. No HTTP method begins with it.
-pub(super) const HANDSHAKE: u8 = 0x16;
+pub(super) const HANDSHAKE_BYTE: u8 = 0x16;
 
 /// The encrypted bytes that a session buffers when the socket is full: one TLS record.
 pub(super) const SEND_BUFFER_BYTES: usize = 16 << 10;
 
 /// The capacity of the handshake thread's queue. A handshake is queued only after its client has sent a message. When
 /// the queue is full, further handshakes wait in their connections' tasks.
-const WAITING_MAX: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 const STACK_BYTES: usize = 512 << 10;
 
 /// The configuration for new connections, which another thread may replace. `None`: TLS is off.
-pub type Certificate = Arc<RwLock<Option<Arc<ServerConfig>>>>;
+pub type CertificateSlot = Arc<RwLock<Option<Arc<ServerConfig>>>>;
 
 /// A job for the handshake thread: the session to advance, and the channel for the result.
-type Step = (Box<ServerConnection>, Sender<Done>);
+type HandshakeJob = (Box<ServerConnection>, Sender<HandshakeResult>);
 
-type Done = (Box<ServerConnection>, Result<(), Error>);
+type HandshakeResult = (Box<ServerConnection>, Result<(), Error>);
 
 /// Runs the CPU-heavy steps of TLS handshakes on a dedicated thread.
-pub(super) struct Handshakes {
-    certificate: Certificate,
+pub(super) struct HandshakeWorker {
+    certificate: CertificateSlot,
     /// The thread's job queue. The first handshake starts the thread.
-    steps: OnceCell<Sender<Step>>,
+    jobs: OnceCell<Sender<HandshakeJob>>,
 }
 
-impl Handshakes {
-    pub(super) fn new(certificate: Certificate) -> Handshakes {
-        Handshakes { certificate, steps: OnceCell::new() }
+impl HandshakeWorker {
+    pub(super) fn new(certificate: CertificateSlot) -> HandshakeWorker {
+        HandshakeWorker { certificate, jobs: OnceCell::new() }
     }
 
-    fn thread(&self) -> io::Result<&Sender<Step>> {
-        if let Some(steps) = self.steps.get() {
-            return Ok(steps);
+    fn job_queue(&self) -> io::Result<&Sender<HandshakeJob>> {
+        if let Some(jobs) = self.jobs.get() {
+            return Ok(jobs);
         }
-        let (steps, asked) = bounded(WAITING_MAX);
+        let (jobs, queue) = bounded(QUEUE_CAPACITY);
         let builder = thread::Builder::new().name("handshakes".into()).stack_size(STACK_BYTES);
-        builder.spawn(move || compute(&asked))?;
-        Ok(self.steps.get_or_init(|| steps))
+        builder.spawn(move || run_worker(&queue))?;
+        Ok(self.jobs.get_or_init(|| jobs))
     }
 
     pub(super) fn config(&self) -> Option<Arc<ServerConfig>> {
@@ -70,26 +66,26 @@ impl Handshakes {
     }
 
     /// Processes the client's handshake messages on the handshake thread.
-    async fn step(&self, session: Box<ServerConnection>) -> io::Result<Done> {
-        let (done, answer) = bounded(1);
-        let ended = || io::Error::other("the thread for handshakes has ended");
-        self.thread()?.send((session, done)).await.map_err(|_| ended())?;
-        answer.recv().await.map_err(|_| ended())
+    async fn step(&self, session: Box<ServerConnection>) -> io::Result<HandshakeResult> {
+        let (reply, result) = bounded(1);
+        let exited = || io::Error::other("the thread for handshakes has ended");
+        self.job_queue()?.send((session, reply)).await.map_err(|_| exited())?;
+        result.recv().await.map_err(|_| exited())
     }
 }
 
 /// The handshake thread. It runs at low priority so that connected clients come first, and exits with the server.
-fn compute(asked: &Receiver<Step>) {
+fn run_worker(queue: &Receiver<HandshakeJob>) {
     system::lower_priority();
-    while let Ok((mut session, done)) = asked.recv_blocking() {
+    while let Ok((mut session, reply)) = queue.recv_blocking() {
         let result = session.process_new_packets().map(drop);
         // The connection may have closed in the meantime.
-        let _ = done.try_send((session, result));
+        let _ = reply.try_send((session, result));
     }
 }
 
 /// Explains a failed handshake that an administrator can fix.
-pub(super) fn rejection(error: &io::Error) -> Option<String> {
+pub(super) fn describe_failure(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref()? {
         // rustls exposes this cause only through `Debug`.
         Error::InvalidCertificate(cause) if format!("{cause:?}").contains("UnsupportedCertVersion") => {
@@ -106,12 +102,15 @@ pub(super) fn rejection(error: &io::Error) -> Option<String> {
 }
 
 /// A session after its handshake.
-pub(super) struct Session(Box<ServerConnection>);
+pub(super) struct TlsSession(Box<ServerConnection>);
 
-impl Session {
+impl TlsSession {
     /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on this thread.
-    pub(super) async fn accept(socket: &Async<TcpStream>, by: &Handshakes) -> io::Result<Session> {
-        let config = by.config().ok_or_else(|| io::Error::other("TLS is off"))?;
+    pub(super) async fn accept(
+        socket: &Async<TcpStream>,
+        worker: &HandshakeWorker,
+    ) -> io::Result<TlsSession> {
+        let config = worker.config().ok_or_else(|| io::Error::other("TLS is off"))?;
         let mut session = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
         session.set_buffer_limit(Some(SEND_BUFFER_BYTES));
         loop {
@@ -124,13 +123,13 @@ impl Session {
                 if let Err(error) = sockopt::set_tcp_quickack(socket, true) {
                     log::debug!("the first request may come 40 ms later: {error}");
                 }
-                return Ok(Session(session));
+                return Ok(TlsSession(session));
             }
             if socket.read_with(|mut socket| session.read_tls(&mut socket)).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let result;
-            (session, result) = by.step(session).await?;
+            (session, result) = worker.step(session).await?;
             if let Err(error) = result {
                 // The alert tells the client why, if the socket accepts it.
                 let _ = session.write_tls(&mut socket.get_ref());
@@ -145,7 +144,7 @@ impl Session {
     }
 
     /// Returns true if decrypted bytes are already buffered, so there is no need to wait for the socket.
-    pub(super) fn has_plain(&mut self) -> bool {
+    pub(super) fn has_plaintext(&mut self) -> bool {
         self.0.process_new_packets().is_ok_and(|state| state.plaintext_bytes_to_read() > 0)
     }
 
@@ -187,7 +186,7 @@ impl Session {
     }
 
     /// Sends close_notify.
-    pub(super) fn end(&mut self, socket: &TcpStream) {
+    pub(super) fn close(&mut self, socket: &TcpStream) {
         self.0.send_close_notify();
         // If the socket is full, the client sees only the TCP shutdown.
         let _ = self.flush(socket);

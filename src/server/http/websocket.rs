@@ -1,36 +1,23 @@
 //! WebSocket (RFC 6455). This module does the handshake, and tungstenite handles the frames.
 
-use std::{
-    future::poll_fn,
-    io::{self, IoSlice},
-    pin::{Pin, pin},
-    task::{Context, Poll, ready},
-};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 
-use async_tungstenite::{
-    WebSocketStream,
-    tungstenite::{
-        Error, Message,
-        handshake::derive_accept_key,
-        protocol::{
-            CloseFrame, Role, WebSocketConfig,
-            frame::{
-                Frame,
-                coding::{CloseCode, Data, OpCode},
-            },
-        },
-    },
-};
+use async_tungstenite::WebSocketStream;
+use async_tungstenite::tungstenite::protocol::frame::Frame;
+use async_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use async_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use async_tungstenite::tungstenite::{Error, Message, handshake::derive_accept_key};
 use futures_lite::{AsyncRead, AsyncWrite, Stream};
-use solder_base::budget::Share;
+use solder_base::budget::BudgetPermit;
 
-use super::{
-    Closed, Exchange, Head, Requester,
-    connection::Connection,
-    head::{Framing, has_token},
-    link::Phase,
-    shared::Room,
-};
+use super::connection::Connection;
+use super::head::{Framing, has_token};
+use super::shared::Backpressure;
+use super::socket::Phase;
+use super::{Closed, Exchange, Requester, ResponseHead};
 
 /// Allocated as long as the socket is open, so it is small.
 const READ_BUFFER_BYTES: usize = 1024;
@@ -43,7 +30,7 @@ const BEARER: &str = "Bearer";
 
 /// An open WebSocket. Pings are answered by tungstenite.
 pub struct WebSocket<'a> {
-    stream: Box<WebSocketStream<Wire<'a>>>,
+    stream: Box<WebSocketStream<WebSocketIo<'a>>>,
 }
 
 impl Exchange<'_> {
@@ -59,12 +46,12 @@ impl Exchange<'_> {
                 let (upgrade, accept) = (("Upgrade", "websocket"), ("Sec-WebSocket-Accept", &*key));
                 let headers = [upgrade, accept, ("Sec-WebSocket-Protocol", BEARER)];
                 // A browser closes the connection unless the server selects one of the subprotocols it offered.
-                let offers_bearer = self.requester().socket_token().is_some();
-                self.switch(if offers_bearer { &headers } else { &headers[..2] }).await?;
+                let offers_bearer = self.requester().websocket_token().is_some();
+                self.switch_protocol(if offers_bearer { &headers } else { &headers[..2] }).await?;
             }
             Err((status, text)) => {
                 let headers = &[("Sec-WebSocket-Version", "13")];
-                let head = Head { status, content_type: "text/plain; charset=utf-8", headers };
+                let head = ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
                 self.reply_and_close(head, text).await?;
                 return Err(Closed);
             }
@@ -74,9 +61,10 @@ impl Exchange<'_> {
             .write_buffer_size(0)
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
-        let ahead = self.connection.take_input();
-        let wire = Wire { connection: self.connection, waiting: Phase::Waiting, come: 0 };
-        let stream = WebSocketStream::from_partially_read(wire, ahead, Role::Server, Some(config)).await;
+        let buffered = self.connection.take_input();
+        let transport = WebSocketIo { connection: self.connection, idle_phase: Phase::Waiting, received: 0 };
+        let stream =
+            WebSocketStream::from_partially_read(transport, buffered, Role::Server, Some(config)).await;
         Ok(WebSocket { stream: Box::new(stream) })
     }
 
@@ -104,7 +92,7 @@ impl<'a> Requester<'a> {
     }
 
     /// Returns the token from `Sec-WebSocket-Protocol: Bearer, TOKEN`. Browser scripts cannot set other headers.
-    pub fn socket_token(&self) -> Option<&'a [u8]> {
+    pub fn websocket_token(&self) -> Option<&'a [u8]> {
         let list = self.header("sec-websocket-protocol").filter(|_| self.wants_websocket())?;
         let (scheme, token) = list.split_at_checked(list.iter().position(|&byte| byte == b',')?)?;
         (scheme.trim_ascii() == BEARER.as_bytes()).then(|| token[1..].trim_ascii())
@@ -135,21 +123,26 @@ impl WebSocket<'_> {
 
     pub async fn send(&mut self, text: &str) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
-        let _rest = connection.shared.hold_rest(Some(&connection.link), text.len());
+        let _unsent = connection.shared.track_unsent(Some(&connection.socket), text.len());
         self.stream.send(Message::text(text)).await.map_err(|_| Closed)
     }
 
     /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before its last one.
-    pub async fn send_part(&mut self, text: Vec<u8>, is_first: bool, is_last: bool) -> Result<(), Closed> {
+    pub async fn send_fragment(
+        &mut self,
+        text: Vec<u8>,
+        is_first: bool,
+        is_last: bool,
+    ) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
-        let _rest = connection.shared.hold_rest(Some(&connection.link), text.len());
+        let _unsent = connection.shared.track_unsent(Some(&connection.socket), text.len());
         let kind = OpCode::Data(if is_first { Data::Text } else { Data::Continue });
         self.stream.send(Message::Frame(Frame::message(text, kind, is_last))).await.map_err(|_| Closed)
     }
 
-    /// See [`Exchange::keep`].
-    pub(crate) fn keep(&self, share: Option<Share>) {
-        self.stream.get_ref().connection.link.keep(share);
+    /// See [`Exchange::hold_memory`].
+    pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
+        self.stream.get_ref().connection.socket.hold_memory(share);
     }
 
     /// Returns true if the server is shutting down and only finishes requests that are in flight.
@@ -158,8 +151,8 @@ impl WebSocket<'_> {
     }
 
     /// Returns the back-pressure handle. Wait on it before producing a large message.
-    pub fn room(&self) -> Room {
-        Room(self.stream.get_ref().connection.shared.clone())
+    pub fn backpressure(&self) -> Backpressure {
+        Backpressure(self.stream.get_ref().connection.shared.clone())
     }
 
     /// Closes the socket, and waits a moment for the client to do the same.
@@ -167,7 +160,7 @@ impl WebSocket<'_> {
         let code = if self.is_stopping() { CloseCode::Away } else { CloseCode::Normal };
         let frame = CloseFrame { code, reason: Default::default() };
         let sent = self.stream.close(Some(frame)).await;
-        self.stream.get_mut().last_words();
+        self.stream.get_mut().start_linger();
         // If the client has closed first, there is nothing to wait for.
         if sent.is_ok() {
             while let Ok(Some(_)) = self.receive().await {}
@@ -177,39 +170,39 @@ impl WebSocket<'_> {
 }
 
 /// Adapts a `Connection` to the I/O traits that tungstenite needs.
-struct Wire<'a> {
+struct WebSocketIo<'a> {
     connection: &'a mut Connection,
     /// The phase in which to wait while there is nothing to read.
-    waiting: Phase,
+    idle_phase: Phase,
     /// The bytes received since the last message.
-    come: usize,
+    received: usize,
 }
 
-impl Wire<'_> {
+impl WebSocketIo<'_> {
     fn is_stopping(&self) -> bool {
         self.connection.shared.is_stopping()
     }
 
     /// A complete message has arrived, and its bytes now belong to the handler.
     fn begin_message(&mut self) {
-        self.come = 0;
+        self.received = 0;
         self.connection.release_body();
-        self.connection.enter(self.waiting);
+        self.connection.set_phase(self.idle_phase);
     }
 
     /// The close frame has been sent. From now on, the client has only the linger timeout to respond.
-    fn last_words(&mut self) {
-        self.waiting = Phase::Linger;
-        self.connection.enter(Phase::Linger);
+    fn start_linger(&mut self) {
+        self.idle_phase = Phase::Linger;
+        self.connection.set_phase(Phase::Linger);
     }
 
     /// The phase to wait in. A partly received message has the same timeout as a request body.
     fn phase(&self) -> Phase {
-        if self.come > 0 && self.waiting == Phase::Waiting { Phase::Body } else { self.waiting }
+        if self.received > 0 && self.idle_phase == Phase::Waiting { Phase::Body } else { self.idle_phase }
     }
 }
 
-impl AsyncRead for Wire<'_> {
+impl AsyncRead for WebSocketIo<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -219,16 +212,16 @@ impl AsyncRead for Wire<'_> {
             if self.is_stopping() {
                 return Poll::Pending;
             }
-            match self.connection.link.try_read_slice(buffer) {
+            match self.connection.socket.try_read_slice(buffer) {
                 Ok(bytes) => {
-                    self.come += bytes;
-                    self.connection.shared.received(bytes);
-                    self.connection.hold(bytes).map_err(io::Error::other)?;
+                    self.received += bytes;
+                    self.connection.shared.count_received(bytes);
+                    self.connection.reserve_message(bytes).map_err(io::Error::other)?;
                     return Poll::Ready(Ok(bytes));
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.connection.enter(self.phase());
-                    ready!(self.connection.link.poll_readable(cx))?;
+                    self.connection.set_phase(self.phase());
+                    ready!(self.connection.socket.poll_readable(cx))?;
                 }
                 Err(error) => return Poll::Ready(Err(error)),
             }
@@ -236,17 +229,17 @@ impl AsyncRead for Wire<'_> {
     }
 }
 
-impl AsyncWrite for Wire<'_> {
+impl AsyncWrite for WebSocketIo<'_> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         loop {
-            match self.connection.link.try_write(&[IoSlice::new(bytes)]) {
+            match self.connection.socket.try_write(&[IoSlice::new(bytes)]) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.connection.enter(Phase::Write);
-                    ready!(self.connection.link.poll_writable(cx))?;
+                    self.connection.set_phase(Phase::Write);
+                    ready!(self.connection.socket.poll_writable(cx))?;
                 }
                 written => {
-                    self.connection.shared.sent(*written.as_ref().unwrap_or(&0));
-                    self.connection.enter(self.phase());
+                    self.connection.shared.count_sent(*written.as_ref().unwrap_or(&0));
+                    self.connection.set_phase(self.phase());
                     return Poll::Ready(written);
                 }
             }
@@ -255,21 +248,21 @@ impl AsyncWrite for Wire<'_> {
 
     /// With TLS, the end of a message stays in the session if the socket was full.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Err(error) = self.connection.link.try_flush() {
+        while let Err(error) = self.connection.socket.try_flush() {
             if error.kind() != io::ErrorKind::WouldBlock {
                 return Poll::Ready(Err(error));
             }
-            self.connection.enter(Phase::Write);
-            ready!(self.connection.link.poll_writable(cx))?;
+            self.connection.set_phase(Phase::Write);
+            ready!(self.connection.socket.poll_writable(cx))?;
         }
-        if self.connection.link.phase() == Phase::Write {
-            self.connection.enter(self.phase());
+        if self.connection.socket.phase() == Phase::Write {
+            self.connection.set_phase(self.phase());
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.connection.link.end_output();
+        self.connection.socket.shutdown_write();
         Poll::Ready(Ok(()))
     }
 }

@@ -1,6 +1,6 @@
 //! Reports listen addresses that this board does not have yet. Wi-Fi, for example, may connect minutes after startup.
 //!
-//! `system::listen_early` binds such addresses at startup, so they work as soon as they appear.
+//! `system::listen_freebind` binds such addresses at startup, so they work as soon as they appear.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -10,9 +10,9 @@ use solder_client::rpc::{Condition, conditions::ADDRESS_MISSING};
 use solder_node::member::Member;
 
 /// The polling interval. Each poll costs one system call per address.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) fn explain(missing: &[SocketAddr]) -> Condition {
+pub(super) fn warning(missing: &[SocketAddr]) -> Condition {
     let all: Vec<String> = missing.iter().map(ToString::to_string).collect();
     let details = format!("not served yet: {}: this board has no such address now", all.join(", "));
     ADDRESS_MISSING.with(details, "see `ip address`; it is served there as soon as it has")
@@ -21,13 +21,14 @@ pub(super) fn explain(missing: &[SocketAddr]) -> Condition {
 /// Reports the missing addresses as a condition, and logs each one when it appears. Returns when none is missing.
 pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
     while !missing.is_empty() {
-        member.health().report(explain(&missing));
-        Timer::after(LOOK_EVERY).await;
-        let (here, still): (Vec<_>, Vec<_>) =
+        member.health().report(warning(&missing));
+        Timer::after(POLL_INTERVAL).await;
+        let (appeared, remaining): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|address| is_own_address(address.ip()));
-        here.iter()
+        appeared
+            .iter()
             .for_each(|address| log::info!("this board has the address of {address} now, and serves there"));
-        missing = still;
+        missing = remaining;
     }
     member.health().clear(ADDRESS_MISSING);
 }

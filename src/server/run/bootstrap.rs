@@ -10,76 +10,78 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use solder_base::signal::join_all;
-use solder_node::{
-    member::{self, Options, Start},
-    peer::{Asker, MemberList, PeerUrl, Tls},
-};
+use solder_node::member::{self, Bootstrap, Options};
+use solder_node::peer::{MemberList, MemberListClient, PeerUrl, Tls};
 
-use super::{held::Trouble, waiting::Waiting};
+use super::{needs_operator::ServeError, waiting::WaitingServer};
 use crate::config::Settings;
 
 /// The timeout per request. A TLS handshake takes a small board half a second, and the peer may still be starting.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time between two rounds.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// How long to retry while no member responds. After a power cut, boards come back at different times.
-const PATIENCE: Duration = Duration::from_secs(180);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How long to retry after a rejection. The member may not have learned yet that this board was added.
-const UNFIT_PATIENCE: Duration = Duration::from_secs(3);
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often to log that this board is still waiting.
-const TELL_EVERY: Duration = Duration::from_secs(30);
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Determines how the member starts, and blocks while it asks other boards. A board with data keeps `options.start`.
 /// An error is one line that includes the fix.
-pub(super) fn start(settings: &Settings, options: &Options, waiting: &Waiting<'_>) -> Result<Start, Trouble> {
+pub(super) fn start_mode(
+    settings: &Settings,
+    options: &Options,
+    waiting: &WaitingServer<'_>,
+) -> Result<Bootstrap, ServeError> {
     if member::has_data(&settings.data_dir) {
         return Ok(options.start.clone());
     }
-    let others = others(settings)?;
+    let others = other_boards(settings)?;
     if others.is_empty() && settings.joins_existing {
-        let why = "cannot fetch cluster info from peer urls: --initial-cluster names no other member: give it as `solder member \
+        let reason = "cannot fetch cluster info from peer urls: --initial-cluster names no other member: give it as `solder member \
                    add` has printed it";
-        return Err(why.to_owned().into());
+        return Err(reason.to_owned().into());
     }
     if !others.is_empty() {
-        let asker = Asker::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
-        let asking = Asking { asker, others };
+        let client = MemberListClient::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
+        let poller = PeerPoller { client, other_boards: others };
         if settings.joins_existing {
-            return waiting.during(asking.join(settings, options, waiting));
+            return waiting.serve_during(poller.join(settings, options, waiting));
         }
-        async_io::block_on(asking.found(options))?;
+        async_io::block_on(poller.check_may_found(options))?;
     }
     Ok(options.start.clone())
 }
 
 /// Returns the peer URLs of each other board in --initial-cluster.
-fn others(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
-    let others = settings.initial_cluster.iter().filter(|(name, _)| **name != settings.name);
-    others.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
+fn other_boards(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
+    let other_boards = settings.initial_cluster.iter().filter(|(name, _)| **name != settings.name);
+    other_boards.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
 }
 
 /// Requests the member list from the other boards in --initial-cluster.
-struct Asking {
-    asker: Asker,
-    others: Vec<Vec<PeerUrl>>,
+struct PeerPoller {
+    client: MemberListClient,
+    other_boards: Vec<Vec<PeerUrl>>,
 }
 
-impl Asking {
+impl PeerPoller {
     /// Asks all other boards concurrently. Returns a member list or an error for each.
-    async fn round(&self) -> Vec<Result<MemberList, String>> {
-        join_all(self.others.iter().map(|urls| self.asker.ask(urls, ANSWER_MAX))).await
+    async fn poll_all(&self) -> Vec<Result<MemberList, String>> {
+        join_all(self.other_boards.iter().map(|urls| self.client.fetch(urls, REQUEST_TIMEOUT))).await
     }
 
     /// Fails if a response shows that this board must not found the cluster.
-    async fn found(self, options: &Options) -> Result<(), Trouble> {
-        for answer in self.round().await {
-            match answer {
-                Ok(told) => member::check_founding(options, &told).map_err(Trouble::unknown)?,
-                Err(trouble) => log::debug!("no other member answered before the first start: {trouble}"),
+    async fn check_may_found(self, options: &Options) -> Result<(), ServeError> {
+        for response in self.poll_all().await {
+            match response {
+                Ok(list) => member::check_founding(options, &list).map_err(ServeError::unknown_member)?,
+                Err(error) => log::debug!("no other member answered before the first start: {error}"),
             }
         }
         Ok(())
@@ -90,37 +92,38 @@ impl Asking {
         self,
         settings: &Settings,
         options: &Options,
-        waiting: &Waiting<'_>,
-    ) -> Result<Start, Trouble> {
-        let begun = Instant::now();
-        let (mut unfit_since, mut told_at) = (None, None::<Instant>);
+        waiting: &WaitingServer<'_>,
+    ) -> Result<Bootstrap, ServeError> {
+        let started_at = Instant::now();
+        let (mut rejected_at, mut logged_at) = (None, None::<Instant>);
         loop {
-            let mut troubles = Vec::new();
-            let mut unfit = None;
-            for answer in self.round().await {
-                match answer.map(|told| member::join(options, &settings.initial_cluster, &told)) {
-                    Ok(Ok(Some(start))) => return Ok(start),
+            let mut errors = Vec::new();
+            let mut rejection = None;
+            for response in self.poll_all().await {
+                match response.map(|list| member::find_own_member(options, &settings.initial_cluster, &list))
+                {
+                    Ok(Ok(Some(start_mode))) => return Ok(start_mode),
                     Ok(Ok(None)) => {
-                        troubles.push("a member has not received the list of members itself".to_owned())
+                        errors.push("a member has not received the list of members itself".to_owned())
                     }
-                    Ok(Err(why)) => unfit = Some(why),
-                    Err(trouble) => troubles.push(trouble),
+                    Ok(Err(reason)) => rejection = Some(reason),
+                    Err(error) => errors.push(error),
                 }
             }
-            let troubles = troubles.join("; ");
-            waiting.say(&troubles);
-            if let Some(why) = unfit {
-                if unfit_since.get_or_insert_with(Instant::now).elapsed() >= UNFIT_PATIENCE {
-                    return Err(Trouble::unknown(why));
+            let errors = errors.join("; ");
+            waiting.set_reason(&errors);
+            if let Some(reason) = rejection {
+                if rejected_at.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
+                    return Err(ServeError::unknown_member(reason));
                 }
-            } else if begun.elapsed() >= PATIENCE {
+            } else if started_at.elapsed() >= JOIN_TIMEOUT {
                 let advice = "is one of the members running, and are their URLs in --initial-cluster right?";
-                return Err(format!("cannot fetch cluster info from peer urls: {troubles}: {advice}").into());
-            } else if told_at.is_none_or(|at| at.elapsed() >= TELL_EVERY) {
-                told_at = Some(Instant::now());
-                log::warn!("waiting for a member of the cluster to send the list of members: {troubles}");
+                return Err(format!("cannot fetch cluster info from peer urls: {errors}: {advice}").into());
+            } else if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                logged_at = Some(Instant::now());
+                log::warn!("waiting for a member of the cluster to send the list of members: {errors}");
             }
-            Timer::after(PAUSE).await;
+            Timer::after(RETRY_DELAY).await;
         }
     }
 }

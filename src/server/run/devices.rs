@@ -5,11 +5,9 @@
 use std::net::TcpListener;
 
 use smol::Task;
-use solder_edge::{
-    devices::{self, Handle, Past, View},
-    mqtt,
-    pigpio::{self, Elsewhere, Pins},
-};
+use solder_edge::devices::{self, AgentHandle, HistoryRecorder, View};
+use solder_edge::mqtt;
+use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
@@ -18,7 +16,7 @@ use crate::{api::Api, config::Settings};
 /// Returns true if the settings name a device or allow all lines. A board that only lists its GPIO lines has no
 /// commands or wires to lose, so it does not count.
 pub(super) fn has_devices(settings: &Settings) -> bool {
-    settings.devices.as_ref().is_some_and(|local| local.is_all || !local.devices.is_empty())
+    settings.devices.as_ref().is_some_and(|local| local.allows_free_lines || !local.devices.is_empty())
 }
 
 /// The sockets and tasks that serve devices. Dropping this cancels the tasks.
@@ -26,7 +24,7 @@ pub(super) struct DeviceTasks {
     /// The pigpio sockets, in the order of the settings, until `start` hands them to their tasks.
     pigpio: Vec<TcpListener>,
     /// The agent of this board's devices, if it has any.
-    agent: Option<Handle>,
+    agent: Option<AgentHandle>,
     tasks: Vec<Task<()>>,
 }
 
@@ -47,26 +45,26 @@ impl DeviceTasks {
     ) -> Api {
         let (cluster, tasks) = (Cluster::new(member), &mut self.tasks);
         self.agent = settings.devices.clone().map(|devices| {
-            let (handle, requests) = Handle::new(devices.report_bytes_a_day);
+            let (handle, requests) = AgentHandle::new(devices.report_bytes_per_day);
             let serving = devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
             tasks.push(executor.spawn(serving));
             handle
         });
-        let history = Past::new(&settings.data_dir);
+        let history = HistoryRecorder::new(&settings.data_dir);
         match &self.agent {
-            Some(handle) => tasks.push(executor.spawn(history.clone().keep(handle.clone()))),
-            None => tasks.push(executor.spawn(devices::retire(cluster.clone()))),
+            Some(handle) => tasks.push(executor.spawn(history.clone().run(handle.clone()))),
+            None => tasks.push(executor.spawn(devices::delete_published_keys(cluster.clone()))),
         }
         let view = View::new(cluster.clone(), self.agent.clone(), history);
         tasks.push(executor.spawn(view.clone().run()));
         for (listener, (_, board)) in self.pigpio.drain(..).zip(&settings.pigpio.listen) {
             let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent) {
                 (Some(board), _) => {
-                    let remote = Elsewhere::new(cluster.clone(), board);
+                    let remote = RemoteBoard::new(cluster.clone(), board);
                     tasks.push(executor.spawn(remote.clone().follow()));
-                    Pins::There(remote)
+                    PinBackend::Remote(remote)
                 }
-                (None, Some(handle)) => Pins::Here(handle.clone()),
+                (None, Some(handle)) => PinBackend::Local(handle.clone()),
                 (None, None) => continue,
             };
             let serving = pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone());

@@ -3,164 +3,163 @@
 //! The listeners of `--listen-client-urls` accept both HTTP and HTTPS. While any access token exists, a board that
 //! listens only on loopback also opens its other addresses, for HTTPS only.
 
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, SocketAddr},
-    rc::Rc,
-    sync::{Arc, PoisonError},
-    time::{Duration, SystemTime},
-};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, SystemTime};
+use std::{collections::BTreeMap, rc::Rc};
 
 use async_io::Timer;
 use futures_lite::future::or;
 use rustls::ServerConfig;
-use solder_base::{
-    signal::within,
-    tls::{self, Clock, Ends, Listening, Policy, Watched},
-};
+use solder_base::signal::within;
+use solder_base::tls::{self, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings};
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
 use solder_node::member::{Member, addresses};
 
 use super::until_ready;
-use crate::{
-    api::Api,
-    config::{ClientTls, Settings},
-    http::{Certificate, HttpServer, Listener},
-};
+use crate::api::Api;
+use crate::config::{ClientTls, Settings};
+use crate::http::{CertificateSlot, HttpServer, Listener};
 
 /// How often to check this board's addresses, because a router may assign a new one.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long HTTPS stays open after the last access token has ended, so that its client learns why it is rejected.
-const UNUSED_AFTER: Duration = Duration::from_secs(600);
+const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(600);
 
 /// How often to check the files of `--cert-file` for changes.
-const READ_EVERY: Duration = Duration::from_secs(60);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The certificate that an administrator provides.
-pub(super) struct Provided(Watched<Arc<ServerConfig>>);
+pub(super) struct ProvidedCert(Reloadable<Arc<ServerConfig>>);
 
-impl Provided {
+impl ProvidedCert {
     /// Loads the certificate files. An error is one line that names the file and the problem.
-    pub(super) fn read(files: &ClientTls, policy: Policy) -> Result<Provided, String> {
+    pub(super) fn load(files: &ClientTls, policy: ClientPolicy) -> Result<ProvidedCert, String> {
         let files = files.clone();
         let paths = [Some(&files.cert), Some(&files.key), files.trusted_ca.as_ref()];
         let paths = paths.into_iter().flatten().cloned().collect();
         let clock = Clock(SystemTime::now);
-        Watched::load("certificates for clients", paths, clock, move || load(&files, policy, clock))
-            .map(Provided)
+        Reloadable::load("certificates for clients", paths, clock, move || load_config(&files, policy, clock))
+            .map(ProvidedCert)
     }
 
     /// Installs the certificate, and reloads it whenever its files change.
-    async fn keep<T>(mut self, certificate: Certificate) -> T {
+    async fn keep_installed<T>(mut self, slot: CertificateSlot) -> T {
         loop {
-            set(&certificate, Some(self.0.current()));
+            install(&slot, Some(self.0.current()));
             self = smol::unblock(move || {
                 self.0.current();
-                self.0.warn_of_the_end();
+                self.0.warn_about_expiry();
                 self
             })
             .await;
-            Timer::after(READ_EVERY).await;
+            Timer::after(RELOAD_INTERVAL).await;
         }
     }
 }
 
-fn load(files: &ClientTls, policy: Policy, clock: Clock) -> Result<(Arc<ServerConfig>, Ends), String> {
-    let chain = tls::certificates(&files.cert)?;
-    let ends = tls::ends(&files.cert, &chain).min();
+fn load_config(
+    files: &ClientTls,
+    policy: ClientPolicy,
+    clock: Clock,
+) -> Result<(Arc<ServerConfig>, Expiry), String> {
+    let chain = tls::read_certificates(&files.cert)?;
+    let expiry = tls::expiries(&files.cert, &chain).min();
     let client_authorities =
-        files.trusted_ca.as_deref().map(tls::certificates).transpose()?.unwrap_or_default();
-    let listening = Listening { chain, key: tls::key(&files.key)?, client_authorities, policy };
+        files.trusted_ca.as_deref().map(tls::read_certificates).transpose()?.unwrap_or_default();
+    let listening =
+        ServerTlsSettings { chain, key: tls::read_private_key(&files.key)?, client_authorities, policy };
     let config = listening.config(clock).map_err(|error| {
         format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
     })?;
-    Ok((config, ends))
+    Ok((config, expiry))
 }
 
 /// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the CA's if it is included.
-pub(super) fn pin(files: &ClientTls) -> Result<[u8; 32], String> {
-    let chain = tls::certificates(&files.cert)?;
+pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], String> {
+    let chain = tls::read_certificates(&files.cert)?;
     Ok(tls::sha256(chain.last().expect("a file has at least one")))
 }
 
-fn set(certificate: &Certificate, config: Option<Arc<ServerConfig>>) {
-    *certificate.write().unwrap_or_else(PoisonError::into_inner) = config;
+fn install(slot: &CertificateSlot, config: Option<Arc<ServerConfig>>) {
+    *slot.write().unwrap_or_else(PoisonError::into_inner) = config;
 }
 
 /// Maintains the certificate and the HTTPS listeners for as long as the member runs.
 pub(super) async fn serve<T>(
     member: Member,
     server: Rc<HttpServer<Api>>,
-    certificate: Certificate,
-    provided: Option<Provided>,
+    slot: CertificateSlot,
+    provided: Option<ProvidedCert>,
     settings: Settings,
 ) -> T {
     until_ready(&member).await;
-    let listening = open_addresses(&member, &server, &settings);
+    let listening = manage_listeners(&member, &server, &settings);
     match provided {
-        Some(provided) => or(provided.keep(certificate), listening).await,
-        None => or(certify(&member, &certificate, !settings.https_only.is_empty()), listening).await,
+        Some(provided) => or(provided.keep_installed(slot), listening).await,
+        None => or(keep_cluster_cert(&member, &slot, !settings.https_only.is_empty()), listening).await,
     }
 }
 
 /// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if `always` is set.
-async fn certify<T>(member: &Member, certificate: &Certificate, always: bool) -> T {
+async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: bool) -> T {
     loop {
         if !always {
-            member.auth().until_accessible(true).await;
+            member.auth().wait_client_tokens(true).await;
         }
         let unused = async { if always { std::future::pending().await } else { until_unused(member).await } };
-        or(member.certificates().keep_listener_certificate(|config| set(certificate, Some(config))), unused).await;
-        set(certificate, None);
+        or(member.certificates().maintain_https_certificate(|config| install(slot, Some(config))), unused)
+            .await;
+        install(slot, None);
     }
 }
 
 /// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
-async fn open_addresses<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
+async fn manage_listeners<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
     let mut opened: BTreeMap<IpAddr, SocketAddr> = BTreeMap::new();
     loop {
-        member.auth().until_accessible(true).await;
-        let keep = async {
+        member.auth().wait_client_tokens(true).await;
+        let poll = async {
             loop {
-                open_new(member, server, settings, &mut opened);
-                Timer::after(LOOK_EVERY).await;
+                sync_listeners(member, server, settings, &mut opened);
+                Timer::after(ADDRESS_POLL_INTERVAL).await;
             }
         };
-        or(until_unused(member), keep).await;
+        or(until_unused(member), poll).await;
         std::mem::take(&mut opened).into_values().for_each(|address| server.close(address));
         log::info!("no client has an access any more: https is closed");
     }
 }
 
-/// Returns once no access token has existed for `UNUSED_AFTER`.
+/// Returns once no access token has existed for `IDLE_GRACE_PERIOD`.
 async fn until_unused(member: &Member) {
     loop {
-        member.auth().until_accessible(false).await;
-        if within(UNUSED_AFTER, member.auth().until_accessible(true)).await.is_none() {
+        member.auth().wait_client_tokens(false).await;
+        if within(IDLE_GRACE_PERIOD, member.auth().wait_client_tokens(true)).await.is_none() {
             return;
         }
     }
 }
 
 /// Opens listeners on this board's new addresses, and closes those on addresses that it has lost.
-fn open_new(
+fn sync_listeners(
     member: &Member,
     server: &HttpServer<Api>,
     settings: &Settings,
     opened: &mut BTreeMap<IpAddr, SocketAddr>,
 ) {
     let port = settings.https_port();
-    let here = addresses();
-    for gone in opened.keys().copied().filter(|address| !here.contains(address)).collect::<Vec<_>>() {
-        opened.remove(&gone).into_iter().for_each(|address| server.close(address));
+    let current = addresses();
+    for lost in opened.keys().copied().filter(|address| !current.contains(address)).collect::<Vec<_>>() {
+        opened.remove(&lost).into_iter().for_each(|address| server.close(address));
     }
     let is_open = |address: &IpAddr| {
-        let is_listened = |at: &SocketAddr| at.ip().is_unspecified() || at.ip() == *address;
-        opened.contains_key(address) || settings.listen_client.iter().any(is_listened)
+        let covers = |at: &SocketAddr| at.ip().is_unspecified() || at.ip() == *address;
+        opened.contains_key(address) || settings.listen_client.iter().any(covers)
     };
     member.health().clear(HTTPS_NOT_LISTENING);
-    for address in here.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
+    for address in current.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
         match Listener::bind(SocketAddr::new(address, port), true) {
             Ok(listener) => {
                 log::info!("serving clients that have an access at https://{}", listener.address());
@@ -168,7 +167,8 @@ fn open_new(
                 server.open(listener);
             }
             Err(error) => member
-                .health().report(HTTPS_NOT_LISTENING.with(error, "free the port. Solder retries every few seconds")),
+                .health()
+                .report(HTTPS_NOT_LISTENING.with(error, "free the port. Solder retries every few seconds")),
         }
     }
 }

@@ -11,55 +11,46 @@
 //! This module only connects the parts. The decisions are made in `config`, `member` and `api`.
 
 mod addresses;
-mod beginning;
-mod beside;
 mod bootstrap;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
-mod elsewhere;
-mod held;
+mod foreign_data;
 mod https;
-mod memory;
+mod needs_operator;
 pub mod notify;
 mod options;
+mod resources;
 mod services;
 mod signals;
+mod startup;
 mod storage;
+mod stray_data_dir;
 mod waiting;
 mod watchdog;
 
-use std::{
-    net::SocketAddr,
-    path::PathBuf,
-    pin::pin,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{net::SocketAddr, path::PathBuf, pin::pin, rc::Rc};
 
 use async_io::Timer;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
-use solder_base::{
-    logging,
-    signal::returning,
-    system::{is_own_address, served},
-    types::Revision,
-};
+use solder_base::system::{is_own_address, local_server};
+use solder_base::{logging, signal::returning, types::Revision};
 use solder_client::rpc::{Condition, conditions};
-use solder_edge::{dns::Dns, programs::Place};
-use solder_node::{
-    join::{Founding, JoinUrl, Way},
-    mdns,
-    member::{self, Member, Reach, Start, address_towards, addresses_towards_neighbours},
-    peer::{PeerListener, Peers},
-};
+use solder_edge::{dns::DnsSockets, programs::ProgramRunner};
+use solder_node::mdns;
+use solder_node::member::join::{Discovery, FounderState, JoinUrl};
+use solder_node::member::{self, Bootstrap, Member, PeerNetwork, mdns_source_addresses, source_address_for};
+use solder_node::peer::{PeerListener, Peers};
 
-use self::{beginning::Beginning, devices::DeviceTasks, held::Trouble, signals::Stop, waiting::Waiting};
-use crate::{
-    api::{Api, Monitor, send_alerts, watch_wear},
-    config::Settings,
-    http::{self, HttpServer, Listener},
-};
+use self::devices::DeviceTasks;
+use self::needs_operator::ServeError;
+use self::signals::StopSignal;
+use self::startup::StartupPlan;
+use self::waiting::WaitingServer;
+use crate::api::{Api, MetricsHandler, send_alerts, watch_wear};
+use crate::config::Settings;
+use crate::http::{self, HttpServer, Listener};
 
 pub use self::options::member_options;
 
@@ -70,87 +61,90 @@ type Executor = Rc<LocalExecutor<'static>>;
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The delay between checks of whether the member is ready to serve.
-const NOT_READY_PAUSE: Duration = Duration::from_millis(20);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Serves until a stop signal arrives. An error is one line with the problem, what it affects, and the fix.
 pub fn serve(settings: &Settings) -> Result<(), String> {
-    logging::start(settings.log);
-    if let Some((pause, why)) = held::reason() {
-        return held::wait(settings, pause, &why);
+    logging::init(settings.log);
+    if let Some((pause, reason)) = needs_operator::inherited_error() {
+        return needs_operator::report_and_wait(settings, pause, &reason);
     }
-    try_serve(settings).map_err(Trouble::end)
+    try_serve(settings).map_err(ServeError::reexec_or_message)
 }
 
-fn try_serve(settings: &Settings) -> Result<(), Trouble> {
-    let begun = Instant::now();
-    memory::tune_allocator();
+fn try_serve(settings: &Settings) -> Result<(), ServeError> {
+    let started_at = Instant::now();
+    resources::tune_allocator();
     settings.warnings.iter().for_each(|warning| log::warn!("{warning}"));
-    memory::raise_open_file_limit(settings.budget.connections_max);
-    let doors = Doors::bind(settings)?;
-    let read_files = |files| https::Provided::read(files, settings.tls_policy);
-    let provided = settings.client_tls.as_ref().map(read_files).transpose()?;
-    let _sign = doors.tell_commands();
-    notify::starting(START_TIMEOUT);
+    resources::raise_open_file_limit(settings.resources.connections_max);
+    let sockets = Listeners::bind(settings)?;
+    let load_cert = |files| https::ProvidedCert::load(files, settings.tls_policy);
+    let provided_cert = settings.client_tls.as_ref().map(load_cert).transpose()?;
+    let _published = sockets.publish_addresses();
+    notify::extend_startup(START_TIMEOUT);
     // Peer listeners are bound only after the board has bootstrapped or joined. Until then, other boards get
     // "connection refused" immediately instead of waiting for a timeout.
     let is_first_start = !member::has_data(&settings.data_dir);
-    let waiting = Waiting::at(&doors, settings);
-    let Beginning { claim, mut options, trust, tls, listen, founding, ignored } =
-        beginning::of(settings, &waiting)?;
-    options.https.pin = settings.client_tls.as_ref().map(https::pin).transpose()?;
+    let waiting = WaitingServer::new(&sockets, settings);
+    let StartupPlan { dir_lock, mut options, trust, tls, listen, founding, ignored_url } =
+        startup::prepare(settings, &waiting)?;
+    options.https.pin = settings.client_tls.as_ref().map(https::certificate_pin).transpose()?;
     let listeners = listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
-    let bound = doors.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
+    let bound = sockets.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
     let missing: Vec<_> = bound.filter(|address| !is_own_address(address.ip())).collect();
     if !missing.is_empty() {
-        log::warn!("{}", addresses::explain(&missing));
+        log::warn!("{}", addresses::warning(&missing));
     }
-    let warnings = warnings(settings, &options.start);
-    let tls_dir = claim.tls_dir();
-    let opened = claim.open(options).map_err(|error| error.to_string())?.with_trust(trust);
+    let warnings = startup_warnings(settings, &options.start);
+    let tls_dir = dir_lock.tls_dir();
+    let opened = dir_lock.open(options).map_err(|error| error.to_string())?.with_board_tls(trust);
     let executor = Rc::new(LocalExecutor::new());
     let peers =
-        Peers::start(options::peers(tls, &opened), listeners, executor.clone(), fastrand::Rng::new())?;
+        Peers::start(options::peer_options(tls, &opened), listeners, executor.clone(), fastrand::Rng::new())?;
     let (member, engine) = opened.start(Some(peers));
-    warnings.into_iter().chain(ignored).for_each(|condition| member.health().warn(condition));
+    warnings.into_iter().chain(ignored_url).for_each(|condition| member.health().warn(condition));
     let mut engine = pin!(engine);
-    if member.joining().replaces().is_some() {
+    if member.joining().pending_replacement().is_some() {
         // Everything that this board publishes contains its name, so it serves nothing until it has the new name.
-        let replaced = returning(member.joining().replace(|why| waiting.say(why)), None);
-        let ended = async { Some(engine.as_mut().await) };
-        if let Some(ended) = waiting.during(executor.run(future::or(ended, replaced))) {
-            return ended.map_err(Trouble::from);
+        let replaced = returning(member.joining().run_replacement(|reason| waiting.set_reason(reason)), None);
+        let exit = async { Some(engine.as_mut().await) };
+        if let Some(exit) = waiting.serve_during(executor.run(future::or(exit, replaced))) {
+            return exit.map_err(ServeError::from);
         }
     }
-    let watching = executor.spawn(addresses::watch(member.clone(), missing));
-    let warning = open_http(settings).map(|text| executor.spawn(warn_without_users(member.clone(), text)));
-    let founding = founding.map(|founding| executor.spawn(form(member.clone(), founding, tls_dir)));
-    let speaking = executor.spawn(speak(member.clone(), settings.clone(), is_first_start));
-    let serving = executor.spawn(doors.serve(member, provided, settings.clone(), executor.clone(), begun));
-    let ended = async_io::block_on(executor.run(engine));
+    let address_watch = executor.spawn(addresses::watch(member.clone(), missing));
+    let warning = plain_http_warning(settings)
+        .map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text)));
+    let founding =
+        founding.map(|founding| executor.spawn(finish_founding(member.clone(), founding, tls_dir)));
+    let advertising = executor.spawn(advertise_mdns(member.clone(), settings.clone(), is_first_start));
+    let serving =
+        executor.spawn(sockets.serve(member, provided_cert, settings.clone(), executor.clone(), started_at));
+    let exit = async_io::block_on(executor.run(engine));
     // Cancelling the task withdraws this board's mDNS announcement.
-    async_io::block_on(executor.run(speaking.cancel()));
-    drop((serving, founding, watching, warning));
-    ended.map_err(Trouble::from)
+    async_io::block_on(executor.run(advertising.cancel()));
+    drop((serving, founding, address_watch, warning));
+    exit.map_err(ServeError::from)
 }
 
 /// Returns warnings about the data directory and the settings.
-fn warnings(settings: &Settings, start: &Start) -> Vec<Condition> {
-    let begins_alone = *start == Start::Alone && !settings.discovery_alone;
-    let forced = settings.force_source.as_ref().map(|source| {
+fn startup_warnings(settings: &Settings, start: &Bootstrap) -> Vec<Condition> {
+    let starts_alone = *start == Bootstrap::Alone && !settings.discovery_only;
+    let forced = settings.force_new_cluster_source.as_ref().map(|source| {
         let details =
             format!("force-new-cluster is still set ({source}). It has acted once, and is ignored now");
         conditions::FORCE_NEW_CLUSTER_SET
             .with(details, "remove the setting, then run `sudo systemctl restart solder`")
     });
-    let other_data = || begins_alone.then(|| beside::look(settings)).flatten();
-    [storage::look(&settings.data_dir), other_data(), forced].into_iter().flatten().collect()
+    let other_data = || starts_alone.then(|| stray_data_dir::warning(settings)).flatten();
+    [storage::warning(&settings.data_dir), other_data(), forced].into_iter().flatten().collect()
 }
 
 /// Returns a warning if other machines can reach this board over plain HTTP.
-fn open_http(settings: &Settings) -> Option<Condition> {
+fn plain_http_warning(settings: &Settings) -> Option<Condition> {
     let is_open =
         |address: &&SocketAddr| !address.ip().is_loopback() && !settings.https_only.contains(address);
-    let address = settings.listen_client.iter().find(is_open).filter(|_| !settings.discovery_alone)?;
+    let address = settings.listen_client.iter().find(is_open).filter(|_| !settings.discovery_only)?;
     Some(conditions::HTTP_OPEN.with(
         format!("every machine that reaches http://{address} can read and change everything, without a password"),
         "leave that address out of --listen-client-urls, and give each machine an access: `solder access new NAME`",
@@ -158,7 +152,7 @@ fn open_http(settings: &Settings) -> Option<Condition> {
 }
 
 /// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients must log in.
-async fn warn_without_users(member: Member, warning: Condition) {
+async fn warn_while_auth_disabled(member: Member, warning: Condition) {
     loop {
         let has_users = member.auth().users().is_enabled;
         if has_users {
@@ -166,45 +160,48 @@ async fn warn_without_users(member: Member, warning: Condition) {
         } else {
             member.health().warn(warning.clone())
         }
-        member.auth().while_users(|users| users.is_enabled == has_users).await;
+        member.auth().wait_while_users(|users| users.is_enabled == has_users).await;
     }
 }
 
 /// On the founding board, opens the new cluster for the other boards to join. Then deletes the founding record, so that
 /// this happens only once.
-async fn form(member: Member, founding: Founding, tls_dir: PathBuf) {
-    member.joining().begin_forming(&founding.formation, founding.secret).await;
-    smol::unblock(move || Founding::forget(&tls_dir)).await;
+async fn finish_founding(member: Member, founding: FounderState, tls_dir: PathBuf) {
+    member.joining().start_formation(&founding.formation, founding.secret).await;
+    smol::unblock(move || FounderState::remove(&tls_dir)).await;
 }
 
 /// The listening sockets for clients, metrics, DNS and pigpio.
-struct Doors {
+struct Listeners {
     clients: Vec<Listener>,
     metrics: Vec<Listener>,
-    dns: Vec<Dns>,
+    dns: Vec<DnsSockets>,
     devices: DeviceTasks,
 }
 
-impl Doors {
-    fn bind(settings: &Settings) -> Result<Doors, String> {
+impl Listeners {
+    fn bind(settings: &Settings) -> Result<Listeners, String> {
         let bind = |addresses: &[SocketAddr]| {
             let needs_tls = |address| settings.https_only.contains(address);
-            addresses.iter().map(|at| Listener::bind_early(*at, needs_tls(at))).collect::<Result<Vec<_>, _>>()
+            addresses
+                .iter()
+                .map(|urls| Listener::bind_early(*urls, needs_tls(urls)))
+                .collect::<Result<Vec<_>, _>>()
         };
-        Ok(Doors {
+        Ok(Listeners {
             clients: bind(&settings.listen_client)?,
             metrics: bind(&settings.listen_metrics)?,
-            dns: services::bind(settings)?,
+            dns: services::bind_dns(settings)?,
             devices: DeviceTasks::bind(settings)?,
         })
     }
 
     /// Publishes the client addresses locally, so that commands on this board find the server without --endpoints.
-    fn tell_commands(&self) -> Option<served::Sign> {
+    fn publish_addresses(&self) -> Option<local_server::AnnounceGuard> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
         let problem = "cannot announce this server to commands on this board, which need --endpoints now";
-        served::tell(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
+        local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
     }
 
     /// The listeners that speak HTTP.
@@ -216,43 +213,49 @@ impl Doors {
     async fn serve(
         self,
         member: Member,
-        provided: Option<https::Provided>,
+        provided_cert: Option<https::ProvidedCert>,
         settings: Settings,
         executor: Executor,
-        begun: Instant,
+        started_at: Instant,
     ) {
-        let at = client_urls(&self.clients, &settings);
-        let api = Api::new(member.clone(), options::api(&settings));
-        let (api, _services) = services::serve(api, self.dns, &member, &settings, &executor);
+        let urls = client_urls(&self.clients, &settings);
+        let api = Api::new(member.clone(), options::api_options(&settings));
+        let (api, _services) = services::start(api, self.dns, &member, &settings, &executor);
         let mut devices = self.devices;
         let api = Rc::new(devices.start(api, &member, &settings, &executor));
-        let monitor = Rc::new(Monitor(api.clone()));
+        let monitor = Rc::new(MetricsHandler(api.clone()));
         let wear = executor.spawn(watch_wear(api.clone()));
-        let place = Place(settings.services.command_socket.clone());
-        let alerts =
-            settings.on_alert.clone().map(|program| executor.spawn(send_alerts(api.clone(), program, place)));
-        let stop = Stop::new();
-        let certificate = http::Certificate::default();
-        let open = options::http(&settings, Some(certificate.clone()));
-        let monitored = http::Options { traffic: open.traffic.clone(), ..options::http(&settings, None) };
-        let server = Rc::new(HttpServer::new(open, api.clone(), executor.clone()));
-        let https = https::serve(member.clone(), server.clone(), certificate, provided, settings.clone());
+        let address = ProgramRunner(settings.services.command_socket.clone());
+        let alerts = settings
+            .on_alert
+            .clone()
+            .map(|program| executor.spawn(send_alerts(api.clone(), program, address)));
+        let stop = StopSignal::new();
+        let certificate = http::CertificateSlot::default();
+        let client_options = options::http_options(&settings, Some(certificate.clone()));
+        let metrics_options = http::Options {
+            traffic: client_options.traffic.clone(),
+            ..options::http_options(&settings, None)
+        };
+        let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
+        let https =
+            https::serve(member.clone(), server.clone(), certificate, provided_cert, settings.clone());
         let https: Task<()> = executor.spawn(https);
-        let asked = stop.clone().asked();
-        let doors = [
-            executor.spawn(open_clients(member.clone(), server, self.clients, stop.clone())),
-            executor.spawn(http::serve(self.metrics, monitored, monitor, executor.clone(), asked)),
+        let stopped = stop.clone().triggered();
+        let sockets = [
+            executor.spawn(serve_clients(member.clone(), server, self.clients, stop.clone())),
+            executor.spawn(http::serve(self.metrics, metrics_options, monitor, executor.clone(), stopped)),
         ];
-        let watchdog = executor.spawn(watchdog::watch(member.clone()));
-        let announcing = executor.spawn(announce(member.clone(), settings, at, begun));
-        signals::wait().await;
+        let watchdog = executor.spawn(watchdog::run(member.clone()));
+        let announcement = executor.spawn(report_ready(member.clone(), settings, urls, started_at));
+        signals::wait_for_termination().await;
         notify::stopping();
         log::info!("stopping: answering what is under way");
-        drop((watchdog, announcing, https, wear, alerts));
+        drop((watchdog, announcement, https, wear, alerts));
         devices.stop().await;
-        stop.ask();
-        for door in doors {
-            door.await;
+        stop.trigger();
+        for server_task in sockets {
+            server_task.await;
         }
         member.stop().await;
     }
@@ -270,10 +273,15 @@ fn client_urls(listeners: &[Listener], settings: &Settings) -> Vec<String> {
 /// After a restart, a single-member cluster must first find out how much of its WAL is committed. An earlier read could
 /// see revisions go backwards, so clients wait on the port, which is already bound. A member of a larger cluster
 /// accepts clients immediately, because it must serve serializable reads even when it is cut off from its peers.
-async fn open_clients(member: Member, server: Rc<HttpServer<Api>>, listeners: Vec<Listener>, stop: Stop) {
-    future::or(until_ready(&member), stop.clone().asked()).await;
+async fn serve_clients(
+    member: Member,
+    server: Rc<HttpServer<Api>>,
+    listeners: Vec<Listener>,
+    stop: StopSignal,
+) {
+    future::or(until_ready(&member), stop.clone().triggered()).await;
     listeners.into_iter().for_each(|listener| server.open(listener));
-    server.run(stop.asked()).await;
+    server.run(stop.triggered()).await;
 }
 
 /// Waits until a single-member cluster can serve linearizable reads. Returns immediately in a larger cluster.
@@ -282,29 +290,29 @@ async fn until_ready(member: &Member) {
         && let Err(error) = member.read_barrier().await
     {
         log::debug!("not ready yet: {error}");
-        Timer::after(NOT_READY_PAUSE).await;
+        Timer::after(READY_POLL_INTERVAL).await;
     }
 }
 
 /// Announces this member by mDNS, if the discovery URL asks for it.
-async fn speak(member: Member, settings: Settings, is_first_start: bool) {
-    let Some(url) = settings.discovery.as_ref().filter(|url| JoinUrl::is_for_neighbours(url)) else { return };
-    let port = settings.reach.as_ref().map_or(0, Reach::port);
-    let service = mdns::Service::new(&member.name(), &member.id().to_string(), port);
-    let announcing = mdns::announce(&service);
-    if is_first_start && url.way == Way::Here {
-        future::zip(announcing, tell_of_others(&member, port)).await.0
+async fn advertise_mdns(member: Member, settings: Settings, is_first_start: bool) {
+    let Some(url) = settings.discovery.as_ref().filter(|url| JoinUrl::uses_mdns(url)) else { return };
+    let port = settings.reach.as_ref().map_or(0, PeerNetwork::port);
+    let service = mdns::MdnsService::new(&member.name(), &member.id().to_string(), port);
+    let announcement = mdns::announce(&service);
+    if is_first_start && url.discovery == Discovery::AnnounceOnly {
+        future::zip(announcement, warn_of_nearby_cluster(&member, port)).await.0
     } else {
-        announcing.await
+        announcement.await
     }
 }
 
 /// Warns if another cluster is on the local network. A board that has just founded its own cluster may have been meant
 /// to join that cluster.
-async fn tell_of_others(member: &Member, port: u16) {
-    let found = mdns::browse(&addresses_towards_neighbours()).await.unwrap_or_default();
-    let is_here = |place: &SocketAddr| address_towards(place.ip()) == Some(place.ip());
-    let is_other = |place: &&SocketAddr| place.port() != port || !is_here(place);
+async fn warn_of_nearby_cluster(member: &Member, port: u16) {
+    let found = mdns::browse(&mdns_source_addresses()).await.unwrap_or_default();
+    let is_local = |address: &SocketAddr| source_address_for(address.ip()) == Some(address.ip());
+    let is_other = |address: &&SocketAddr| address.port() != port || !is_local(address);
     let others: Vec<String> = found.iter().filter(is_other).map(ToString::to_string).collect();
     if !others.is_empty() {
         member.health().warn(conditions::OTHER_CLUSTER_NEARBY.with(
@@ -316,23 +324,23 @@ async fn tell_of_others(member: &Member, port: u16) {
 }
 
 /// Waits until the member is ready, then logs that and notifies the service manager.
-async fn announce(member: Member, settings: Settings, at: Vec<String>, begun: Instant) {
+async fn report_ready(member: Member, settings: Settings, urls: Vec<String>, started_at: Instant) {
     until_ready(&member).await;
-    let whom = if settings.discovery_alone { "discovery" } else { "clients" };
-    let ready = if at.is_empty() {
-        format!("{whom} are served once this board has one of its addresses")
+    let audience = if settings.discovery_only { "discovery" } else { "clients" };
+    let ready = if urls.is_empty() {
+        format!("{audience} are served once this board has one of its addresses")
     } else {
-        format!("serving {whom} at {}", at.join(", "))
+        format!("serving {audience} at {}", urls.join(", "))
     };
-    let (dir, took_ms) = (settings.data_dir.display(), begun.elapsed().as_millis());
+    let (dir, took_ms) = (settings.data_dir.display(), started_at.elapsed().as_millis());
     log::info!("{ready}; data in {dir}; {took_ms} ms after the start");
     let is_empty = member.membership().is_alone() && member.header().revision <= Revision(1);
-    if is_empty && settings.discovery.is_none() && !settings.discovery_alone {
+    if is_empty && settings.discovery.is_none() && !settings.discovery_only {
         log::info!(
             "the store is empty, and this board is a cluster of its own. If it belongs to a cluster, start it with --discovery and a URL \
              that `solder invite` prints on another member"
         );
     }
     notify::ready(&ready);
-    memory::return_free_pages();
+    resources::return_free_pages();
 }

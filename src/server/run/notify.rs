@@ -7,56 +7,56 @@ use std::time::Duration;
 use sd_notify::NotifyState;
 
 /// The prefix of the status of a board that is waiting for its operator.
-pub const HELD: &str = "does not serve: ";
+pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 
 /// Is there a service manager?
-pub fn is_heard() -> bool {
+pub fn has_service_manager() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
 }
 
 /// Reports that startup has finished, but that the board cannot serve until the operator acts.
-pub fn held(why: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(&format!("{HELD}{why}"))]);
+pub fn needs_operator(reason: &str) {
+    send(&[NotifyState::Ready, NotifyState::Status(&format!("{NOT_SERVING_PREFIX}{reason}"))]);
 }
 
 /// Reports that the board is now serving clients.
 pub fn ready(status: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    send(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// Reports that the board is shutting down. It rejects new requests and finishes those in flight.
 pub fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+    send(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
 }
 
 /// Sets the status line that `systemctl status` shows.
 pub fn status(status: &str) {
-    tell(&[NotifyState::Status(status)]);
+    send(&[NotifyState::Status(status)]);
 }
 
 /// Extends the startup timeout to `within` from now, for reading a long WAL or catching up.
-pub fn starting(within: Duration) {
+pub fn extend_startup(within: Duration) {
     let micros = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
-    tell(&[NotifyState::ExtendTimeoutUsec(micros)]);
+    send(&[NotifyState::ExtendTimeoutUsec(micros)]);
 }
 
-/// Like `starting`, but also sets the status line. During a long wait, call it again before `within` has passed.
+/// Like `extend_startup`, but also sets the status line. During a long wait, call it again before `within` has passed.
 pub fn waiting(status: &str, within: Duration) {
     let micros = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
-    tell(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(status)]);
+    send(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(status)]);
 }
 
-/// How often to call `alive`: half of the manager's timeout, as `sd_watchdog_enabled(3)` advises. `None`: it has no watchdog.
+/// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)` advises. `None`: it has no watchdog.
 pub fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|timeout| timeout / 2).filter(|interval| !interval.is_zero())
 }
 
 /// Pings the watchdog. Call this only after checking that all threads are making progress.
-pub fn alive() {
-    tell(&[NotifyState::Watchdog]);
+pub fn ping_watchdog() {
+    send(&[NotifyState::Watchdog]);
 }
 
-fn tell(state: &[NotifyState<'_>]) {
+fn send(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         log::warn!("cannot tell the service manager: {error}");
     }

@@ -1,7 +1,10 @@
 //! Converts the settings into the options of the member, the peer transport, the HTTP server and the API.
 
 use solder_core::store;
-use solder_node::{join::Origin, member, peer};
+use solder_node::{
+    member::{self, join::KeyOrigin},
+    peer,
+};
 
 use super::{devices, storage};
 use crate::{api, config::Settings, http};
@@ -10,14 +13,14 @@ use crate::{api, config::Settings, http};
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
 
 /// The initial size of the database's memory map. It grows up to `Budget::db_map_bytes_max`.
-const MAP_BYTES: u64 = 64 << 20;
+const INITIAL_MAP_BYTES: u64 = 64 << 20;
 
 /// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its WAL and database.
 pub fn member_options(settings: &Settings) -> member::Options {
-    let budget = &settings.budget;
+    let resources = &settings.resources;
     member::Options {
         // The hash of a provided certificate is filled in later, once its file has been read.
-        https: member::Https { port: settings.https_port(), pin: None, policy: settings.tls_policy },
+        https: member::HttpsOptions { port: settings.https_port(), pin: None, policy: settings.tls_policy },
         name: settings.name.clone(),
         is_default_name: settings.is_default_name,
         host_name: host_name(settings),
@@ -27,60 +30,61 @@ pub fn member_options(settings: &Settings) -> member::Options {
         client_urls: settings.advertise_client_urls.clone(),
         // How a board without data forms its first cluster. Joining an existing cluster overrides this later.
         start: match settings.initial_cluster.len() {
-            0 | 1 => member::Start::Alone,
-            _ => member::Start::Together(settings.initial_cluster.clone()),
+            0 | 1 => member::Bootstrap::Alone,
+            _ => member::Bootstrap::Static(settings.initial_cluster.clone()),
         },
         force_new_cluster: settings.force_new_cluster,
         // Unlike a flag, a config file or an environment variable still sets force-new-cluster at the next start.
-        is_force_persistent: settings.force_source.is_some(),
+        is_force_persistent: settings.force_new_cluster_source.is_some(),
         learners_max: settings.learners_max,
-        autopilot: settings.is_autopilot_from_the_first.then(|| settings.autopilot.change()),
+        autopilot: settings.starts_with_autopilot.then(|| settings.autopilot.change()),
         strict_reconfig: settings.strict_reconfig_check,
         heartbeat: settings.heartbeat_interval,
         election: settings.election_timeout,
         request_timeout: member::REQUEST_TIMEOUT + 2 * settings.election_timeout,
         quota_bytes: settings.quota_bytes.unwrap_or(u64::MAX),
         auto_compaction: settings.auto_compaction,
-        flush_interval: budget.flush_interval,
-        wal_segment_bytes: budget.wal_segment_bytes,
+        flush_interval: resources.flush_interval,
+        wal_segment_bytes: resources.wal_segment_bytes,
         store: store::Options {
-            pending_bytes_max: budget.pending_bytes_max,
-            flush_pages_max: budget.flush_pages_max,
+            pending_bytes_max: resources.pending_bytes_max,
+            flush_pages_max: resources.flush_pages_max,
             ..store::Options::default()
         },
         lmdb: store::LmdbOptions {
-            map_bytes: MAP_BYTES.min(budget.db_map_bytes_max),
-            map_bytes_max: budget.db_map_bytes_max,
+            map_bytes: INITIAL_MAP_BYTES.min(resources.db_map_bytes_max),
+            map_bytes_max: resources.db_map_bytes_max,
             // Half of the headroom may be used up when the disk fills, and the pending changes must still fit.
-            headroom_bytes: HEADROOM_BYTES_MIN.max(2 * budget.pending_bytes_max),
+            headroom_bytes: HEADROOM_BYTES_MIN.max(2 * resources.pending_bytes_max),
         },
         slow_request: settings.slow_request,
         // The peer addresses and autopilot settings that take effect once boards join by URL.
-        reach: settings.reach.clone(),
-        joining: settings.autopilot,
+        peer_network: settings.reach.clone(),
+        join_autopilot: settings.autopilot,
         // Once the member has generated TLS keys, record which board they belong to, to detect a copied SD card.
-        has_made_keys: Some(|folder, hardware| drop(Origin::of_member(folder, hardware))),
+        on_keys_created: Some(|folder, hardware| drop(KeyOrigin::check_member_data(folder, hardware))),
         ..member::Options::new(&settings.data_dir)
     }
 }
 
 /// The host's name, unless it is a placeholder or etcd's default.
 fn host_name(settings: &Settings) -> Option<String> {
-    const NONE: [&str; 3] = ["default", "localhost", "(none)"];
+    const PLACEHOLDERS: [&str; 3] = ["default", "localhost", "(none)"];
     let name = settings.is_default_name.then(|| settings.name.clone());
-    name.filter(|name| !NONE.contains(&name.as_str()))
+    name.filter(|name| !PLACEHOLDERS.contains(&name.as_str()))
 }
 
 /// The options for connections to peers.
-pub(super) fn peers(tls: Option<peer::Tls>, opened: &member::Opened) -> peer::Options {
+pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember) -> peer::Options {
     let (cluster, member, incarnation) = opened.ids();
     let start = opened.start_mark();
     peer::Options { tls, start, ..peer::Options::new(cluster, member, incarnation) }
 }
 
 /// Returns the options of an HTTP server. Without `certificate`, it never accepts TLS.
-pub(super) fn http(settings: &Settings, certificate: Option<http::Certificate>) -> http::Options {
-    let limits = http::Limits { connections_max: settings.budget.connections_max, ..http::Limits::default() };
+pub(super) fn http_options(settings: &Settings, certificate: Option<http::CertificateSlot>) -> http::Options {
+    let limits =
+        http::Limits { connections_max: settings.resources.connections_max, ..http::Limits::default() };
     http::Options {
         limits,
         host_whitelist: settings.host_whitelist.clone(),
@@ -91,28 +95,28 @@ pub(super) fn http(settings: &Settings, certificate: Option<http::Certificate>) 
 }
 
 /// Returns the options of the API: request limits, the discovery service, authentication and SD card wear.
-pub(super) fn api(settings: &Settings) -> api::Options {
+pub(super) fn api_options(settings: &Settings) -> api::Options {
     api::Options {
         request_bytes_max: settings.request_bytes_max,
         txn_ops_max: settings.txn_ops_max,
         watch_progress_interval: settings.watch_progress_interval,
         discovery: api::DiscoveryOptions {
             public: settings.discovery_public,
-            alone: settings.discovery_alone,
+            standalone: settings.discovery_only,
             url: member::client_urls(&settings.advertise_client_urls).swap_remove(0),
             ..api::DiscoveryOptions::default()
         },
         auth: settings.auth.clone(),
-        wear: wear(settings),
+        wear: wear_options(settings),
     }
 }
 
 /// Returns the options for SD card wear. Writes are not counted if the data directory is in memory.
-fn wear(settings: &Settings) -> api::WearOptions {
+fn wear_options(settings: &Settings) -> api::WearOptions {
     let is_in_memory = storage::is_in_memory(&settings.data_dir);
     api::WearOptions {
         card_endurance_bytes: settings.card_endurance_bytes,
         // The function that reads how many bytes have been written to the disk.
-        count: if is_in_memory { || None } else { api::WearOptions::default().count },
+        sample: if is_in_memory { || None } else { api::WearOptions::default().sample },
     }
 }

@@ -3,17 +3,15 @@
 use std::rc::Rc;
 
 use smol::Task;
-use solder_edge::{
-    dns::{self, Dns},
-    services::{self, Catalogue, Handle, OwnNames},
-};
+use solder_edge::dns::{self, DnsSockets};
+use solder_edge::services::{self, Catalogue, HealthyNames, ServicesHandle};
 use solder_node::member::{Cluster, Member};
 
 use super::Executor;
 use crate::{api::Api, config::Settings};
 
 /// Binds the DNS addresses. Failing to bind the default is not an error: another member on this machine may have it.
-pub(super) fn bind(settings: &Settings) -> Result<Vec<Dns>, String> {
+pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, String> {
     let mut bound = Vec::new();
     for address in &settings.services.dns {
         match dns::bind(*address) {
@@ -28,27 +26,27 @@ pub(super) fn bind(settings: &Settings) -> Result<Vec<Dns>, String> {
 }
 
 /// Starts the tasks, which run until they are dropped.
-pub(super) fn serve(
+pub(super) fn start(
     api: Api,
-    listeners: Vec<Dns>,
+    listeners: Vec<DnsSockets>,
     member: &Member,
     settings: &Settings,
     executor: &Executor,
 ) -> (Api, Vec<Task<()>>) {
     let cluster = Cluster::new(member);
-    let (handle, requests) = Handle::new();
-    let names = Rc::new(OwnNames::default());
-    let (folder, of_services) = (settings.data_dir.clone(), settings.services.clone());
-    let serving = services::run(cluster.clone(), of_services, folder, requests, names.clone());
+    let (handle, requests) = ServicesHandle::new();
+    let names = Rc::new(HealthyNames::default());
+    let (data_dir, config) = (settings.data_dir.clone(), settings.services.clone());
+    let serving = services::run(cluster.clone(), config, data_dir, requests, names.clone());
     let mut tasks = vec![executor.spawn(serving)];
-    if settings.services.announces {
+    if settings.services.mdns_enabled {
         let cluster = cluster.clone();
         tasks.push(executor.spawn(async move { services::announce(cluster, &names).await }));
     }
     if !listeners.is_empty() {
         let catalogue = Rc::new(Catalogue::new(cluster.clone()));
-        let following = catalogue.clone();
-        tasks.push(executor.spawn(async move { following.follow().await }));
+        let watcher = catalogue.clone();
+        tasks.push(executor.spawn(async move { watcher.follow().await }));
         for listener in listeners {
             let serving = dns::serve(listener, cluster.clone(), catalogue.clone(), executor.clone());
             tasks.push(executor.spawn(serving));

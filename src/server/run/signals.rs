@@ -5,7 +5,7 @@ use futures_lite::StreamExt as _;
 use smol::channel::{Receiver, Sender, bounded};
 
 /// Returns when the process is asked to end: SIGTERM, or SIGINT from a terminal.
-pub(super) async fn wait() {
+pub(super) async fn wait_for_termination() {
     let signal = match Signals::new([Signal::Term, Signal::Int]) {
         Ok(mut signals) => signals.next().await,
         Err(error) => {
@@ -20,20 +20,20 @@ pub(super) async fn wait() {
 
 /// Tells several tasks to stop.
 #[derive(Clone)]
-pub(super) struct Stop(Sender<()>, Receiver<()>);
+pub(super) struct StopSignal(Sender<()>, Receiver<()>);
 
-impl Stop {
-    pub(super) fn new() -> Stop {
+impl StopSignal {
+    pub(super) fn new() -> StopSignal {
         let (sender, receiver) = bounded(1);
-        Stop(sender, receiver)
+        StopSignal(sender, receiver)
     }
 
-    pub(super) fn ask(&self) {
+    pub(super) fn trigger(&self) {
         self.0.close();
     }
 
-    /// Returns once `ask` has closed the channel. Nothing is ever sent on it.
-    pub(super) async fn asked(self) {
+    /// Returns once `trigger` has closed the channel. Nothing is ever sent on it.
+    pub(super) async fn triggered(self) {
         let _ = self.1.recv().await;
     }
 }

@@ -2,26 +2,26 @@
 
 use std::path::Path;
 
-use solder_base::system::{Unfit, Volatile, unfit, volatile};
+use solder_base::system::{UnsuitableFs, VolatileStorage, detect_unsuitable, detect_volatile};
 use solder_client::rpc::{Condition, conditions::STORAGE_UNSAFE};
 
 /// Returns the warning, if any. `dir` is a data directory that this process has locked.
-pub(super) fn look(dir: &Path) -> Option<Condition> {
+pub(super) fn warning(dir: &Path) -> Option<Condition> {
     let file = dir.join("LOCK");
-    let (problem, fix) = match (volatile(&file), unfit(&file)) {
-        (Some(Volatile::Memory), _) => (
+    let (problem, fix) = match (detect_volatile(&file), detect_unsuitable(&file)) {
+        (Some(VolatileStorage::Memory), _) => (
             "is in memory: this board's data is gone when it restarts",
             "put it on a card or disk with --data-dir",
         ),
-        (Some(Volatile::Overlay), _) => (
+        (Some(VolatileStorage::Overlay), _) => (
             "lies on an overlay that keeps changes in memory: when this board restarts, its data is as it was when the overlay was switched on",
             "switch it off (`sudo raspi-config`, Performance Options, Overlay File System), or move the data to a writable disk with --data-dir",
         ),
-        (None, Some(Unfit::Fat)) => (
+        (None, Some(UnsuitableFs::Fat)) => (
             "is on FAT or exFAT: a power cut can damage the whole file system, and every user of this board can read the data",
             "put it on ext4 with --data-dir",
         ),
-        (None, Some(Unfit::Network)) => (
+        (None, Some(UnsuitableFs::Network)) => (
             "is on a network file system: this board stands still whenever that does not answer",
             "put it on a card or disk of this board with --data-dir",
         ),
@@ -32,5 +32,5 @@ pub(super) fn look(dir: &Path) -> Option<Condition> {
 
 /// Is everything in this data directory lost in a restart?
 pub(super) fn is_in_memory(dir: &Path) -> bool {
-    volatile(&dir.join("LOCK")).is_some()
+    detect_volatile(&dir.join("LOCK")).is_some()
 }

@@ -8,13 +8,13 @@ use solder_node::member::{self, Member};
 use super::notify;
 
 /// Returns immediately if no watchdog is configured.
-pub(super) async fn watch(member: Member) {
+pub(super) async fn run(member: Member) {
     let Some(interval) = notify::watchdog_interval() else { return };
     loop {
         Timer::after(interval).await;
-        let pulse = member.health().pulse();
+        let pulse = member.health().liveness();
         match pulse.engine.max(pulse.log).max(pulse.store) {
-            age if age <= patience(interval) => notify::alive(),
+            age if age <= stall_limit(interval) => notify::ping_watchdog(),
             age => log::warn!("a thread has shown no sign of life for {} s: {pulse:?}", age.as_secs()),
         }
     }
@@ -22,8 +22,8 @@ pub(super) async fn watch(member: Member) {
 
 /// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two thirds of the watchdog
 /// timeout, counted from when the thread was last probed.
-fn patience(interval: Duration) -> Duration {
-    interval * 4 / 3 + member::PULSE_EVERY
+fn stall_limit(interval: Duration) -> Duration {
+    interval * 4 / 3 + member::PING_INTERVAL
 }
 
 #[cfg(test)]
@@ -34,9 +34,9 @@ mod tests {
     fn idle_threads_are_well_however_short_the_watchdog() {
         for seconds in [1, 30] {
             let interval = Duration::from_secs(seconds) / 2;
-            assert!(patience(interval) > member::PULSE_EVERY);
+            assert!(stall_limit(interval) > member::PING_INTERVAL);
         }
         let (watchdog, interval) = (Duration::from_secs(30), Duration::from_secs(15));
-        assert!(patience(interval) < watchdog, "the unit's");
+        assert!(stall_limit(interval) < watchdog, "the unit's");
     }
 }

@@ -242,7 +242,7 @@ fn polls_are_answered_when_a_member_registers() {
 
 #[test]
 fn a_poll_without_an_event_ends() {
-    let server = with(DiscoveryOptions { poll: SHORT, ..DiscoveryOptions::default() });
+    let server = with(DiscoveryOptions { poll_timeout: SHORT, ..DiscoveryOptions::default() });
     let token = token(&server, 3);
     assert_eq!(put(&server, &token, "1").status, 201);
     for path in
@@ -349,7 +349,7 @@ fn the_number_of_tokens_is_limited() {
 /// A service that only does discovery gives strangers no access to a store.
 #[test]
 fn a_discovery_only_service() {
-    let server = with(DiscoveryOptions { alone: true, ..DiscoveryOptions::default() });
+    let server = with(DiscoveryOptions { standalone: true, ..DiscoveryOptions::default() });
     let token = token(&server, 3);
     assert_eq!(put(&server, &token, "1").status, 201);
     for path in ["/health", "/version", "/metrics", "/readyz", &token] {

@@ -292,9 +292,9 @@ fn a_login_by_an_access_gives_its_token() {
 
 /// The path of each, and what its declaration says that an empty request needs.
 pub(crate) fn unary_calls() -> impl Iterator<Item = (&'static str, String)> {
-    let is_unary = |call: &api::Declared| matches!(call.target.kind, Kind::Read | Kind::Write);
+    let is_unary = |call: &api::CallInfo| matches!(call.target.kind, Kind::Read | Kind::Write);
     assert!(!api::calls().any(|call| call.target == WatchRequest::TARGET && is_unary(&call)));
-    let has_path = |call: &api::Declared| !call.target.path.is_empty();
+    let has_path = |call: &api::CallInfo| !call.target.path.is_empty();
     api::calls().filter(is_unary).filter(has_path).map(|call| (call.target.path, call.needs))
 }
 

@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use serde_json::{Value, json};
 use smol::LocalExecutor;
 use solder_base::{
-    tls::{Listening, NO_CLOCK},
+    tls::{FIXED_CLOCK, ServerTlsSettings},
     types::{Command, LeaseId, PutRequest},
 };
 use solder_edge::services;
@@ -62,8 +62,9 @@ impl Server {
         let params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
         let chain = vec![params.self_signed(&key).unwrap().der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-        let policy = solder_base::tls::Policy { requires_certificate: true, requires_tls13: false };
-        let config = Listening { chain, key, client_authorities, policy }.config(NO_CLOCK).unwrap();
+        let policy = solder_base::tls::ClientPolicy { requires_certificate: true, requires_tls13: false };
+        let config =
+            ServerTlsSettings { chain, key, client_authorities, policy }.config(FIXED_CLOCK).unwrap();
         let certificate = Some(Arc::new(RwLock::new(Some(config))));
         Server::begin(options, false, certificate, http::Limits::default())
     }
@@ -89,7 +90,7 @@ impl Server {
     fn begin(
         options: api::Options,
         has_invitation: bool,
-        certificate: Option<http::Certificate>,
+        certificate: Option<http::CertificateSlot>,
         limits: http::Limits,
     ) -> Server {
         let dir = tempfile::tempdir().unwrap();
@@ -114,9 +115,9 @@ impl Server {
                     invite(&member).await;
                 }
                 told.send(address).unwrap();
-                let (services, requests) = services::Handle::new();
-                let names = Rc::new(services::OwnNames::default());
-                let settings = services::Settings::default();
+                let (services, requests) = services::ServicesHandle::new();
+                let names = Rc::new(services::HealthyNames::default());
+                let settings = services::ServiceSettings::default();
                 let _services = inner.spawn(services::run(
                     solder_node::member::Cluster::new(&member),
                     settings,
@@ -162,7 +163,7 @@ async fn invite(member: &Member) {
     let (key, value) = (INVITATION.as_bytes().into(), token.to_string().into_bytes().into());
     let put = PutRequest { key, value, lease: INVITATION_LEASE, ..PutRequest::default() };
     for command in [Command::LeaseGrant { id: INVITATION_LEASE, ttl_s: 1000 }, Command::Put(put)] {
-        member.propose_unseen(command).await.unwrap();
+        member.propose_internal(command).await.unwrap();
     }
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use serde_json::{Value, json};
-use solder_server::api::{Count, Options, WearOptions};
+use solder_server::api::{Options, WearOptions, WriteSample};
 
 use super::{exposition, server::Server};
 
@@ -23,19 +23,19 @@ fn status(server: &Server) -> Value {
 }
 
 /// Three days pass after the first look, with 60 GB a day.
-fn three_days() -> Option<Count> {
+fn three_days() -> Option<WriteSample> {
     static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
     let now = Instant::now();
     Some(if HAS_BEGUN.swap(true, Ordering::Relaxed) {
-        Count { at: now + Duration::from_secs(3 * 86_400), bytes: 180_000_000_005 }
+        WriteSample { at: now + Duration::from_secs(3 * 86_400), bytes: 180_000_000_005 }
     } else {
-        Count { at: now, bytes: 5 }
+        WriteSample { at: now, bytes: 5 }
     })
 }
 
 #[test]
 fn a_card_that_wears_out_early() {
-    let wear = WearOptions { card_endurance_bytes: Some(30_000_000_000_000), count: three_days };
+    let wear = WearOptions { card_endurance_bytes: Some(30_000_000_000_000), sample: three_days };
     let server = Server::with(Options { wear, ..Options::default() });
     let status = status(&server);
     let a_day: f64 = status["wear"]["bytesPerDay"].as_str().expect("a number").parse().expect("a number");
@@ -63,9 +63,9 @@ fn a_card_that_wears_out_early() {
 /// A few seconds make no rate.
 #[test]
 fn a_server_that_has_just_started() {
-    let count = || Some(Count { at: Instant::now(), bytes: 5_000_000 });
+    let sample = || Some(WriteSample { at: Instant::now(), bytes: 5_000_000 });
     let server = Server::with(Options {
-        wear: WearOptions { card_endurance_bytes: Some(1 << 30), count },
+        wear: WearOptions { card_endurance_bytes: Some(1 << 30), sample },
         ..Options::default()
     });
     assert_eq!(metric(&server, "solder_disk_written_bytes_total"), Some(5e6));

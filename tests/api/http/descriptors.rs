@@ -22,7 +22,7 @@ struct Hello;
 
 impl Handler for Hello {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        exchange.reply(Head { status: 200, content_type: "", headers: &[] }, b"hello").await
+        exchange.reply(ResponseHead { status: 200, content_type: "", headers: &[] }, b"hello").await
     }
 }
 

@@ -139,7 +139,7 @@ fn chunked_bodies_of_arbitrary_bytes() {
 
 /// The data, and the end of the body if there was one.
 fn decode(bytes: &[u8], piece: usize) -> Result<(Vec<u8>, Option<usize>), BadChunk> {
-    let mut chunked = Chunked::default();
+    let mut chunked = ChunkedDecoder::default();
     let (mut at, mut data) = (0, Vec::new());
     while at < bytes.len() {
         let input = &bytes[at..at.saturating_add(piece).min(bytes.len())];

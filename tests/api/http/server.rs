@@ -103,7 +103,7 @@ struct Little {
     told: Sender<()>,
 }
 
-const TEXT: Head<'static> = Head { status: 200, content_type: "text/plain", headers: &[] };
+const TEXT: ResponseHead<'static> = ResponseHead { status: 200, content_type: "text/plain", headers: &[] };
 
 impl Handler for Little {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
@@ -111,7 +111,7 @@ impl Handler for Little {
             "/echo" => echo(exchange).await,
             "/ignore" => exchange.reply(TEXT, b"ignored\n").await,
             "/big" => exchange.reply(TEXT, &vec![b'x'; 1 << 20]).await,
-            "/empty" => exchange.reply(Head { status: 204, ..TEXT }, b"").await,
+            "/empty" => exchange.reply(ResponseHead { status: 204, ..TEXT }, b"").await,
             "/chunks" => chunks(exchange).await,
             "/unfinished" => exchange.start(TEXT).await,
             "/silent" => Ok(()),
@@ -121,13 +121,13 @@ impl Handler for Little {
             "/websocket" => websocket(exchange).await,
             "/split" => {
                 let headers = &[("Location", "/\r\nSet-Cookie: a=b\r\n\r\nHTTP/1.1 200 OK")];
-                exchange.reply(Head { status: 301, content_type: "", headers }, b"").await
+                exchange.reply(ResponseHead { status: 301, content_type: "", headers }, b"").await
             }
             _ => describe(exchange).await,
         }
     }
 
-    fn names(&self) -> Vec<String> {
+    fn host_names(&self) -> Vec<String> {
         vec!["kitchen".into(), "http://board.example:2379".into()]
     }
 }
@@ -158,7 +158,7 @@ async fn echo(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
                 BodyError::Busy => 503,
                 _ => 400,
             };
-            exchange.reply(Head { status, ..TEXT }, format!("{error}\n").as_bytes()).await
+            exchange.reply(ResponseHead { status, ..TEXT }, format!("{error}\n").as_bytes()).await
         }
     }
 }
@@ -191,7 +191,7 @@ async fn slow(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
 
 async fn websocket(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     if !exchange.wants_websocket() {
-        return exchange.reply(Head { status: 400, ..TEXT }, b"no websocket\n").await;
+        return exchange.reply(ResponseHead { status: 400, ..TEXT }, b"no websocket\n").await;
     }
     let mut socket = exchange.websocket(64 * 1024).await?;
     while let Some(message) = socket.receive().await? {

@@ -11,8 +11,8 @@ use rustls::{
     ClientConnection, StreamOwned,
     pki_types::{PrivatePkcs8KeyDer, ServerName},
 };
-use solder_base::tls::{Listening, NO_CLOCK, Trust};
-use solder_server::http::{Certificate, Limits, Options};
+use solder_base::tls::{FIXED_CLOCK, ServerTlsSettings, Trust};
+use solder_server::http::{CertificateSlot, Limits, Options};
 
 use super::server::{LONG, Server};
 use crate::support::http::raw_header;
@@ -21,13 +21,14 @@ const GOOD: &[u8] = b"GET /ignore HTTP/1.1\r\nHost: localhost\r\n\r\n";
 
 type Secure = StreamOwned<ClientConnection, TcpStream>;
 
-fn certificate() -> Certificate {
+fn certificate() -> CertificateSlot {
     let key = rcgen::KeyPair::generate().expect("chance");
     let params = rcgen::CertificateParams::new(["localhost".to_owned()]).expect("a name");
     let chain = vec![params.self_signed(&key).expect("a certificate").der().clone()];
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-    let listening = Listening { chain, key, client_authorities: Vec::new(), policy: Default::default() };
-    Arc::new(RwLock::new(Some(listening.config(NO_CLOCK).expect("they fit"))))
+    let listening =
+        ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy: Default::default() };
+    Arc::new(RwLock::new(Some(listening.config(FIXED_CLOCK).expect("they fit"))))
 }
 
 fn server(limits: Limits) -> Server {
@@ -169,7 +170,8 @@ fn half_open_handshakes() {
 
 #[test]
 fn without_a_certificate_tls_is_refused() {
-    let server = Server::start(Options { certificate: Some(Certificate::default()), ..Options::default() });
+    let server =
+        Server::start(Options { certificate: Some(CertificateSlot::default()), ..Options::default() });
     assert!(connect(&server).write_all(GOOD).is_err());
     assert!(server.ask(GOOD).ends_with("ignored\n"));
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use solder_base::types::{ClusterId, MemberRow, NodeId};
 use solder_node::peer::{
-    Asker, Frame, Greeting, ListedMember, MemberList, PeerTable, PeerUrl, Purpose, Refusal,
+    Frame, Greeting, ListedMember, MemberList, MemberListClient, PeerRejection, PeerTable, PeerUrl, Purpose,
 };
 
 use super::{
@@ -22,28 +22,28 @@ fn peer_table() -> PeerTable {
     PeerTable { removed: [NodeId(9)].into(), member_list, ..PeerTable::default() }
 }
 
-fn asker() -> Asker {
-    Asker::new(None, SystemTime::now).expect("nothing can go wrong without TLS")
+fn asker() -> MemberListClient {
+    MemberListClient::new(None, SystemTime::now).expect("nothing can go wrong without TLS")
 }
 
 fn ask_greeting() -> Greeting {
     let (cluster, nobody) = (ClusterId(0), NodeId(0));
-    Greeting { purpose: Purpose::Ask, cluster, from: nobody, to: nobody, ..greeting(0, 0) }
+    Greeting { purpose: Purpose::MemberList, cluster, from: nobody, to: nobody, ..greeting(0, 0) }
 }
 
 #[test]
 fn a_member_sends_the_list_of_members() {
     run(|executor| async move {
         let one = Board::start(&executor, 1);
-        let asked = asker().ask(std::slice::from_ref(&one.url), PATIENCE).await.expect("an answer");
+        let asked = asker().fetch(std::slice::from_ref(&one.url), PATIENCE).await.expect("an answer");
         assert_eq!((asked.cluster, asked.member, asked.members), (CLUSTER, one.id, vec![]), "not told yet");
         let PeerTable { removed, member_list, .. } = peer_table();
         one.peers.set_members(peer_table());
         // No board answers at the first URL.
         let urls = [RawListener::bind().url(), one.url.clone()];
-        let asked = asker().ask(&urls, PATIENCE).await.expect("an answer");
+        let asked = asker().fetch(&urls, PATIENCE).await.expect("an answer");
         assert_eq!(asked, MemberList { cluster: CLUSTER, member: one.id, members: member_list, removed });
-        assert!(one.peers.figures().is_empty(), "asking for the member list does not create a peer");
+        assert!(one.peers.metrics().is_empty(), "asking for the member list does not create a peer");
     });
 }
 
@@ -55,18 +55,18 @@ fn askers_count_as_strangers_to_the_end() {
         // An asker that does not read the end of its answer is disconnected.
         let mut slow = Raw::dial(&one.url).await;
         let answer = slow.greet(ask_greeting()).await;
-        assert_eq!((answer.verdict, answer.from), (None, one.id));
+        assert_eq!((answer.refusal, answer.from), (None, one.id));
         assert!(matches!(slow.next().await, Some(Frame::MemberList(_))));
         assert!(slow.next().await.is_none(), "nothing follows");
         let mut newer = Raw::dial(&one.url).await;
-        let answer = newer.greet(Greeting { lowest: 2, highest: 3, ..ask_greeting() }).await;
-        assert_eq!(answer.verdict, Some(Refusal::Version));
+        let answer = newer.greet(Greeting { min_version: 2, max_version: 3, ..ask_greeting() }).await;
+        assert_eq!(answer.refusal, Some(PeerRejection::VersionMismatch));
         assert!(newer.next().await.is_none(), "a caller with an unsupported version gets no member list");
     });
 }
 
 async fn trouble(url: PeerUrl, timeout: Duration) -> String {
-    asker().ask(&[url], timeout).await.expect_err("no answer")
+    asker().fetch(&[url], timeout).await.expect_err("no answer")
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn other_builds_are_distinguished_from_silence() {
             drop(old);
             let mut new = listener.accept_silently().await;
             let theirs = new.read_greeting().await;
-            new.write(&Greeting { lowest: 2, highest: 3, ..theirs }.encode()).await;
+            new.write(&Greeting { min_version: 2, max_version: 3, ..theirs }.encode()).await;
             pause(Duration::from_millis(200)).await;
         });
         let old = trouble(url.clone(), PATIENCE).await;

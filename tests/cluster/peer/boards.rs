@@ -21,7 +21,7 @@ use rustls::{
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_node::peer::{
-    BoardTls, Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls,
+    Frame, GREETING_BYTES, Greeting, JoinFrame, MemberAddress, Options, PeerUrl, Purpose, Tls, TlsIdentity,
 };
 use tempfile::TempDir;
 
@@ -35,14 +35,14 @@ pub(crate) const URL: &str = "https://127.0.0.1:0";
 /// The folders of some boards of one cluster. The first one founded it.
 pub(crate) struct Homes {
     dir: TempDir,
-    founder: BoardTls,
+    founder: TlsIdentity,
 }
 
 impl Homes {
     pub(crate) fn new() -> Homes {
         let dir = TempDir::new().expect("room");
-        let mut founder = BoardTls::make(&dir.path().join("1")).expect("room");
-        founder.found().expect("room");
+        let mut founder = TlsIdentity::open_or_create(&dir.path().join("1")).expect("room");
+        founder.found_cluster().expect("room");
         Homes { dir, founder }
     }
 
@@ -51,20 +51,23 @@ impl Homes {
     }
 
     /// The founder's, which has the CA key.
-    pub(crate) fn founder(&self) -> &BoardTls {
+    pub(crate) fn founder(&self) -> &TlsIdentity {
         &self.founder
     }
 
     pub(crate) fn pin(&self) -> Bytes {
-        self.founder.pin().expect("it has founded")
+        self.founder.ca_fingerprint().expect("it has founded")
     }
 
     /// Another member's, made like that of a joining board.
-    pub(crate) fn member(&self, name: &str) -> BoardTls {
-        let mut board = BoardTls::make(&self.path(name)).expect("room");
+    pub(crate) fn member(&self, name: &str) -> TlsIdentity {
+        let mut board = TlsIdentity::open_or_create(&self.path(name)).expect("room");
         if !board.has_certificate() {
-            let certificate = self.founder.certify(&board.public_key(), id_of(name)).expect("it has the key");
-            board.keep(&self.founder.ca().expect("it has founded"), &certificate).expect("it is good");
+            let certificate =
+                self.founder.issue_certificate(&board.public_key(), id_of(name)).expect("it has the key");
+            board
+                .install_certificates(&self.founder.ca().expect("it has founded"), &certificate)
+                .expect("it is good");
         }
         board
     }
@@ -83,7 +86,7 @@ impl Homes {
     /// Its row in the member table after it has joined.
     pub(crate) fn address(&self, board: &Board, is_kept: bool) -> MemberAddress {
         let key = self.member(&board.id.0.to_string()).key_hash();
-        MemberAddress { key, votes: true, ..board.address(is_kept) }
+        MemberAddress { key, is_voter: true, ..board.address(is_kept) }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use solder_base::types::{ClusterId, NodeId};
-use solder_node::peer::{BoardTls, CaCopy};
+use solder_node::peer::{CaBackup, TlsIdentity};
 
 use super::boards::Homes;
 
@@ -13,36 +13,37 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 fn a_copy_of_the_ca_founds_a_cluster_with_that_ca() {
     let homes = Homes::new();
     let file = homes.path("copy");
-    let (copy, key) = CaCopy::of(&homes.path("1"), CLUSTER).expect("it founded");
+    let (copy, key) = CaBackup::from_key_dir(&homes.path("1"), CLUSTER).expect("it founded");
     assert_eq!(key, homes.founder().key_hash());
     fs::write(homes.path("copy.new"), "x").expect("room");
     fs::set_permissions(homes.path("copy.new"), fs::Permissions::from_mode(0o644)).expect("ours");
     copy.write(&file).expect("room");
     assert_eq!(fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
-    let copy = CaCopy::read(&file).expect("as it was written");
-    assert_eq!((copy.cluster(), copy.pin()), (CLUSTER, homes.pin()));
+    let copy = CaBackup::read(&file).expect("as it was written");
+    assert_eq!((copy.cluster(), copy.ca_fingerprint()), (CLUSTER, homes.pin()));
     let folder = homes.path("new");
-    copy.found(&folder).expect("room");
-    let new = BoardTls::open(&folder).expect("good files").expect("a key");
-    assert_eq!((new.pin(), new.has_ca_key()), (Some(homes.pin()), true));
+    copy.found_cluster(&folder).expect("room");
+    let new = TlsIdentity::open(&folder).expect("good files").expect("a key");
+    assert_eq!((new.ca_fingerprint(), new.has_ca_key()), (Some(homes.pin()), true));
     assert_ne!(new.key_hash(), homes.founder().key_hash(), "another board");
     // Both clusters trust the same certificates.
     let mut two = homes.member("2");
-    let certificate = new.certify(&two.public_key(), NodeId(2)).expect("it can");
-    two.keep(&homes.founder().ca().expect("founded"), &certificate).expect("of one authority");
-    assert!(CaCopy::of(&homes.path("2"), CLUSTER).is_err(), "it never had the key");
-    assert!(CaCopy::of(&homes.path("nobody"), CLUSTER).is_err());
+    let certificate = new.issue_certificate(&two.public_key(), NodeId(2)).expect("it can");
+    two.install_certificates(&homes.founder().ca().expect("founded"), &certificate)
+        .expect("of one authority");
+    assert!(CaBackup::from_key_dir(&homes.path("2"), CLUSTER).is_err(), "it never had the key");
+    assert!(CaBackup::from_key_dir(&homes.path("nobody"), CLUSTER).is_err());
 }
 
 #[test]
 fn an_invalid_copy_is_explained() {
     let homes = Homes::new();
     let file = homes.path("copy");
-    CaCopy::of(&homes.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
+    CaBackup::from_key_dir(&homes.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
     let good = fs::read_to_string(&file).expect("text");
     let told = |text: &str| {
         fs::write(&file, text).expect("room");
-        let told = CaCopy::read(&file).err().expect("it is of no use");
+        let told = CaBackup::read(&file).err().expect("it is of no use");
         assert!(told.lines().count() == 1 && told.contains("copy"), "{told}");
         told
     };
@@ -51,7 +52,7 @@ fn an_invalid_copy_is_explained() {
     assert!(told(&good[..good.len() / 4]).contains("its certificate"));
     assert!(told(&good[..good.len() - 40]).contains("its key"));
     let other = Homes::new();
-    CaCopy::of(&other.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
+    CaBackup::from_key_dir(&other.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
     let other = fs::read_to_string(&file).expect("text");
     let key = "-----BEGIN PRIVATE KEY-----";
     let (certificate, _) = good.split_once(key).expect("PEM");

@@ -8,11 +8,12 @@ use solder_base::types::{
     Bytes, ClusterId, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term,
 };
 use solder_core::{
-    raft::{Envelope, Memory, Message},
-    replica::{PeerMessage, Session, TransferMessage},
+    raft::{Envelope, Message, PeerMemory},
+    replica::{PeerMessage, TransferMessage, TransferSession},
 };
 use solder_node::peer::{
-    Limits, MemberAddress, Options, PeerEvent, PeerFigures, PeerListener, PeerTable, PeerUrl, Peers, Refusal,
+    Limits, MemberAddress, Options, PeerEvent, PeerListener, PeerMetrics, PeerRejection, PeerTable, PeerUrl,
+    Peers,
 };
 
 use crate::support::wait::{TIMEOUT, until_async, until_ok};
@@ -35,10 +36,10 @@ pub(crate) struct Board {
     pub(crate) url: PeerUrl,
     pub(crate) peers: Peers,
     messages: RefCell<Vec<PeerMessage>>,
-    greeted: RefCell<Vec<(NodeId, Memory)>>,
+    greeted: RefCell<Vec<(NodeId, PeerMemory)>>,
     met: RefCell<Vec<NodeId>>,
     lost: RefCell<Vec<NodeId>>,
-    refusals: RefCell<Vec<(NodeId, Refusal)>>,
+    refusals: RefCell<Vec<(NodeId, PeerRejection)>>,
     disowned: RefCell<Vec<(NodeId, bool)>>,
 }
 
@@ -77,9 +78,9 @@ impl Board {
         }
     }
 
-    pub(crate) fn address(&self, is_kept: bool) -> MemberAddress {
+    pub(crate) fn address(&self, keep_alive: bool) -> MemberAddress {
         let urls = vec![self.url.clone()];
-        MemberAddress { id: self.id, urls, is_kept, ..MemberAddress::default() }
+        MemberAddress { id: self.id, urls, keep_alive, ..MemberAddress::default() }
     }
 
     /// Sets its member table to these boards.
@@ -94,28 +95,30 @@ impl Board {
         self.peers.set_members(PeerTable { members, ..PeerTable::default() });
     }
 
-    pub(crate) fn figures(&self, of: u64) -> PeerFigures {
-        let found = self.peers.figures().into_iter().find(|figures| figures.id == NodeId(of));
+    pub(crate) fn figures(&self, of: u64) -> PeerMetrics {
+        let found = self.peers.metrics().into_iter().find(|figures| figures.id == NodeId(of));
         found.unwrap_or_else(|| panic!("{} does not know {of}", self.id))
     }
 
     pub(crate) fn is_connected(&self, with: u64) -> bool {
-        self.peers.figures().iter().any(|figures| figures.id == NodeId(with) && figures.is_active)
+        self.peers.metrics().iter().any(|figures| figures.id == NodeId(with) && figures.is_active)
     }
 
     fn pump(&self) {
         let mut events = Vec::new();
-        self.peers.take(&mut events, Waker::noop());
+        self.peers.take_events(&mut events, Waker::noop());
         for event in events {
             match event {
                 PeerEvent::Received(message) => self.messages.borrow_mut().push(message),
-                PeerEvent::Greeted { by, memory } => self.greeted.borrow_mut().push((by, memory)),
-                PeerEvent::Met(id) => self.met.borrow_mut().push(id),
-                PeerEvent::Lost(id) => self.lost.borrow_mut().push(id),
-                PeerEvent::Refused { by, reason } => self.refusals.borrow_mut().push((by, reason)),
-                PeerEvent::Disowned { by, is_led } => self.disowned.borrow_mut().push((by, is_led)),
+                PeerEvent::MemoryReport { by, memory } => self.greeted.borrow_mut().push((by, memory)),
+                PeerEvent::Connected(id) => self.met.borrow_mut().push(id),
+                PeerEvent::Disconnected(id) => self.lost.borrow_mut().push(id),
+                PeerEvent::Rejected { by, reason } => self.refusals.borrow_mut().push((by, reason)),
+                PeerEvent::IncarnationMismatch { by, has_leader } => {
+                    self.disowned.borrow_mut().push((by, has_leader))
+                }
                 // `members::conditions` tests these with whole servers.
-                PeerEvent::Left(_) | PeerEvent::FormerPeer { .. } => {}
+                PeerEvent::LeftCluster(_) | PeerEvent::FormerPeer { .. } => {}
             }
         }
     }
@@ -127,7 +130,7 @@ impl Board {
     }
 
     /// What that peer last said about logs and voters.
-    pub(crate) fn last_memory(&self, of: u64) -> Option<Memory> {
+    pub(crate) fn last_memory(&self, of: u64) -> Option<PeerMemory> {
         self.pump();
         let greeted = self.greeted.borrow();
         greeted.iter().rfind(|(by, _)| *by == NodeId(of)).map(|(_, memory)| *memory)
@@ -149,7 +152,7 @@ impl Board {
         self.disowned.borrow().iter().map(|(by, is_led)| (by.0, *is_led)).collect()
     }
 
-    pub(crate) fn refusals(&self) -> Vec<(u64, Refusal)> {
+    pub(crate) fn refusals(&self) -> Vec<(u64, PeerRejection)> {
         self.pump();
         self.refusals.borrow().iter().map(|(by, reason)| (by.0, *reason)).collect()
     }
@@ -205,5 +208,5 @@ pub(crate) fn append(from: u64, to: u64, prev: u64, bytes: usize) -> PeerMessage
 
 pub(crate) fn transfer(from: u64, to: u64, session: u64) -> PeerMessage {
     let message = TransferMessage::Want { after: KeyRev::new(1, 0), committed: EntryId::default() };
-    PeerMessage::Transfer { from: NodeId(from), to: NodeId(to), session: Session(session), message }
+    PeerMessage::Transfer { from: NodeId(from), to: NodeId(to), session: TransferSession(session), message }
 }

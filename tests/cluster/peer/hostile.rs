@@ -3,8 +3,8 @@
 use std::{fs, time::Duration};
 
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt as _};
-use solder_core::raft::Memory;
-use solder_node::peer::{Bye, Frame, Greeting, PeerTable};
+use solder_core::raft::PeerMemory;
+use solder_node::peer::{CloseReason, Frame, Greeting, PeerTable};
 
 use super::{
     fixture::{Board, heartbeat, limits, options, pause, run},
@@ -15,7 +15,7 @@ use crate::support::{runner, wait::until_async};
 /// A board that accepts every valid greeting.
 fn open_board(executor: &std::rc::Rc<smol::LocalExecutor<'static>>) -> Board {
     let board = Board::start(executor, 1);
-    board.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+    board.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
     board
 }
 
@@ -43,12 +43,12 @@ fn invalid_greetings() {
             let mut rest = Vec::new();
             let _ = raw.socket.read_to_end(&mut rest).await;
             assert_eq!(rest, [0u8; 0], "what is not understood gets no answer");
-            assert_eq!(board.peers.totals().strangers_failed, count);
+            assert_eq!(board.peers.accept_metrics().handshakes_failed, count);
         }
         let mut half = Raw::dial(&board.url).await;
         half.write(&good[..30]).await;
         drop(half);
-        until_async("it went", || board.peers.totals().strangers_failed == 6).await;
+        until_async("it went", || board.peers.accept_metrics().handshakes_failed == 6).await;
         serves(&board).await;
     });
 }
@@ -69,11 +69,11 @@ fn invalid_frames() {
             // The other side ends the connection while something is still on its way.
             raw.write(&input).await;
             assert_eq!(board.figures(3).malformed, 0);
-            assert_eq!(raw.bye().await, Some(Bye::Malformed));
-            until_async("counted", || board.peers.figures().iter().all(|figures| figures.malformed == 1))
+            assert_eq!(raw.bye().await, Some(CloseReason::Malformed));
+            until_async("counted", || board.peers.metrics().iter().all(|figures| figures.malformed == 1))
                 .await;
             drop(raw);
-            until_async("gone", || board.peers.figures().is_empty()).await;
+            until_async("gone", || board.peers.metrics().is_empty()).await;
         }
         assert_eq!(board.messages(), [""; 0]);
         assert_eq!(board.lost(), [0; 0], "this board ended it");
@@ -126,7 +126,7 @@ fn endless_reminders() {
         let mut raw = Raw::join(&board.url, greeting(3, 1)).await;
         let most = limits().inbox_bytes_max;
         let writer = executor.spawn(async move {
-            let reminders = bytes_of(&Frame::Reminder(Memory::NONE)).repeat(10_000);
+            let reminders = bytes_of(&Frame::Reminder(PeerMemory::NONE)).repeat(10_000);
             while raw.socket.write_all(&reminders).await.is_ok() {}
         });
         until_async("the board has as much as it takes", || board.figures(3).bytes_received >= most).await;
@@ -150,7 +150,7 @@ fn a_silent_connection_ends_soon() {
         let mut slow = Raw::dial(&board.url).await;
         slow.write(b"Solder").await;
         assert!(slow.next().await.is_none());
-        assert_eq!(board.peers.totals().strangers_failed, 2);
+        assert_eq!(board.peers.accept_metrics().handshakes_failed, 2);
     });
 }
 
@@ -176,9 +176,9 @@ fn a_flood_of_silent_connections() {
             raw.write(&greeting(3, 1).encode()[..number % 48]).await;
             flood.push(raw);
         }
-        until_async("all were taken", || board.peers.totals().accepted == 451).await;
-        let most = options(1).limits.strangers_max as u64;
-        assert_eq!(board.peers.totals().strangers_pushed_out, 450 - most);
+        until_async("all were taken", || board.peers.accept_metrics().accepted == 451).await;
+        let most = options(1).limits.pending_max as u64;
+        assert_eq!(board.peers.accept_metrics().evicted, 450 - most);
         let grown_kb = resident_kb().saturating_sub(before_kb);
         println!("{grown_kb} KB more for 450 silent sockets at both of their ends");
         assert!(grown_kb < 32 << 10, "{grown_kb} KB for 450 silent sockets");

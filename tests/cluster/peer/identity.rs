@@ -11,15 +11,15 @@ use rustls::{
     server::WebPkiClientVerifier,
 };
 use solder_base::types::NodeId;
-use solder_node::peer::{BoardTls, Validity};
+use solder_node::peer::{TlsIdentity, Validity};
 use tempfile::TempDir;
 
 use super::boards::Homes;
 
 const TWO: NodeId = NodeId(2);
 
-fn open(folder: &Path) -> BoardTls {
-    BoardTls::open(folder).expect("good files").expect("there are some")
+fn open(folder: &Path) -> TlsIdentity {
+    TlsIdentity::open(folder).expect("good files").expect("there are some")
 }
 
 fn names(folder: &Path) -> BTreeSet<String> {
@@ -31,20 +31,23 @@ fn names(folder: &Path) -> BTreeSet<String> {
 fn a_board_keeps_its_identity() {
     let dir = TempDir::new().expect("room");
     let folder = dir.path().join("data/tls");
-    assert!(BoardTls::open(&folder).expect("nothing is nothing bad").is_none());
-    let mut board = BoardTls::make(&folder).expect("room");
-    assert!(!board.has_certificate() && !board.has_ca_key() && board.pin().is_none());
+    assert!(TlsIdentity::open(&folder).expect("nothing is nothing bad").is_none());
+    let mut board = TlsIdentity::open_or_create(&folder).expect("room");
+    assert!(!board.has_certificate() && !board.has_ca_key() && board.ca_fingerprint().is_none());
     assert_eq!((board.key_hash().len(), board.public_key().len()), (32, 91));
-    assert_eq!(BoardTls::make(&folder).expect("it is there").key_hash(), board.key_hash());
+    assert_eq!(TlsIdentity::open_or_create(&folder).expect("it is there").key_hash(), board.key_hash());
     assert!(
-        board.certify(&board.public_key(), TWO).expect_err("it has no authority").contains("only voters")
+        board
+            .issue_certificate(&board.public_key(), TWO)
+            .expect_err("it has no authority")
+            .contains("only voters")
     );
-    board.found().expect("room");
-    let (pin, certificate) = (board.pin(), fs::read(folder.join("member.crt")).expect("a file"));
-    board.found().expect("it has");
+    board.found_cluster().expect("room");
+    let (pin, certificate) = (board.ca_fingerprint(), fs::read(folder.join("member.crt")).expect("a file"));
+    board.found_cluster().expect("it has");
     let mut again = open(&folder);
-    again.found().expect("it has");
-    assert_eq!((again.pin(), again.key_hash()), (pin, board.key_hash()));
+    again.found_cluster().expect("it has");
+    assert_eq!((again.ca_fingerprint(), again.key_hash()), (pin, board.key_hash()));
     assert_eq!(fs::read(folder.join("member.crt")).expect("a file"), certificate, "not made anew");
     assert!(again.has_certificate() && again.has_ca_key());
     assert_eq!(names(&folder), ["ca.crt", "ca.key", "member.crt", "member.key"].map(String::from).into());
@@ -58,28 +61,31 @@ fn a_board_keeps_its_identity() {
 #[test]
 fn joining_boards_keep_only_certificates_for_their_key() {
     let homes = Homes::new();
-    let mut two = BoardTls::make(&homes.path("2")).expect("room");
+    let mut two = TlsIdentity::open_or_create(&homes.path("2")).expect("room");
     let founder = homes.founder();
     let ca = founder.ca().expect("it has founded");
-    let mine = founder.certify(&two.public_key(), TWO).expect("a P-256 key");
-    let others = founder.certify(&founder.public_key(), TWO).expect("a P-256 key");
+    let mine = founder.issue_certificate(&two.public_key(), TWO).expect("a P-256 key");
+    let others = founder.issue_certificate(&founder.public_key(), TWO).expect("a P-256 key");
     let stranger = Homes::new();
-    let foreign = stranger.founder().certify(&two.public_key(), TWO).expect("a P-256 key");
-    let wrong = |two: &mut BoardTls, ca: &[u8], certificate: &[u8]| {
-        two.keep(ca, certificate).expect_err("it is wrong")
+    let foreign = stranger.founder().issue_certificate(&two.public_key(), TWO).expect("a P-256 key");
+    let wrong = |two: &mut TlsIdentity, ca: &[u8], certificate: &[u8]| {
+        two.install_certificates(ca, certificate).expect_err("it is wrong")
     };
     assert!(wrong(&mut two, &ca, &others).contains("is for another key"));
     assert!(wrong(&mut two, &ca, &foreign).contains("was not signed by the CA"));
     assert!(wrong(&mut two, &ca, b"x").contains("cannot be read"));
     assert!(wrong(&mut two, b"x", &mine).contains("was not signed by the CA"));
     assert_eq!(names(&homes.path("2")), ["member.key".to_owned()].into(), "nothing of it was kept");
-    two.keep(&ca, &mine).expect("good");
+    two.install_certificates(&ca, &mine).expect("good");
     let mut two = open(&homes.path("2"));
-    assert_eq!((two.pin(), two.has_certificate(), two.has_ca_key()), (founder.pin(), true, false));
-    assert!(two.found().expect_err("it is another's").contains("another board founded"));
+    assert_eq!(
+        (two.ca_fingerprint(), two.has_certificate(), two.has_ca_key()),
+        (founder.ca_fingerprint(), true, false)
+    );
+    assert!(two.found_cluster().expect_err("it is another's").contains("another board founded"));
     // The board's data was cleared, and it joins another cluster.
-    two.keep(&stranger.founder().ca().expect("founded"), &foreign).expect("good");
-    assert_eq!(open(&homes.path("2")).pin(), stranger.founder().pin());
+    two.install_certificates(&stranger.founder().ca().expect("founded"), &foreign).expect("good");
+    assert_eq!(open(&homes.path("2")).ca_fingerprint(), stranger.founder().ca_fingerprint());
 }
 
 #[test]
@@ -88,17 +94,17 @@ fn voters_keep_only_the_key_of_their_own_ca() {
     let mut two = homes.member("2");
     assert_eq!(two.ca_key(), None);
     let foreign = Homes::new().founder().ca_key().expect("it founded");
-    assert!(two.keep_ca_key(&foreign).expect_err("another's").contains("is not the key of ca.crt"));
-    assert!(two.keep_ca_key(b"x").expect_err("no key").contains("cannot be read"));
+    assert!(two.install_ca_key(&foreign).expect_err("another's").contains("is not the key of ca.crt"));
+    assert!(two.install_ca_key(b"x").expect_err("no key").contains("cannot be read"));
     assert!(!two.has_ca_key() && !homes.path("2").join("ca.key").exists());
-    two.keep_ca_key(&homes.founder().ca_key().expect("it founded")).expect("the right one");
+    two.install_ca_key(&homes.founder().ca_key().expect("it founded")).expect("the right one");
     let two = open(&homes.path("2"));
-    let mut three = BoardTls::make(&homes.path("3")).expect("room");
-    let certificate = two.certify(&three.public_key(), TWO).expect("it can now");
-    three.keep(&two.ca().expect("it has"), &certificate).expect("as good as the founder's");
-    assert_eq!(three.pin(), homes.founder().pin());
-    let mut nobody = BoardTls::make(&homes.path("4")).expect("room");
-    assert!(nobody.keep_ca_key(&foreign).is_err(), "without a CA certificate, the key cannot be checked");
+    let mut three = TlsIdentity::open_or_create(&homes.path("3")).expect("room");
+    let certificate = two.issue_certificate(&three.public_key(), TWO).expect("it can now");
+    three.install_certificates(&two.ca().expect("it has"), &certificate).expect("as good as the founder's");
+    assert_eq!(three.ca_fingerprint(), homes.founder().ca_fingerprint());
+    let mut nobody = TlsIdentity::open_or_create(&homes.path("4")).expect("room");
+    assert!(nobody.install_ca_key(&foreign).is_err(), "without a CA certificate, the key cannot be checked");
 }
 
 /// The power fails after each step.
@@ -115,18 +121,22 @@ fn an_interrupted_founding_is_continued() {
         fs::write(folder.join(format!("{next}.new")), "-----BEGIN").expect("room");
         let mut board = open(&folder);
         assert_eq!(board.has_ca_key(), kept >= 2, "{kept} files");
-        board.found().expect("it goes on");
+        board.found_cluster().expect("it goes on");
         let is_same = board.ca_key() == homes.founder().ca_key();
-        assert_eq!((is_same, board.pin() == homes.founder().pin()), (kept >= 1, kept >= 2), "{kept} files");
+        assert_eq!(
+            (is_same, board.ca_fingerprint() == homes.founder().ca_fingerprint()),
+            (kept >= 1, kept >= 2),
+            "{kept} files"
+        );
         assert!(open(&folder).has_certificate());
     }
     // A board that founded a cluster and never served joins another one. Its files match each other after each step.
     let (homes, other) = (Homes::new(), Homes::new());
     let mut board = homes.member("1");
-    let certificate = other.founder().certify(&board.public_key(), TWO).expect("a P-256 key");
-    board.keep(&other.founder().ca().expect("founded"), &certificate).expect("good");
+    let certificate = other.founder().issue_certificate(&board.public_key(), TWO).expect("a P-256 key");
+    board.install_certificates(&other.founder().ca().expect("founded"), &certificate).expect("good");
     let board = open(&homes.path("1"));
-    assert_eq!((board.pin(), board.has_ca_key()), (other.founder().pin(), false));
+    assert_eq!((board.ca_fingerprint(), board.has_ca_key()), (other.founder().ca_fingerprint(), false));
 }
 
 #[test]
@@ -134,10 +144,13 @@ fn damaged_files_are_reported_with_advice() {
     let trouble = |spoil: &dyn Fn(&Path)| {
         let homes = Homes::new();
         spoil(&homes.path("1"));
-        let told = BoardTls::open(&homes.path("1")).err().expect("it is damaged");
+        let told = TlsIdentity::open(&homes.path("1")).err().expect("it is damaged");
         assert_eq!(told.lines().count(), 1, "{told}");
         assert!(told.contains(&homes.path("1").display().to_string()), "{told}");
-        assert!(BoardTls::make(&homes.path("1")).is_err(), "damaged files must not be overwritten");
+        assert!(
+            TlsIdentity::open_or_create(&homes.path("1")).is_err(),
+            "damaged files must not be overwritten"
+        );
         told
     };
     for name in ["member.key", "member.crt", "ca.crt", "ca.key"] {
@@ -175,7 +188,7 @@ fn certificates_are_valid_at_any_time_for_one_name() {
     let member = CertificateDer::from_pem_file(homes.path("2").join("member.crt")).expect("a certificate");
     for certificate in [&ca, &member] {
         let validity = Validity { not_before_s: 0, not_after_s: 253_402_300_799 };
-        assert_eq!(Validity::of(certificate), Some(validity));
+        assert_eq!(Validity::parse(certificate), Some(validity));
     }
     let mut roots = RootCertStore::empty();
     roots.add(ca.clone()).expect("an authority");
@@ -196,7 +209,7 @@ fn certificates_are_valid_at_any_time_for_one_name() {
         assert!(callers.verify_client_cert(&member, &[], now).is_ok(), "at {now_s}");
     }
     // A member's certificate cannot sign others: its key is not a CA's.
-    let again = homes.founder().certify(&homes.member("2").public_key(), TWO).expect("a P-256 key");
+    let again = homes.founder().issue_certificate(&homes.member("2").public_key(), TWO).expect("a P-256 key");
     assert_ne!(again[..], member[..], "another number each time");
 }
 
@@ -205,13 +218,13 @@ fn only_valid_keys_are_certified() {
     let homes = Homes::new();
     let of = |algorithm| {
         let key = rcgen::KeyPair::generate_for(algorithm).expect("a key").subject_public_key_info();
-        homes.founder().certify(&key, TWO)
+        homes.founder().issue_certificate(&key, TWO)
     };
     assert!(of(&rcgen::PKCS_ED25519).is_ok() && of(&rcgen::PKCS_ECDSA_P256_SHA256).is_ok());
     assert!(of(&rcgen::PKCS_ECDSA_P384_SHA384).expect_err("another kind").contains("neither P-256"));
     let good = homes.founder().public_key();
     for length in 0..good.len() {
-        assert!(homes.founder().certify(&good[..length], TWO).is_err(), "{length} bytes");
+        assert!(homes.founder().issue_certificate(&good[..length], TWO).is_err(), "{length} bytes");
     }
-    assert!(homes.founder().certify(&[&good[..], &[0]].concat(), TWO).is_err());
+    assert!(homes.founder().issue_certificate(&[&good[..], &[0]].concat(), TWO).is_err());
 }

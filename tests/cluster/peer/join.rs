@@ -10,8 +10,9 @@ use ring::hmac;
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, ClusterId, NodeId};
 use solder_node::peer::{
-    Frame, Greeting, JoinAnswer, JoinError, JoinFrame, JoinRequest, Joiner, Known, Limits, ListedMember,
-    LocalBoxFuture, MemberList, NoProof, Options, Pass, PeerTable, PeerUrl, Purpose, Reception, Refusal,
+    Frame, Greeting, JoinClient, JoinCredentials, JoinError, JoinFrame, JoinHandler, JoinRequest,
+    JoinResponse, JoinVerifier, Limits, ListedMember, LocalBoxFuture, MemberList, Options, PeerRejection,
+    PeerTable, PeerUrl, ProofRejection, Purpose,
 };
 
 use super::{
@@ -27,20 +28,20 @@ const TOKEN: &str = "c0ffee";
 
 /// A reception that knows one token.
 struct Desk {
-    known: Cell<Known>,
-    answer: JoinAnswer,
+    known: Cell<JoinVerifier>,
+    answer: JoinResponse,
     /// The time until it answers.
     takes: Cell<Duration>,
     requests: RefCell<Vec<JoinRequest>>,
 }
 
-impl Reception for Desk {
-    fn known(&self, token: &str) -> LocalBoxFuture<'_, Result<Known, String>> {
+impl JoinHandler for Desk {
+    fn verifier(&self, token: &str) -> LocalBoxFuture<'_, Result<JoinVerifier, String>> {
         let known = (token == TOKEN).then_some(self.known.get());
         Box::pin(async move { known.ok_or_else(|| "the token is not known here".to_owned()) })
     }
 
-    fn admit(&self, token: &str, request: JoinRequest) -> LocalBoxFuture<'_, JoinAnswer> {
+    fn admit(&self, token: &str, request: JoinRequest) -> LocalBoxFuture<'_, JoinResponse> {
         assert_eq!(token, TOKEN);
         self.requests.borrow_mut().push(request);
         Box::pin(async move {
@@ -53,20 +54,20 @@ impl Reception for Desk {
     }
 }
 
-fn desk(answer: JoinAnswer) -> Rc<Desk> {
+fn desk(answer: JoinResponse) -> Rc<Desk> {
     Rc::new(Desk {
-        known: Cell::new(Known::Secret(SECRET)),
+        known: Cell::new(JoinVerifier::Secret(SECRET)),
         answer,
         takes: Cell::default(),
         requests: RefCell::default(),
     })
 }
 
-fn elsewhere() -> JoinAnswer {
-    JoinAnswer::Elsewhere { urls: vec!["https://b:2380".into()] }
+fn elsewhere() -> JoinResponse {
+    JoinResponse::Elsewhere { urls: vec!["https://b:2380".into()] }
 }
 
-fn welcome(homes: &Homes, to: &JoinRequest) -> JoinAnswer {
+fn welcome(homes: &Homes, to: &JoinRequest) -> JoinResponse {
     let founder = homes.founder();
     let entry = ListedMember { id: NodeId(1), is_learner: false, row: Bytes::new() };
     let member_list = MemberList {
@@ -75,12 +76,12 @@ fn welcome(homes: &Homes, to: &JoinRequest) -> JoinAnswer {
         members: vec![entry],
         removed: [NodeId(9)].into(),
     };
-    JoinAnswer::Welcome {
+    JoinResponse::Welcome {
         cluster: ClusterId(5),
         member: NodeId(2),
         name: "pi-1234".into(),
         ca: founder.ca().expect("founded"),
-        certificate: founder.certify(&to.public_key, NodeId(2)).expect("a P-256 key"),
+        certificate: founder.issue_certificate(&to.public_key, NodeId(2)).expect("a P-256 key"),
         member_list,
     }
 }
@@ -102,29 +103,29 @@ fn any_request() -> JoinRequest {
     request(Bytes::from(&[1; 91]))
 }
 
-fn pass(pin: Option<Bytes>) -> Pass {
-    Pass { token: TOKEN.into(), secret: SECRET, pin }
+fn pass(ca_fingerprint: Option<Bytes>) -> JoinCredentials {
+    JoinCredentials { token: TOKEN.into(), secret: SECRET, ca_fingerprint }
 }
 
-async fn join(url: &PeerUrl, pass: &Pass) -> Result<JoinAnswer, JoinError> {
+async fn join(url: &PeerUrl, pass: &JoinCredentials) -> Result<JoinResponse, JoinError> {
     ask(url, pass, &any_request(), PATIENCE).await
 }
 
 async fn ask(
     url: &PeerUrl,
-    pass: &Pass,
+    pass: &JoinCredentials,
     request: &JoinRequest,
     timeout: Duration,
-) -> Result<JoinAnswer, JoinError> {
-    let joiner = Joiner::new().expect("a thread");
-    let reached = joiner.reach(url).await?;
+) -> Result<JoinResponse, JoinError> {
+    let joiner = JoinClient::new().expect("a thread");
+    let reached = joiner.connect(url).await?;
     joiner.join(reached, pass, request, timeout).await
 }
 
 fn open(executor: &Rc<LocalExecutor<'static>>, homes: &Homes, limits: Limits) -> (Board, Rc<Desk>) {
     let one = Board::start_at(executor, Options { limits, ..homes.options(1) }, URL);
     let desk = desk(elsewhere());
-    one.peers.set_reception(desk.clone());
+    one.peers.set_join_handler(desk.clone());
     (one, desk)
 }
 
@@ -142,23 +143,23 @@ fn a_board_is_admitted() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = homes.start(&executor, 1);
-        let mut two = solder_node::peer::BoardTls::make(&homes.path("2")).expect("room");
+        let mut two = solder_node::peer::TlsIdentity::open_or_create(&homes.path("2")).expect("room");
         let request = request(two.public_key());
         let desk = desk(welcome(&homes, &request));
-        one.peers.set_reception(desk.clone());
+        one.peers.set_join_handler(desk.clone());
         // A URL that was made before the CA has no fingerprint.
         for pin in [Some(homes.pin()), None] {
             let answer = ask(&one.url, &pass(pin), &request, PATIENCE).await;
             assert_eq!(answer, Ok(desk.answer.clone()));
         }
         assert_eq!(*desk.requests.borrow(), [request.clone(), request]);
-        let JoinAnswer::Welcome { ca, certificate, .. } = &desk.answer else { panic!("it is one") };
-        two.keep(ca, certificate).expect("good");
+        let JoinResponse::Welcome { ca, certificate, .. } = &desk.answer else { panic!("it is one") };
+        two.install_certificates(ca, certificate).expect("good");
         let two = homes.start(&executor, 2);
         one.peers.set_members(PeerTable { members: vec![homes.address(&two, true)], ..PeerTable::default() });
         two.peers.set_members(PeerTable { members: vec![homes.address(&one, true)], ..PeerTable::default() });
         one.reaches(&two).await;
-        assert_eq!(one.peers.totals().refused, 0);
+        assert_eq!(one.peers.accept_metrics().refused, 0);
     });
 }
 
@@ -169,14 +170,14 @@ fn members_need_only_the_public_half_of_a_secret() {
     run(|executor| async move {
         let homes = Homes::new();
         let (one, desk) = open(&executor, &homes, limits());
-        let public = Known::Secret(SECRET).public();
-        desk.known.set(Known::Public(public));
+        let public = JoinVerifier::Secret(SECRET).public_key();
+        desk.known.set(JoinVerifier::PublicKey(public));
         for pin in [Some(homes.pin()), None] {
             assert_eq!(join(&one.url, &pass(pin)).await, Ok(elsewhere()));
         }
-        let guess = Pass { secret: *b"0123456789abcdeg", ..pass(None) };
+        let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(None) };
         let told = join(&one.url, &guess).await;
-        assert!(matches!(told, Err(JoinError::NotProven(_))), "{told:?}");
+        assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}");
         assert_eq!(desk.requests.borrow().len(), 2);
         // The proofs of the first builds: with the secret, and with the data in a store.
         for key in [&SECRET[..], &public] {
@@ -184,7 +185,7 @@ fn members_need_only_the_public_half_of_a_secret() {
             raw.greet(nobodys(Purpose::Join)).await.expect("an answer");
             raw.send(proof(mac(key, "newcomer", &raw.exporter()))).await;
             let refused = raw.next_of_joining().await;
-            let Some(JoinFrame::Refused { reason: NoProof::Token, why }) = refused else {
+            let Some(JoinFrame::Refused { reason: ProofRejection::Token, why }) = refused else {
                 panic!("{refused:?}")
             };
             assert!(why.contains("install the newer build on this board"), "{why}");
@@ -200,10 +201,10 @@ fn the_clusters_answers_are_passed_on() {
         let one = homes.start(&executor, 1);
         for answer in [
             elsewhere(),
-            JoinAnswer::Later { why: "no leader".into() },
-            JoinAnswer::Refused { why: "used up".into() },
+            JoinResponse::Later { why: "no leader".into() },
+            JoinResponse::Refused { why: "used up".into() },
         ] {
-            one.peers.set_reception(desk(answer.clone()));
+            one.peers.set_join_handler(desk(answer.clone()));
             assert_eq!(join(&one.url, &pass(Some(homes.pin()))).await, Ok(answer));
         }
     });
@@ -214,20 +215,20 @@ fn a_board_without_the_secret_is_refused() {
     run(|executor| async move {
         let homes = Homes::new();
         let (one, desk) = open(&executor, &homes, limits());
-        let guess = Pass { secret: *b"0123456789abcdeg", ..pass(Some(homes.pin())) };
+        let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(Some(homes.pin())) };
         let told = join(&one.url, &guess).await;
         assert!(
-            matches!(&told, Err(JoinError::NotProven(text)) if text.contains("is not the token's")),
+            matches!(&told, Err(JoinError::BadProof(text)) if text.contains("is not the token's")),
             "{told:?}"
         );
-        let unknown = Pass { token: "bad".into(), ..pass(Some(homes.pin())) };
+        let unknown = JoinCredentials { token: "bad".into(), ..pass(Some(homes.pin())) };
         let told = join(&one.url, &unknown).await;
         assert!(
             matches!(&told, Err(JoinError::Refused(text)) if text.contains("token is not known here")),
             "{told:?}"
         );
         assert!(desk.requests.borrow().is_empty());
-        until_async("both are counted", || one.peers.totals().refused == 2).await;
+        until_async("both are counted", || one.peers.accept_metrics().refused == 2).await;
     });
 }
 
@@ -239,7 +240,7 @@ fn nothing_is_accepted_before_the_proof() {
         let (one, desk) = open(&executor, &homes, limits());
         for frame in [JoinFrame::Request(any_request()), JoinFrame::Answer(elsewhere())] {
             let mut raw = RawTls::dial(&one.url, None).await;
-            assert_eq!(raw.greet(nobodys(Purpose::Join)).await.expect("an answer").verdict, None);
+            assert_eq!(raw.greet(nobodys(Purpose::Join)).await.expect("an answer").refusal, None);
             raw.send(frame).await;
             assert!(raw.next().await.is_none(), "it is cut");
         }
@@ -271,7 +272,10 @@ fn proofs_are_worthless_on_other_connections() {
         let mut second = greeted().await;
         second.send(proof(good.clone())).await;
         let refused = second.next_of_joining().await;
-        assert!(matches!(refused, Some(JoinFrame::Refused { reason: NoProof::Secret, .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Some(JoinFrame::Refused { reason: ProofRejection::Secret, .. })),
+            "{refused:?}"
+        );
         first.send(proof(good)).await;
         let Some(JoinFrame::Proof { mac: members, .. }) = first.next_of_joining().await else {
             panic!("it was a good one")
@@ -281,7 +285,10 @@ fn proofs_are_worthless_on_other_connections() {
         let reflected = mac(&SECRET, "member", &third.exporter());
         third.send(proof(reflected)).await;
         let refused = third.next_of_joining().await;
-        assert!(matches!(refused, Some(JoinFrame::Refused { reason: NoProof::Secret, .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Some(JoinFrame::Refused { reason: ProofRejection::Secret, .. })),
+            "{refused:?}"
+        );
         assert!(desk.requests.borrow().is_empty());
     });
 }
@@ -321,13 +328,13 @@ fn a_relay_between_board_and_member_fails() {
                 heard
             });
             let told = join(&url, &pass(None)).await;
-            assert!(matches!(told, Err(JoinError::NotProven(_))), "{told:?}");
+            assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}");
             let pin = if has_own { Homes::new().pin() } else { folder.pin() };
             let told = join(&url, &pass(Some(pin))).await;
             if has_own {
-                assert!(matches!(told, Err(JoinError::WrongPin(_))), "{told:?}")
+                assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}")
             } else {
-                assert!(matches!(told, Err(JoinError::NotProven(_))), "{told:?}")
+                assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}")
             }
             assert_eq!(
                 playing.await,
@@ -358,9 +365,9 @@ fn a_joining_board_sends_nothing_before_the_members_proof() {
                     0 => proof(newcomers),
                     1 => proof(mac(b"a guess", "member", &raw.exporter())),
                     2 => proof(Bytes::new()),
-                    3 => JoinFrame::Answer(JoinAnswer::Refused { why: "go away".into() }),
+                    3 => JoinFrame::Answer(JoinResponse::Refused { why: "go away".into() }),
                     4 => JoinFrame::Request(any_request()),
-                    _ => JoinFrame::Refused { reason: NoProof::Later, why: "a\nb".into() },
+                    _ => JoinFrame::Refused { reason: ProofRejection::Later, why: "a\nb".into() },
                 })
                 .await;
                 assert!(raw.next().await.is_none(), "it says no more");
@@ -368,14 +375,14 @@ fn a_joining_board_sends_nothing_before_the_members_proof() {
         });
         for _ in 0..3 {
             let told = join(&url, &pass(Some(homes.pin()))).await;
-            assert!(matches!(told, Err(JoinError::NotProven(_))), "{told:?}");
+            assert!(matches!(told, Err(JoinError::BadProof(_))), "{told:?}");
         }
         for _ in 3..5 {
             let told = join(&url, &pass(Some(homes.pin()))).await;
             assert!(matches!(told, Err(JoinError::Unreachable(_))), "{told:?}");
         }
         let told = join(&url, &pass(Some(homes.pin()))).await;
-        assert_eq!(told, Ok(JoinAnswer::Later { why: "a b".into() }));
+        assert_eq!(told, Ok(JoinResponse::Later { why: "a b".into() }));
         playing.await;
     });
 }
@@ -387,14 +394,14 @@ fn a_fingerprint_belongs_to_one_cluster() {
         let (one, desk) = open(&executor, &homes, limits());
         let told = join(&one.url, &pass(Some(other.pin()))).await;
         assert!(
-            matches!(&told, Err(JoinError::WrongPin(text)) if text.contains("not of the cluster")),
+            matches!(&told, Err(JoinError::WrongCa(text)) if text.contains("not of the cluster")),
             "{told:?}"
         );
         assert!(desk.requests.borrow().is_empty());
         // A member that would make the joining board trust another CA from then on.
-        one.peers.set_reception(self::desk(welcome(&other, &request(other.founder().public_key()))));
+        one.peers.set_join_handler(self::desk(welcome(&other, &request(other.founder().public_key()))));
         let told = join(&one.url, &pass(Some(homes.pin()))).await;
-        assert!(matches!(told, Err(JoinError::WrongPin(_))), "{told:?}");
+        assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}");
         // A server that shows the right CA certificate with its own chain is no member.
         let (ca, forged) = (homes.path("1").join("ca.crt"), other.path("1").join("ca.crt"));
         std::fs::copy(ca, forged).expect("room");
@@ -408,7 +415,7 @@ fn a_fingerprint_belongs_to_one_cluster() {
             let playing =
                 executor.spawn(async move { assert!(fake.accept().await.is_none(), "not believed") });
             let told = join(&url, &pass(Some(homes.pin()))).await;
-            assert!(matches!(told, Err(JoinError::WrongPin(_))), "{told:?}");
+            assert!(matches!(told, Err(JoinError::WrongCa(_))), "{told:?}");
             playing.await;
         }
     });
@@ -419,11 +426,11 @@ fn joining_needs_tls() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = Board::start_at(&executor, homes.options(1), "http://127.0.0.1:0");
-        one.peers.set_reception(desk(elsewhere()));
+        one.peers.set_join_handler(desk(elsewhere()));
         let told = join(&one.url, &pass(None)).await;
         assert!(matches!(&told, Err(JoinError::Refused(text)) if text.contains("https://")), "{told:?}");
         let mut raw = Raw::dial(&one.url).await;
-        assert_eq!(raw.greet(nobodys(Purpose::Join)).await.verdict, Some(Refusal::Plain));
+        assert_eq!(raw.greet(nobodys(Purpose::Join)).await.refusal, Some(PeerRejection::TlsRequired));
         assert!(raw.next().await.is_none(), "it closes");
         let secure = PeerUrl { is_tls: true, ..one.url.clone() };
         let told = join(&secure, &pass(None)).await;
@@ -437,8 +444,8 @@ fn other_versions_are_reported() {
         let homes = Homes::new();
         let (one, _) = open(&executor, &homes, limits());
         let mut raw = RawTls::dial(&one.url, None).await;
-        let newer = Greeting { lowest: 2, highest: 3, ..nobodys(Purpose::Join) };
-        assert_eq!(raw.greet(newer).await.expect("an answer").verdict, Some(Refusal::Version));
+        let newer = Greeting { min_version: 2, max_version: 3, ..nobodys(Purpose::Join) };
+        assert_eq!(raw.greet(newer).await.expect("an answer").refusal, Some(PeerRejection::VersionMismatch));
         assert!(raw.next().await.is_none(), "it closes");
     });
 }
@@ -450,7 +457,7 @@ fn a_member_without_a_reception_says_later() {
         let one = homes.start(&executor, 1);
         let told = join(&one.url, &pass(Some(homes.pin()))).await;
         assert!(
-            matches!(&told, Ok(JoinAnswer::Later { why }) if why.contains("cannot admit boards")),
+            matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("cannot admit boards")),
             "{told:?}"
         );
     });
@@ -477,7 +484,7 @@ fn the_size_of_join_requests_is_limited() {
         let told = ask(&one.url, &pass(None), &large, PATIENCE).await.expect_err("too much");
         assert!(told.to_string().contains("16384 are allowed"), "{told}");
         assert!(desk.requests.borrow().is_empty());
-        assert_eq!(one.peers.figures().len(), 0);
+        assert_eq!(one.peers.metrics().len(), 0);
     });
 }
 
@@ -501,7 +508,7 @@ fn slow_joining_boards_are_disconnected() {
         // If the cluster itself is slow, the board is told so in time.
         desk.takes.set(PATIENCE);
         let told = join(&one.url, &pass(None)).await;
-        assert!(matches!(&told, Ok(JoinAnswer::Later { why }) if why.contains("in time")), "{told:?}");
+        assert!(matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("in time")), "{told:?}");
         let late = ask(&one.url, &pass(None), &any_request(), quick / 2).await;
         assert!(
             matches!(&late, Err(JoinError::Unreachable(text)) if text.contains("no answer in")),
@@ -515,7 +522,7 @@ fn slow_joining_boards_are_disconnected() {
 fn waiting_boards_displace_no_other_connections() {
     run(|executor| async move {
         let homes = Homes::new();
-        let (one, desk) = open(&executor, &homes, Limits { strangers_max: 3, ..limits() });
+        let (one, desk) = open(&executor, &homes, Limits { pending_max: 3, ..limits() });
         desk.takes.set(PATIENCE);
         let mut joiners = Vec::new();
         for number in 1..=16 {
@@ -526,7 +533,7 @@ fn waiting_boards_displace_no_other_connections() {
         for _ in 0..3 {
             let told = join(&one.url, &pass(None)).await;
             assert!(
-                matches!(&told, Ok(JoinAnswer::Later { why }) if why.contains("too many boards are joining")),
+                matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("too many boards are joining")),
                 "{told:?}"
             );
         }
@@ -534,7 +541,7 @@ fn waiting_boards_displace_no_other_connections() {
         two.peers.set_members(PeerTable { members: vec![homes.address(&one, true)], ..PeerTable::default() });
         one.peers.set_members(PeerTable { members: vec![homes.address(&two, true)], ..PeerTable::default() });
         two.reaches(&one).await;
-        assert_eq!((one.peers.totals().strangers_pushed_out, desk.requests.borrow().len()), (0, 16));
+        assert_eq!((one.peers.accept_metrics().evicted, desk.requests.borrow().len()), (0, 16));
         desk.takes.set(Duration::ZERO);
         for joiner in joiners {
             assert_eq!(joiner.await, Ok(elsewhere()));
@@ -551,7 +558,7 @@ fn waiting_boards_displace_no_other_connections() {
 fn members_do_not_accept_frames_for_joining() {
     run(|executor| async move {
         let one = Board::start(&executor, 1);
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         for frame in [
             Frame::Join(Box::new(proof(Bytes::new()))),
             Frame::Join(Box::new(JoinFrame::Answer(elsewhere()))),
@@ -560,6 +567,6 @@ fn members_do_not_accept_frames_for_joining() {
             raw.send(frame).await;
             raw.bye().await;
         }
-        until_async("both were cut", || one.peers.figures().is_empty()).await;
+        until_async("both were cut", || one.peers.metrics().is_empty()).await;
     });
 }

@@ -12,8 +12,8 @@ use futures_lite::future::or;
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, NodeId};
 use solder_node::peer::{
-    Asker, BoardTls, Bye, Frame, Greeting, MemberAddress, Options, PeerListener, PeerTable, PeerUrl, Purpose,
-    Refusal, Tls,
+    CloseReason, Frame, Greeting, MemberAddress, MemberListClient, Options, PeerListener, PeerRejection,
+    PeerTable, PeerUrl, Purpose, Tls, TlsIdentity,
 };
 use tempfile::TempDir;
 
@@ -37,8 +37,8 @@ fn knows(board: &Board, members: Vec<MemberAddress>) {
     board.peers.set_members(PeerTable { members, ..PeerTable::default() });
 }
 
-async fn verdict(stream: &mut RawTls, greeting: Greeting) -> Option<Refusal> {
-    stream.greet(greeting).await.expect("an answer").verdict
+async fn verdict(stream: &mut RawTls, greeting: Greeting) -> Option<PeerRejection> {
+    stream.greet(greeting).await.expect("an answer").refusal
 }
 
 #[test]
@@ -78,7 +78,8 @@ fn a_member_is_identified_by_its_key() {
         homes.member("2");
         knows(&one, vec![homes.address(&impostor, true)]);
         knows(&impostor, vec![homes.address(&one, true)]);
-        until_async("the impostor is refused once", || impostor.refusals() == [(1, Refusal::WrongKey)]).await;
+        until_async("the impostor is refused once", || impostor.refusals() == [(1, PeerRejection::WrongKey)])
+            .await;
         until_async("connections to the impostor fail", || one.figures(2).dials_failed > 2).await;
         assert!(one.messages().is_empty() && impostor.messages().is_empty() && !one.is_connected(2));
         assert_eq!(one.refusals(), [], "refusals from an impostor are ignored");
@@ -102,10 +103,10 @@ fn only_members_can_report_a_wiped_disk() {
             MemberAddress { id: NodeId(2), key: homes.member("2").key_hash(), ..MemberAddress::default() };
         one.peers.set_members(PeerTable {
             members: vec![member],
-            takes_guests: true,
+            accepts_guests: true,
             ..PeerTable::default()
         });
-        let says = |from| Greeting { known_as: 77, is_led: true, ..greeting(from, 1) };
+        let says = |from| Greeting { your_incarnation: 77, has_leader: true, ..greeting(from, 1) };
         let (two, nine) = (homes.path("2"), homes.path("9"));
         for (from, folder) in [(2, None), (2, Some(&nine)), (8, Some(&nine))] {
             let mut liar = RawTls::dial(&one.url, folder.map(PathBuf::as_path)).await;
@@ -141,8 +142,10 @@ fn refusals_count_only_from_the_member_itself() {
         assert_eq!(one.refusals(), [], "the impostor's certificate is for member 9");
         let key = homes.member("9").key_hash();
         knows(&one, vec![MemberAddress { key, ..homes.address(&impostor, true) }]);
-        until_async("the member's own refusal is reported", || one.refusals() == [(2, Refusal::Removed)])
-            .await;
+        until_async("the member's own refusal is reported", || {
+            one.refusals() == [(2, PeerRejection::Removed)]
+        })
+        .await;
     });
 }
 
@@ -151,15 +154,18 @@ fn a_connection_without_a_certificate_can_only_join() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = homes.start(&executor, 1);
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         for purpose in [Purpose::Urgent, Purpose::Bulk, Purpose::CaKey, Purpose::Certificate] {
             let mut nobody = RawTls::dial(&one.url, None).await;
             let refused = verdict(&mut nobody, Greeting { purpose, ..greeting(2, 1) }).await;
-            assert_eq!(refused, Some(Refusal::NoCertificate), "{purpose}");
+            assert_eq!(refused, Some(PeerRejection::NoCertificate), "{purpose}");
             assert!(nobody.next().await.is_none());
         }
         let mut nobody = RawTls::dial(&one.url, None).await;
-        assert_eq!(verdict(&mut nobody, nobodys(Purpose::Ask)).await, Some(Refusal::NoCertificate));
+        assert_eq!(
+            verdict(&mut nobody, nobodys(Purpose::MemberList)).await,
+            Some(PeerRejection::NoCertificate)
+        );
         assert!(nobody.next().await.is_none(), "no list of members");
         let mut nobody = RawTls::dial(&one.url, None).await;
         assert_eq!(verdict(&mut nobody, nobodys(Purpose::Join)).await, None);
@@ -167,10 +173,10 @@ fn a_connection_without_a_certificate_can_only_join() {
         let strangers = Homes::new();
         let mut stranger = RawTls::dial(&one.url, Some(&strangers.path("1"))).await;
         assert_eq!(stranger.greet(nobodys(Purpose::Join)).await, None);
-        assert!(one.peers.figures().is_empty());
+        assert!(one.peers.metrics().is_empty());
         // With a certificate of this cluster it is a guest. (A founder makes its own before it has an id.)
         let two = homes.start(&executor, 2);
-        two.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        two.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         let mut guest = RawTls::dial(&two.url, Some(&homes.path("1"))).await;
         assert_eq!(verdict(&mut guest, greeting(77, 2)).await, None);
         homes.member("2");
@@ -184,14 +190,14 @@ fn plain_connections_have_no_identity() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = Board::start_at(&executor, homes.options(1), "http://127.0.0.1:0");
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         let mut raw = Raw::dial(&one.url).await;
-        assert_eq!(raw.greet(greeting(2, 1)).await.verdict, Some(Refusal::NoCertificate));
+        assert_eq!(raw.greet(greeting(2, 1)).await.refusal, Some(PeerRejection::NoCertificate));
         let plain = Board::start(&executor, 2);
         knows(&one, vec![plain.address(true)]);
         until_async("not dialled without TLS", || one.figures(2).dials_failed > 1).await;
         assert_eq!(
-            plain.peers.totals().refused + plain.peers.figures().len() as u64,
+            plain.peers.accept_metrics().refused + plain.peers.metrics().len() as u64,
             0,
             "it was not greeted"
         );
@@ -211,7 +217,7 @@ fn without_a_key_in_the_table_a_certificate_is_sufficient() {
         // The certificate must be for that member, whichever side connects.
         let mut third = RawTls::dial(&one.url, Some(&homes.path("2"))).await;
         one.keeps(&[&two, &homes.start(&executor, 3)]);
-        assert_eq!(verdict(&mut third, greeting(3, 1)).await, Some(Refusal::WrongKey));
+        assert_eq!(verdict(&mut third, greeting(3, 1)).await, Some(PeerRejection::WrongKey));
         let mut second = RawTls::dial(&one.url, Some(&homes.path("2"))).await;
         assert_eq!(verdict(&mut second, greeting(2, 1)).await, None);
     });
@@ -232,15 +238,16 @@ fn a_removed_member_is_disconnected_and_stays_out() {
         let connections = one.figures(3).connections;
         let members = vec![homes.address(&three, true)];
         let removed = BTreeSet::from([NodeId(2)]);
-        one.peers.set_members(PeerTable { members, removed, takes_guests: true, ..PeerTable::default() });
-        until_async("the removed member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
+        one.peers.set_members(PeerTable { members, removed, accepts_guests: true, ..PeerTable::default() });
+        until_async("the removed member is refused", || two.refusals() == [(1, PeerRejection::Removed)])
+            .await;
         until_async("its attempts are refused", || two.figures(1).dials_failed > 2).await;
         one.reaches(&three).await;
         assert_eq!(one.figures(3).connections, connections, "other connections are not affected");
         assert!(!two.is_connected(1) && !one.is_connected(2));
         // It cannot use another id either: its certificate names the old one.
         let mut other = RawTls::dial(&one.url, Some(&homes.path("2"))).await;
-        assert_eq!(verdict(&mut other, greeting(8, 1)).await, Some(Refusal::WrongKey));
+        assert_eq!(verdict(&mut other, greeting(8, 1)).await, Some(PeerRejection::WrongKey));
         homes.member("8");
         let mut newcomer = RawTls::dial(&one.url, Some(&homes.path("8"))).await;
         assert_eq!(
@@ -251,7 +258,7 @@ fn a_removed_member_is_disconnected_and_stays_out() {
         let mut other = RawTls::dial(&one.url, Some(&homes.path("2"))).await;
         assert_eq!(
             verdict(&mut other, greeting(8, 1)).await,
-            Some(Refusal::WrongKey),
+            Some(PeerRejection::WrongKey),
             "its id is refused to others while it is connected, too"
         );
     });
@@ -275,9 +282,9 @@ fn a_renewed_key_ends_what_was_made_with_the_old_one() {
         assert_eq!(verdict(&mut old, greeting(2, 1)).await, None);
         let key = homes.member("2b").key_hash();
         knows(&one, vec![MemberAddress { id: NodeId(2), key, ..MemberAddress::default() }]);
-        assert_eq!(bye(&mut old).await, Some(Bye::WrongKey));
+        assert_eq!(bye(&mut old).await, Some(CloseReason::WrongKey));
         let mut old = RawTls::dial(&one.url, Some(&homes.path("2"))).await;
-        assert_eq!(verdict(&mut old, greeting(2, 1)).await, Some(Refusal::WrongKey));
+        assert_eq!(verdict(&mut old, greeting(2, 1)).await, Some(PeerRejection::WrongKey));
         let mut new = RawTls::dial(&one.url, Some(&homes.path("2b"))).await;
         assert_eq!(verdict(&mut new, greeting(2, 1)).await, None);
     });
@@ -294,7 +301,7 @@ fn a_key_that_changes_during_the_greeting() {
         let two = |home: &str| MemberAddress {
             id: NodeId(2),
             urls: vec![listener.url()],
-            is_kept: true,
+            keep_alive: true,
             key: homes.member(home).key_hash(),
             ..MemberAddress::default()
         };
@@ -304,12 +311,12 @@ fn a_key_that_changes_during_the_greeting() {
         knows(&one, vec![two("2b")]);
         let answer = Greeting { from: theirs.to, to: theirs.from, ..theirs };
         dialled.write(&answer.encode()).await;
-        assert_eq!(bye(&mut dialled).await, Some(Bye::WrongKey));
+        assert_eq!(bye(&mut dialled).await, Some(CloseReason::WrongKey));
     });
 }
 
 /// The reason why the connection ends.
-async fn bye(stream: &mut RawTls) -> Option<Bye> {
+async fn bye(stream: &mut RawTls) -> Option<CloseReason> {
     let late = async {
         pause(Duration::from_secs(20)).await;
         panic!("it is not sent away");
@@ -317,7 +324,7 @@ async fn bye(stream: &mut RawTls) -> Option<Bye> {
     or(last_word(stream), late).await
 }
 
-async fn last_word(stream: &mut RawTls) -> Option<Bye> {
+async fn last_word(stream: &mut RawTls) -> Option<CloseReason> {
     let mut why = None;
     while let Some(frame) = stream.next().await {
         if let Frame::Bye(bye) = frame {
@@ -333,14 +340,15 @@ fn members_can_ask_for_the_list_of_members() {
         let homes = Homes::new();
         let one = homes.start(&executor, 1);
         homes.member("2");
-        let asker = Asker::new(Some(Tls::Board(homes.path("2"))), in_1970).expect("good files");
+        let asker = MemberListClient::new(Some(Tls::Board(homes.path("2"))), in_1970).expect("good files");
         let patience = Duration::from_secs(20);
-        let told = asker.ask(std::slice::from_ref(&one.url), patience).await.expect("an answer");
+        let told = asker.fetch(std::slice::from_ref(&one.url), patience).await.expect("an answer");
         assert_eq!(told.member, one.id);
         // A board with a key but without a certificate cannot ask.
-        let nobody = BoardTls::make(&homes.path("3")).expect("room");
+        let nobody = TlsIdentity::open_or_create(&homes.path("3")).expect("room");
         assert!(!nobody.has_certificate());
-        let told = Asker::new(Some(Tls::Board(homes.path("3"))), in_1970).err().expect("it has none");
+        let told =
+            MemberListClient::new(Some(Tls::Board(homes.path("3"))), in_1970).err().expect("it has none");
         assert!(told.contains("member.crt"), "{told}");
     });
 }
@@ -353,11 +361,11 @@ async fn asks_for_the_key(
     let homes = Homes::new();
     let (one, two) = (homes.start(executor, 1), homes.start(executor, 2));
     let members = listed(homes.address(&two, false)).into_iter().collect();
-    one.peers.set_members(PeerTable { members, takes_guests: true, ..PeerTable::default() });
+    one.peers.set_members(PeerTable { members, accepts_guests: true, ..PeerTable::default() });
     knows(&two, vec![homes.address(&one, false)]);
     // There is no other CA for https.
     let told =
-        two.peers.ask_ca_key(None).await.map(|(key, for_https)| for_https.map_or(key, |_| Bytes::new()));
+        two.peers.request_ca_key(None).await.map(|(key, for_https)| for_https.map_or(key, |_| Bytes::new()));
     assert!(told.as_ref().ok().is_none_or(|key| Some(key) == homes.founder().ca_key().as_ref()));
     told
 }
@@ -370,7 +378,7 @@ fn only_voters_get_the_ca_key() {
         let refused = async |listed: fn(MemberAddress) -> Option<MemberAddress>| {
             asks_for_the_key(&executor, listed).await.expect_err("it must not have it")
         };
-        let learner = refused(|two| Some(MemberAddress { votes: false, ..two })).await;
+        let learner = refused(|two| Some(MemberAddress { is_voter: false, ..two })).await;
         assert!(learner.contains("member 2 is not a voter, according to member 1"), "{learner}");
         let keyless = refused(|two| Some(MemberAddress { key: Bytes::new(), ..two })).await;
         assert!(keyless.contains("has not shown the key"), "{keyless}");
@@ -387,20 +395,20 @@ fn voters_are_asked_in_turn() {
         let homes = Homes::new();
         let (one, two, three) =
             (homes.start(&executor, 1), homes.start(&executor, 2), homes.start(&executor, 3));
-        let told = three.peers.ask_ca_key(None).await.expect_err("no other voter is known");
+        let told = three.peers.request_ca_key(None).await.expect_err("no other voter is known");
         assert!(told.contains("no other voter"), "{told}");
         // Only the founder has the key. The second member is a voter without it, and the last one is gone.
         let (one_is, two_is) = (homes.address(&one, false), homes.address(&two, false));
         all_know_each_other(&homes, &[&one, &two, &three]);
         knows(&three, vec![two_is.clone()]);
-        let told = three.peers.ask_ca_key(None).await.expect_err("it has none");
+        let told = three.peers.request_ca_key(None).await.expect_err("it has none");
         assert!(told.contains("member 2 does not have the CA key itself"), "{told}");
         let gone = PeerUrl::parse("https://127.0.0.1:1").expect("a URL");
         let first =
-            MemberAddress { id: NodeId(0), urls: vec![gone], votes: true, ..MemberAddress::default() };
+            MemberAddress { id: NodeId(0), urls: vec![gone], is_voter: true, ..MemberAddress::default() };
         knows(&three, vec![first, MemberAddress { id: NodeId(9), ..one_is.clone() }, two_is, one_is]);
-        let (key, _) = three.peers.ask_ca_key(None).await.expect("one of them has it");
-        homes.member("3").keep_ca_key(&key).expect("the right one");
+        let (key, _) = three.peers.request_ca_key(None).await.expect("one of them has it");
+        homes.member("3").install_ca_key(&key).expect("the right one");
         assert_eq!(homes.member("3").ca_key(), homes.founder().ca_key());
     });
 }
@@ -411,7 +419,7 @@ fn a_board_starts_to_use_its_key() {
     run(|executor| async move {
         let homes = Homes::new();
         let one = Board::start(&executor, 1);
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         let mut old = Raw::join(&one.url, greeting(7, 1)).await;
         let plain = one.url.clone();
         let bind = |url: &str| PeerListener::bind(&PeerUrl::parse(url).expect("a URL"));
@@ -434,7 +442,10 @@ fn a_board_starts_to_use_its_key() {
         while !matches!(old.next().await.expect("it stays"), Frame::Pong { number: 77 }) {}
         let mut late = Raw::dial(&url).await;
         late.write(&greeting(3, 1).encode()).await;
-        until_async("connections without TLS are refused", || one.peers.totals().strangers_failed > 0).await;
+        until_async("connections without TLS are refused", || {
+            one.peers.accept_metrics().handshakes_failed > 0
+        })
+        .await;
         // It now connects with TLS.
         let two = homes.start(&executor, 3);
         one.knows(&[&two]);
@@ -447,7 +458,7 @@ fn a_board_starts_to_use_its_key() {
 fn missing_files_are_reported() {
     run(|executor| async move {
         let dir = TempDir::new().expect("room");
-        BoardTls::make(dir.path()).expect("room").found().expect("room");
+        TlsIdentity::open_or_create(dir.path()).expect("room").found_cluster().expect("room");
         fs::remove_file(dir.path().join("ca.crt")).expect("there");
         let listener = PeerListener::bind(&PeerUrl::parse(URL).expect("a URL")).expect("a free port");
         let options = Options { tls: Some(Tls::Board(dir.path().to_owned())), ..options(1) };

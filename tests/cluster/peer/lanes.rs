@@ -27,7 +27,7 @@ fn knows_raw(board: &Board, listener: &RawListener) {
     let members = vec![MemberAddress {
         id: NodeId(2),
         urls: vec![listener.url()],
-        is_kept: true,
+        keep_alive: true,
         ..MemberAddress::default()
     }];
     board.peers.set_members(PeerTable { members, ..PeerTable::default() });
@@ -116,7 +116,7 @@ fn a_slow_reader_delays_no_other_peer() {
         let two = MemberAddress {
             id: NodeId(2),
             urls: vec![listener.url()],
-            is_kept: true,
+            keep_alive: true,
             ..MemberAddress::default()
         };
         let members = vec![two, three.address(true)];
@@ -180,7 +180,7 @@ fn the_queue_of_an_unreachable_peer() {
         let members = vec![MemberAddress {
             id: NodeId(2),
             urls: vec![url.clone()],
-            is_kept: true,
+            keep_alive: true,
             ..MemberAddress::default()
         }];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });

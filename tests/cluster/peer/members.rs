@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::types::{EntryId, Index, NodeId, Start, Term};
+use solder_base::types::{EntryId, Index, NodeId, ProcessStart, Term};
 use solder_core::{
     raft::{Envelope, Message},
     replica::PeerMessage,
 };
-use solder_node::peer::{Options, PeerTable, Refusal};
+use solder_node::peer::{Options, PeerRejection, PeerTable};
 
 use super::fixture::{Board, options, run};
 use crate::support::wait::until_async;
@@ -28,15 +28,15 @@ fn a_removed_member_is_told_and_stays_out() {
         let peer_table = PeerTable {
             members: vec![three.address(true)],
             removed,
-            takes_guests: true,
+            accepts_guests: true,
             ..PeerTable::default()
         };
         one.peers.set_members(peer_table);
         one.heartbeat(2, 1);
-        until_async("the member is refused", || two.refusals() == [(1, Refusal::Removed)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::Removed)]).await;
         assert_eq!((one.lost(), two.lost()), (vec![], vec![]));
         until_async("its attempts are refused", || two.figures(1).dials_failed > 2).await;
-        assert!(one.peers.totals().refused > 2);
+        assert!(one.peers.accept_metrics().refused > 2);
         assert_eq!(two.refusals().len(), 1, "told once");
         one.reaches(&three).await;
         assert_eq!(one.figures(3).connections, connections, "other connections are not affected");
@@ -51,7 +51,7 @@ fn a_member_that_is_no_longer_in_the_table_is_told() {
         two.keeps(&[&one]);
         one.reaches(&two).await;
         one.knows(&[]);
-        until_async("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::NotMember)]).await;
         one.knows(&[&two]);
         one.reaches(&two).await;
         two.reaches(&one).await;
@@ -80,18 +80,18 @@ fn a_member_changes_its_address() {
 fn an_unreachable_member_is_answered_on_its_own_connection() {
     run(|executor| async move {
         let (one, two) = (Board::start(&executor, 1), Board::start(&executor, 2));
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         two.keeps(&[&one]);
         two.reaches(&one).await;
         one.reaches(&two).await;
-        assert_eq!(one.peers.figures().len(), 1);
+        assert_eq!(one.peers.metrics().len(), 1);
         // The member is added to the table.
         one.keeps(&[&two]);
         one.reaches(&two).await;
         assert_eq!(one.figures(2).connections, [1, 0]);
         // A leader whose table lacks it ends the connection.
         one.knows(&[]);
-        until_async("the member is refused", || two.refusals() == [(1, Refusal::NotMember)]).await;
+        until_async("the member is refused", || two.refusals() == [(1, PeerRejection::NotMember)]).await;
     });
 }
 
@@ -99,20 +99,21 @@ fn an_unreachable_member_is_answered_on_its_own_connection() {
 fn changes_of_voters_and_older_storage_are_sent_at_once() {
     run(|executor| async move {
         let start = |id: u64| {
-            let options = Options { start: Start { number: 1, mark: id }, ..options(id) };
+            let options = Options { start: ProcessStart { number: 1, mark: id }, ..options(id) };
             Board::start_at(&executor, options, "http://127.0.0.1:0")
         };
         let (one, two) = (start(1), start(2));
         one.keeps(&[&two]);
         two.keeps(&[&one]);
         until_async("connected", || one.is_connected(2) && two.is_connected(1)).await;
-        let told = |board: &Board| board.last_memory(1).map(|memory| (memory.is_of_two, memory.is_old));
+        let told =
+            |board: &Board| board.last_memory(1).map(|memory| (memory.is_one_of_two, memory.is_rolled_back));
         until_async("greeted", || told(&two) == Some((false, false))).await;
         let log_end = EntryId::new(3, 7);
-        one.peers.set_standing(log_end, Some([NodeId(1), NodeId(2)]), false);
+        one.peers.set_raft_status(log_end, Some([NodeId(1), NodeId(2)]), false);
         until_async("it is one of two voters", || told(&two) == Some((true, false))).await;
         assert_eq!(two.last_memory(1).map(|memory| memory.last), Some(log_end));
-        one.peers.set_standing(log_end, None, true);
+        one.peers.set_raft_status(log_end, None, true);
         until_async("there are more voters, and the other one does not vote", || {
             told(&two) == Some((false, true))
         })

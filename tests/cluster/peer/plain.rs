@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use solder_base::types::NodeId;
-use solder_node::peer::{Bye, Frame, MemberAddress, Options, PeerTable, PeerUrl, Purpose};
+use solder_node::peer::{CloseReason, Frame, MemberAddress, Options, PeerTable, PeerUrl, Purpose};
 
 use super::{
     fixture::{Board, options, pause, run, vote},
@@ -99,11 +99,11 @@ fn only_the_end_of_a_process_counts_as_lost() {
         let members = vec![MemberAddress {
             id: NodeId(2),
             urls: vec![listener.url()],
-            is_kept: true,
+            keep_alive: true,
             ..MemberAddress::default()
         }];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
-        for why in [Bye::Idle, Bye::Replaced, Bye::Malformed] {
+        for why in [CloseReason::Idle, CloseReason::Replaced, CloseReason::Malformed] {
             let (mut raw, _) = listener.accept().await;
             until_async("connected", || one.is_connected(2)).await;
             raw.send(Frame::Bye(why)).await;
@@ -111,7 +111,7 @@ fn only_the_end_of_a_process_counts_as_lost() {
         }
         assert_eq!(one.lost(), [0; 0]);
         let (mut raw, _) = listener.accept().await;
-        raw.send(Frame::Bye(Bye::Stopping)).await;
+        raw.send(Frame::Bye(CloseReason::Stopping)).await;
         until_async("it stops", || one.lost() == [2]).await;
         let (raw, _) = listener.accept().await;
         until_async("connected", || one.is_connected(2)).await;
@@ -128,7 +128,8 @@ fn names_are_resolved_and_all_urls_tried() {
         let url = |url: String| PeerUrl::parse(&url).expect("a URL");
         let port = two.url.port;
         let urls = vec![url("http://board.invalid:1".into()), url(format!("http://localhost:{port}"))];
-        let members = vec![MemberAddress { id: NodeId(2), urls, is_kept: true, ..MemberAddress::default() }];
+        let members =
+            vec![MemberAddress { id: NodeId(2), urls, keep_alive: true, ..MemberAddress::default() }];
         one.peers.set_members(PeerTable { members, ..PeerTable::default() });
         until_async("connected", || one.is_connected(2)).await;
         assert_eq!(one.figures(2).dials_failed, 1);
@@ -141,7 +142,7 @@ fn an_unneeded_connection_is_closed() {
     run(|executor| async move {
         let quick = |id| {
             let mut options: Options = options(id);
-            options.limits.beat = Duration::from_millis(20);
+            options.limits.tick_interval = Duration::from_millis(20);
             options
         };
         let one = Board::start_at(&executor, quick(1), "http://127.0.0.1:0");
@@ -157,7 +158,7 @@ fn an_unneeded_connection_is_closed() {
         one.heartbeat(3, 1);
         let (mut raw, purpose) = listener.accept().await;
         assert_eq!(purpose, Purpose::Urgent);
-        assert_eq!(raw.bye().await, Some(Bye::Idle));
+        assert_eq!(raw.bye().await, Some(CloseReason::Idle));
         drop(raw);
         until_async("closed", || !one.is_connected(3)).await;
         assert!(one.is_connected(2) && two.is_connected(1), "this one is kept");

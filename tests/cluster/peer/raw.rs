@@ -7,9 +7,9 @@ use std::{
 
 use async_io::Async;
 use futures_lite::io::{AsyncReadExt, AsyncWriteExt};
-use solder_base::types::{NodeId, Start};
-use solder_core::raft::Memory;
-use solder_node::peer::{Bye, Frame, GREETING_BYTES, Greeting, PeerUrl, Purpose};
+use solder_base::types::{NodeId, ProcessStart};
+use solder_core::raft::PeerMemory;
+use solder_node::peer::{CloseReason, Frame, GREETING_BYTES, Greeting, PeerUrl, Purpose};
 
 use super::fixture::CLUSTER;
 
@@ -23,20 +23,20 @@ pub(crate) struct Raw {
 /// A valid greeting for an urgent connection.
 pub(crate) fn greeting(from: u64, to: u64) -> Greeting {
     Greeting {
-        lowest: 1,
-        highest: 1,
+        min_version: 1,
+        max_version: 1,
         purpose: Purpose::Urgent,
-        verdict: None,
+        refusal: None,
         cluster: CLUSTER,
         from: NodeId(from),
         to: NodeId(to),
         frame_bytes_max: FRAME_BYTES_MAX,
         incarnation: from,
-        known_as: 0,
-        is_led: false,
+        your_incarnation: 0,
+        has_leader: false,
         reports_conditions: false,
-        start: Start::NONE,
-        memory: Memory::NONE,
+        start: ProcessStart::NONE,
+        memory: PeerMemory::NONE,
     }
 }
 
@@ -55,7 +55,7 @@ impl Raw {
     pub(crate) async fn join(url: &PeerUrl, greeting: Greeting) -> Raw {
         let mut raw = Raw::dial(url).await;
         let answer = raw.greet(greeting).await;
-        assert_eq!((answer.verdict, answer.from, answer.to), (None, greeting.to, greeting.from));
+        assert_eq!((answer.refusal, answer.from, answer.to), (None, greeting.to, greeting.from));
         raw
     }
 
@@ -96,7 +96,7 @@ impl Raw {
     }
 
     /// The reason that the other side gives for ending the connection.
-    pub(crate) async fn bye(&mut self) -> Option<Bye> {
+    pub(crate) async fn bye(&mut self) -> Option<CloseReason> {
         let mut why = None;
         while let Some(frame) = self.next().await {
             if let Frame::Bye(bye) = frame {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use solder_base::types::{ClusterId, NodeId};
-use solder_node::peer::{Bye, Greeting, MemberAddress, Options, PeerTable, Refusal};
+use solder_node::peer::{CloseReason, Greeting, MemberAddress, Options, PeerRejection, PeerTable};
 
 use super::{
     fixture::{Board, CLUSTER, limits, run},
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::support::wait::until_async;
 
-async fn verdict(board: &Board, greeting: Greeting) -> Option<Refusal> {
+async fn verdict(board: &Board, greeting: Greeting) -> Option<PeerRejection> {
     let mut raw = Raw::dial(&board.url).await;
     let answer = raw.greet(greeting).await;
     assert_eq!(
@@ -19,10 +19,10 @@ async fn verdict(board: &Board, greeting: Greeting) -> Option<Refusal> {
         (CLUSTER, board.id),
         "the response has the board's cluster and id"
     );
-    if answer.verdict.is_some() {
+    if answer.refusal.is_some() {
         assert!(raw.next().await.is_none(), "it closes");
     }
-    answer.verdict
+    answer.refusal
 }
 
 #[test]
@@ -31,26 +31,30 @@ fn each_reason_for_a_refusal() {
         let one = Board::start(&executor, 1);
         let removed = BTreeSet::from([NodeId(9)]);
         let members = vec![MemberAddress { id: NodeId(2), ..MemberAddress::default() }];
-        let peer_table = PeerTable { members, removed, takes_guests: false, ..PeerTable::default() };
+        let peer_table = PeerTable { members, removed, accepts_guests: false, ..PeerTable::default() };
         one.peers.set_members(peer_table.clone());
         let good = greeting(2, 1);
         assert_eq!(verdict(&one, good).await, None);
         let table = [
-            (Greeting { lowest: 2, highest: 7, ..good }, Refusal::Version),
-            (Greeting { cluster: ClusterId(7), ..good }, Refusal::OtherCluster),
-            (Greeting { to: NodeId(3), ..good }, Refusal::WrongMember),
-            (Greeting { from: NodeId(1), ..good }, Refusal::SameMember),
-            (Greeting { from: NodeId(9), ..good }, Refusal::Removed),
-            (Greeting { from: NodeId(4), ..good }, Refusal::NotMember),
+            (Greeting { min_version: 2, max_version: 7, ..good }, PeerRejection::VersionMismatch),
+            (Greeting { cluster: ClusterId(7), ..good }, PeerRejection::OtherCluster),
+            (Greeting { to: NodeId(3), ..good }, PeerRejection::WrongMember),
+            (Greeting { from: NodeId(1), ..good }, PeerRejection::DuplicateId),
+            (Greeting { from: NodeId(9), ..good }, PeerRejection::Removed),
+            (Greeting { from: NodeId(4), ..good }, PeerRejection::NotMember),
         ];
         for (bad, reason) in table {
             assert_eq!(verdict(&one, bad).await, Some(reason));
         }
-        assert_eq!(one.peers.totals().refused, 6);
-        assert_eq!(verdict(&one, Greeting { lowest: 1, highest: 7, ..good }).await, None, "a newer build");
-        one.peers.set_members(PeerTable { takes_guests: true, ..peer_table });
+        assert_eq!(one.peers.accept_metrics().refused, 6);
+        assert_eq!(
+            verdict(&one, Greeting { min_version: 1, max_version: 7, ..good }).await,
+            None,
+            "a newer build"
+        );
+        one.peers.set_members(PeerTable { accepts_guests: true, ..peer_table });
         assert_eq!(verdict(&one, Greeting { from: NodeId(4), ..good }).await, None);
-        assert_eq!(verdict(&one, Greeting { from: NodeId(9), ..good }).await, Some(Refusal::Removed));
+        assert_eq!(verdict(&one, Greeting { from: NodeId(9), ..good }).await, Some(PeerRejection::Removed));
     });
 }
 
@@ -58,15 +62,15 @@ fn each_reason_for_a_refusal() {
 fn the_number_of_guests_is_limited() {
     run(|executor| async move {
         let one = Board::start(&executor, 1);
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         let most = limits().guests_max as u64;
         let mut guests = Vec::new();
         for id in 2..2 + most {
             guests.push(Raw::join(&one.url, greeting(id, 1)).await);
         }
-        assert_eq!(verdict(&one, greeting(99, 1)).await, Some(Refusal::Busy));
+        assert_eq!(verdict(&one, greeting(99, 1)).await, Some(PeerRejection::Busy));
         guests.pop();
-        until_async("forgotten", || one.peers.figures().len() as u64 == most - 1).await;
+        until_async("forgotten", || one.peers.metrics().len() as u64 == most - 1).await;
         assert_eq!(verdict(&one, greeting(99, 1)).await, None);
     });
 }
@@ -79,7 +83,7 @@ fn boards_tell_each_other_why() {
         let one = Board::start(&executor, 1);
         one.keeps(&[&stranger]);
         stranger.knows(&[&one]);
-        until_async("told once", || one.refusals() == [(2, Refusal::OtherCluster)]).await;
+        until_async("told once", || one.refusals() == [(2, PeerRejection::OtherCluster)]).await;
         until_async("tried again", || one.figures(2).dials_failed > 3).await;
         assert_eq!(one.refusals().len(), 1);
         assert!(stranger.messages().is_empty() && !stranger.is_connected(1));
@@ -94,12 +98,12 @@ fn a_wrong_url() {
         let three = MemberAddress {
             id: NodeId(3),
             urls: vec![two.url.clone()],
-            is_kept: true,
+            keep_alive: true,
             ..MemberAddress::default()
         };
         one.peers.set_members(PeerTable { members: vec![three], ..PeerTable::default() });
         until_async("refused", || one.figures(3).dials_failed > 1).await;
-        assert!(two.peers.totals().refused > 0 && !one.is_connected(3));
+        assert!(two.peers.accept_metrics().refused > 0 && !one.is_connected(3));
         assert_eq!(one.refusals(), [], "a wrong URL is not reported, because it may be corrected soon");
     });
 }
@@ -112,15 +116,15 @@ fn a_newer_build_is_also_refused_by_the_connecting_side() {
         let two = MemberAddress {
             id: NodeId(2),
             urls: vec![listener.url()],
-            is_kept: true,
+            keep_alive: true,
             ..MemberAddress::default()
         };
         one.peers.set_members(PeerTable { members: vec![two], ..PeerTable::default() });
         let mut raw = listener.accept_silently().await;
         let theirs = raw.read_greeting().await;
-        let answer = Greeting { lowest: 2, highest: 3, from: theirs.to, to: theirs.from, ..theirs };
+        let answer = Greeting { min_version: 2, max_version: 3, from: theirs.to, to: theirs.from, ..theirs };
         raw.write(&answer.encode()).await;
-        until_async("refused", || one.refusals() == [(2, Refusal::Version)]).await;
+        until_async("refused", || one.refusals() == [(2, PeerRejection::VersionMismatch)]).await;
     });
 }
 
@@ -136,15 +140,15 @@ fn a_wiped_disk() {
         let of = |incarnation| Greeting { incarnation, ..greeting(2, 1) };
         // The incarnation is in the table.
         list(7);
-        assert_eq!(verdict(&one, of(8)).await, Some(Refusal::WipedDisk));
+        assert_eq!(verdict(&one, of(8)).await, Some(PeerRejection::WipedDisk));
         let mut good = Raw::join(&one.url, of(7)).await;
         // The incarnation is not in the table, but this board has seen the member.
         list(0);
-        assert_eq!(verdict(&one, of(8)).await, Some(Refusal::WipedDisk));
+        assert_eq!(verdict(&one, of(8)).await, Some(PeerRejection::WipedDisk));
         // The connected board was the wrong one.
         list(8);
-        assert_eq!(good.bye().await, Some(Bye::NotMember));
-        assert_eq!(verdict(&one, of(7)).await, Some(Refusal::WipedDisk));
+        assert_eq!(good.bye().await, Some(CloseReason::NotMember));
+        assert_eq!(verdict(&one, of(7)).await, Some(PeerRejection::WipedDisk));
         assert_eq!(verdict(&one, of(8)).await, None);
     });
 }
@@ -159,7 +163,8 @@ fn a_board_with_a_wiped_disk_is_told() {
         assert_eq!(one.refusals(), [], "only the wiped board may get this refusal");
         two.keeps(&[&one]);
         until_async("told", || !two.refusals().is_empty()).await;
-        let others: Vec<_> = two.refusals().into_iter().filter(|it| *it != (1, Refusal::WipedDisk)).collect();
+        let others: Vec<_> =
+            two.refusals().into_iter().filter(|it| *it != (1, PeerRejection::WipedDisk)).collect();
         assert_eq!(others, []);
         assert!(two.messages().is_empty() && !one.is_connected(2));
     });
@@ -181,7 +186,7 @@ fn a_board_with_other_data_learns_it_from_the_greeting() {
         until_async("connection attempts continue", || one.figures(2).dials_failed > 2).await;
         assert_eq!(two.disowned().len(), 1, "told once");
         assert_eq!(one.refusals(), [], "only the wiped board may get this refusal");
-        one.peers.set_members(PeerTable { is_led: true, ..peer_table });
+        one.peers.set_members(PeerTable { has_leader: true, ..peer_table });
         until_async("the greeting also shows that there is a leader", || {
             two.disowned() == [(1, false), (1, true)]
         })
@@ -189,8 +194,11 @@ fn a_board_with_other_data_learns_it_from_the_greeting() {
         assert!(two.messages().is_empty() && !one.is_connected(2));
         // A board is told nothing if it is known with the right data, or not known yet.
         one.peers.set_members(PeerTable { members: vec![], ..PeerTable::default() });
-        assert_eq!(verdict(&two, Greeting { known_as: 2, ..greeting(3, 2) }).await, Some(Refusal::NotMember));
-        assert_eq!(verdict(&two, greeting(3, 2)).await, Some(Refusal::NotMember));
+        assert_eq!(
+            verdict(&two, Greeting { your_incarnation: 2, ..greeting(3, 2) }).await,
+            Some(PeerRejection::NotMember)
+        );
+        assert_eq!(verdict(&two, greeting(3, 2)).await, Some(PeerRejection::NotMember));
         assert_eq!(two.disowned().len(), 2);
     });
 }

@@ -8,7 +8,9 @@ use std::{
 
 use smol::LocalExecutor;
 use solder_base::types::{Bytes, NodeId};
-use solder_node::peer::{BoardTls, Frame, Greeting, MemberAddress, Options, PeerTable, Purpose, Refusal};
+use solder_node::peer::{
+    Frame, Greeting, MemberAddress, Options, PeerRejection, PeerTable, Purpose, TlsIdentity,
+};
 
 use super::{
     boards::{Homes, RawTls, URL, in_1970, in_2090},
@@ -23,10 +25,10 @@ fn knows(board: &Board, members: Vec<MemberAddress>) {
 
 /// Renews a key on disk with a certificate by the founder. Returns the new key's hash.
 fn renew(homes: &Homes, name: &str) -> Bytes {
-    let (mut board, next) = BoardTls::begin_renewal(&homes.path(name)).expect("it has a key");
+    let (mut board, next) = TlsIdentity::begin_renewal(&homes.path(name)).expect("it has a key");
     let member = NodeId(name.parse().expect("a number"));
-    let certificate = homes.founder().certify(&next.public_key(), member).expect("a P-256 key");
-    board.renew(next, &certificate).expect("room");
+    let certificate = homes.founder().issue_certificate(&next.public_key(), member).expect("a P-256 key");
+    board.finish_renewal(next, &certificate).expect("room");
     board.key_hash()
 }
 
@@ -40,9 +42,9 @@ fn copy(homes: &Homes, name: &str, to: &str) -> PathBuf {
     folder
 }
 
-async fn verdict(to: &Board, folder: &Path, from: u64) -> Option<Refusal> {
+async fn verdict(to: &Board, folder: &Path, from: u64) -> Option<PeerRejection> {
     let mut stream = RawTls::dial(&to.url, Some(folder)).await;
-    stream.greet(greeting(from, to.id.0)).await.expect("an answer").verdict
+    stream.greet(greeting(from, to.id.0)).await.expect("an answer").refusal
 }
 
 fn listed(id: u64, key: &Bytes) -> Vec<MemberAddress> {
@@ -117,19 +119,19 @@ fn a_stolen_key_is_refused_after_the_renewal() {
         assert_eq!(verdict(&one, &homes.path("2"), 2).await, None, "the old key has announced the new one");
         knows(&one, listed(2, &new));
         assert_eq!(verdict(&one, &homes.path("2"), 2).await, None);
-        assert_eq!(verdict(&one, &stolen, 2).await, Some(Refusal::WrongKey));
+        assert_eq!(verdict(&one, &stolen, 2).await, Some(PeerRejection::WrongKey));
         // The thief had another key certified earlier, and lets the stolen key name that one as its successor.
-        let (mut thief, next) = BoardTls::begin_renewal(&stolen).expect("it has a key");
-        let certificate = homes.founder().certify(&next.public_key(), NodeId(2)).expect("good");
-        thief.renew(next, &certificate).expect("room");
-        assert_eq!(verdict(&one, &stolen, 2).await, Some(Refusal::WrongKey));
+        let (mut thief, next) = TlsIdentity::begin_renewal(&stolen).expect("it has a key");
+        let certificate = homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("good");
+        thief.finish_renewal(next, &certificate).expect("room");
+        assert_eq!(verdict(&one, &stolen, 2).await, Some(PeerRejection::WrongKey));
         // It shows the certificates that the member shows to all, but does not have its key.
         let chain = fs::read(homes.path("2").join("member.crt")).expect("a chain");
         let mine = fs::read_to_string(stolen.join("member.crt")).expect("a chain");
         let end = mine.find("-----END CERTIFICATE-----\n").expect("PEM") + 26;
         let theirs = String::from_utf8(chain).expect("text");
         fs::write(stolen.join("member.crt"), format!("{}{theirs}", &mine[..end])).expect("room");
-        assert_eq!(verdict(&one, &stolen, 2).await, Some(Refusal::WrongKey));
+        assert_eq!(verdict(&one, &stolen, 2).await, Some(PeerRejection::WrongKey));
     });
 }
 
@@ -143,10 +145,10 @@ fn the_ca_alone_cannot_renew_a_key() {
         knows(&one, listed(2, &two));
         // It has certified a key for member 2, with a handover by a key of its own.
         homes.member("9");
-        let (mut forged, next) = BoardTls::begin_renewal(&homes.path("9")).expect("it has a key");
-        let certificate = homes.founder().certify(&next.public_key(), NodeId(2)).expect("it can");
-        forged.renew(next, &certificate).expect("room");
-        assert_eq!(verdict(&one, &homes.path("9"), 2).await, Some(Refusal::WrongKey));
+        let (mut forged, next) = TlsIdentity::begin_renewal(&homes.path("9")).expect("it has a key");
+        let certificate = homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("it can");
+        forged.finish_renewal(next, &certificate).expect("room");
+        assert_eq!(verdict(&one, &homes.path("9"), 2).await, Some(PeerRejection::WrongKey));
     });
 }
 
@@ -158,22 +160,22 @@ async fn asks(
     let homes = Homes::new();
     let (one, two) = (homes.start(executor, 1), homes.start(executor, 2));
     let members = listed(homes.address(&two, false)).into_iter().collect();
-    one.peers.set_members(PeerTable { members, takes_guests: true, ..PeerTable::default() });
+    one.peers.set_members(PeerTable { members, accepts_guests: true, ..PeerTable::default() });
     knows(&two, vec![homes.address(&one, false)]);
-    let (mut board, next) = BoardTls::begin_renewal(&homes.path("2")).expect("it has a key");
-    let certificate = two.peers.ask_certificate(next.public_key()).await?;
-    board.renew(next, &certificate)?;
+    let (mut board, next) = TlsIdentity::begin_renewal(&homes.path("2")).expect("it has a key");
+    let certificate = two.peers.request_certificate(next.public_key()).await?;
+    board.finish_renewal(next, &certificate)?;
     // The certificate is for that member and no other.
     let mut stream = RawTls::dial(&one.url, Some(&homes.path("2"))).await;
-    let as_other = stream.greet(greeting(3, 1)).await.expect("an answer").verdict;
-    assert_eq!(as_other, Some(Refusal::WrongKey));
+    let as_other = stream.greet(greeting(3, 1)).await.expect("an answer").refusal;
+    assert_eq!(as_other, Some(PeerRejection::WrongKey));
     Ok(())
 }
 
 #[test]
 fn a_learner_has_its_new_key_certified_by_a_voter() {
     run(|executor| async move {
-        let learner = |address| Some(MemberAddress { votes: false, ..address });
+        let learner = |address| Some(MemberAddress { is_voter: false, ..address });
         assert_eq!(asks(&executor, learner).await, Ok(()));
         assert_eq!(asks(&executor, Some).await, Ok(()), "a voter without the CA key gets a certificate, too");
         let refused = async |listed: fn(MemberAddress) -> Option<MemberAddress>| {
@@ -200,23 +202,23 @@ fn certificates_are_issued_only_with_the_ca_key_and_for_valid_keys() {
         // Two does not have the CA key. One does, and is asked after it.
         knows(&three, vec![homes.address(&two, false)]);
         let key = homes.member("3").public_key();
-        let told = three.peers.ask_certificate(key.clone()).await.expect_err("it cannot");
+        let told = three.peers.request_certificate(key.clone()).await.expect_err("it cannot");
         assert!(told.contains("does not have the CA key"), "{told}");
         knows(&three, vec![homes.address(&two, false), homes.address(&one, false)]);
-        assert!(three.peers.ask_certificate(key.clone()).await.is_ok());
-        let told = three.peers.ask_certificate(Bytes::from(&key[1..])).await.expect_err("no key");
+        assert!(three.peers.request_certificate(key.clone()).await.is_ok());
+        let told = three.peers.request_certificate(Bytes::from(&key[1..])).await.expect_err("no key");
         assert!(told.lines().count() == 1, "{told}");
         // A key with a byte too many, and another frame.
         let ask = Greeting { purpose: Purpose::Certificate, ..greeting(3, 1) };
         for bad in [Frame::Certify(Bytes::from(vec![0x30; 2000])), Frame::Ping { number: 1 }] {
             let mut raw = RawTls::dial(&one.url, Some(&homes.path("3"))).await;
-            assert_eq!(raw.greet(ask).await.expect("an answer").verdict, None);
+            assert_eq!(raw.greet(ask).await.expect("an answer").refusal, None);
             raw.write(&bytes_of(&bad)).await;
             assert!(raw.next().await.is_none(), "{bad:?}");
         }
         // A normal connection of members does not accept this question.
         let mut raw = RawTls::dial(&one.url, Some(&homes.path("3"))).await;
-        assert_eq!(raw.greet(greeting(3, 1)).await.expect("an answer").verdict, None);
+        assert_eq!(raw.greet(greeting(3, 1)).await.expect("an answer").refusal, None);
         raw.write(&bytes_of(&Frame::Certify(key))).await;
         until_async("it is cut", || one.figures(3).malformed == 1).await;
         pause(std::time::Duration::ZERO).await;
@@ -252,12 +254,12 @@ fn an_interrupted_renewal_leaves_one_valid_key() {
             folder
         };
         let folder = build(&format!("2{}", "x".repeat(number + 1)));
-        let open = || BoardTls::open(&folder).expect("good files").expect("a key");
+        let open = || TlsIdentity::open(&folder).expect("good files").expect("a key");
         let board = open();
         assert_eq!((board.key_hash(), board.has_certificate()), (expected.clone(), true), "state {number}");
         // Twice, because settling may be interrupted, too.
         for _ in 0..2 {
-            BoardTls::settle(&folder).expect("room");
+            TlsIdentity::recover_renewal(&folder).expect("room");
             assert_eq!(open().key_hash(), *expected, "state {number}");
             assert!(!folder.join("next.key").exists() && !folder.join("next.crt").exists());
         }
@@ -266,14 +268,14 @@ fn an_interrupted_renewal_leaves_one_valid_key() {
         assert_eq!(is_new, *expected == new, "state {number}");
         // From any of these states, settled or not, the next renewal works as usual.
         let folder = build(&format!("2{}", "y".repeat(number + 1)));
-        let (mut board, next) = BoardTls::begin_renewal(&folder).expect("it has a key");
+        let (mut board, next) = TlsIdentity::begin_renewal(&folder).expect("it has a key");
         assert_eq!(board.key_hash(), *expected, "state {number}");
-        let certificate = homes.founder().certify(&next.public_key(), NodeId(2)).expect("good");
-        board.renew(next, &certificate).expect("room");
+        let certificate = homes.founder().issue_certificate(&next.public_key(), NodeId(2)).expect("good");
+        board.finish_renewal(next, &certificate).expect("room");
         let chain = fs::read_to_string(folder.join("member.crt")).expect("a chain");
         assert_eq!(chain.matches("BEGIN").count(), 2 + usize::from(*expected == new), "state {number}");
     }
-    assert_eq!(BoardTls::open(&before).expect("good files").expect("a key").key_hash(), old);
+    assert_eq!(TlsIdentity::open(&before).expect("good files").expect("a key").key_hash(), old);
 }
 
 #[test]
@@ -281,19 +283,19 @@ fn an_invalid_renewal_changes_nothing() {
     let homes = Homes::new();
     let old = homes.member("2").key_hash();
     let fails = |certificate: &dyn Fn(&Bytes) -> Bytes, word: &str| {
-        let (mut board, next) = BoardTls::begin_renewal(&homes.path("2")).expect("it has a key");
+        let (mut board, next) = TlsIdentity::begin_renewal(&homes.path("2")).expect("it has a key");
         let certificate = certificate(&next.public_key());
-        let told = board.renew(next, &certificate).expect_err("it is of no use");
+        let told = board.finish_renewal(next, &certificate).expect_err("it is of no use");
         assert!(told.contains(word), "{told}");
         assert_eq!((board.key_hash(), homes.member("2").key_hash()), (old.clone(), old.clone()));
     };
     let other = Homes::new();
     let two = NodeId(2);
-    let certify = |by: &BoardTls, key: &[u8]| by.certify(key, two).expect("a P-256 key");
+    let certify = |by: &TlsIdentity, key: &[u8]| by.issue_certificate(key, two).expect("a P-256 key");
     fails(&|key| certify(other.founder(), key), "was not signed by the CA");
     fails(&|_| certify(homes.founder(), &homes.member("3").public_key()), "is for another key");
     fails(&|_| Bytes::from(b"x"), "cannot be read");
-    let told = BoardTls::begin_renewal(&homes.path("nobody")).err().expect("there is none");
+    let told = TlsIdentity::begin_renewal(&homes.path("nobody")).err().expect("there is none");
     assert!(told.contains("no key"), "{told}");
     // All handovers are kept that other members need, and no more than they look at.
     for _ in 0..20 {

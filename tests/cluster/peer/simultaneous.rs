@@ -12,7 +12,7 @@ fn simultaneous_connections_are_reduced_to_one() {
         for _ in 0..10 {
             let board = |id| {
                 let mut options = options(id);
-                options.limits.beat = Duration::from_millis(25);
+                options.limits.tick_interval = Duration::from_millis(25);
                 Board::start_at(&executor, options, "http://127.0.0.1:0")
             };
             let (one, two) = (board(1), board(2));

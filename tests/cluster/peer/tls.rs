@@ -131,7 +131,7 @@ fn a_certificate_of_another_ca_is_refused() {
         two.knows(&[&one]);
         cannot_reach(&one, &two).await;
         cannot_reach(&two, &one).await;
-        assert!(two.peers.totals().strangers_failed > 0);
+        assert!(two.peers.accept_metrics().handshakes_failed > 0);
     });
 }
 
@@ -157,7 +157,7 @@ fn a_caller_without_a_certificate_is_refused() {
     run(|executor| async move {
         let (dir, authority) = (TempDir::new().expect("room"), Authority::new());
         let one = board(&executor, 1, &authority, dir.path());
-        one.peers.set_members(PeerTable { takes_guests: true, ..PeerTable::default() });
+        one.peers.set_members(PeerTable { accepts_guests: true, ..PeerTable::default() });
         let mut roots = RootCertStore::empty();
         roots
             .add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM"))
@@ -176,14 +176,14 @@ fn a_caller_without_a_certificate_is_refused() {
         let _ = stream.write_all(&greeting(2, 1).encode()).await;
         let mut answer = Vec::new();
         assert!(stream.read_to_end(&mut answer).await.is_err() && answer.is_empty());
-        until_async("counted", || one.peers.totals().strangers_failed == 1).await;
+        until_async("counted", || one.peers.accept_metrics().handshakes_failed == 1).await;
         let mut plain = Raw::dial(&one.url).await;
         plain.write(&greeting(2, 1).encode()).await;
         let mut answer = Vec::new();
         let _ = plain.socket.read_to_end(&mut answer).await;
         assert!(!answer.starts_with(b"SolderPe"), "without TLS, a client gets no greeting");
-        until_async("counted", || one.peers.totals().strangers_failed == 2).await;
-        assert!(one.peers.figures().is_empty());
+        until_async("counted", || one.peers.accept_metrics().handshakes_failed == 2).await;
+        assert!(one.peers.metrics().is_empty());
     });
 }
 
@@ -329,8 +329,8 @@ fn a_flood_of_unfinished_handshakes() {
         }
         two.reaches(&one).await;
         one.reaches(&two).await;
-        until_async("all were taken", || one.peers.totals().accepted >= 200).await;
-        assert!(one.peers.totals().strangers_pushed_out > 100);
+        until_async("all were taken", || one.peers.accept_metrics().accepted >= 200).await;
+        assert!(one.peers.accept_metrics().evicted > 100);
         drop(flood);
     });
 }

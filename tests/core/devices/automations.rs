@@ -1,7 +1,7 @@
 //! Automations, gestures and counters on two boards. These cover what the simulated year does not generate.
 
 use solder_control::device::{
-    Bias, Failsafe, Interlock, Level, Rules,
+    Bias, Failsafe, Interlock, Level, OutputRules,
     controller::{CounterSpec, Role},
 };
 
@@ -14,13 +14,13 @@ const THERMOSTAT: &str = "shed/heater/wire/hall/temp";
 const HOUR: std::time::Duration = s(3600);
 
 /// The hall has the inputs, and the shed has the outputs. It is noon on a Monday, and 22 degrees.
-fn pair(rules: Rules) -> Pair {
+fn pair(rules: OutputRules) -> Pair {
     let counter = CounterSpec { unit: "L".into(), scale: 0.5, offset: 100.0, interval: s(60) };
     let devices = vec![
         (HALL, "temp", sensor(s(10), 2)),
         (HALL, "button", Role::Input(Bias::AsIs)),
         (HALL, "meter", Role::Counter(counter)),
-        (HALL, "chime", Role::Output(Rules::default())),
+        (HALL, "chime", Role::Output(OutputRules::default())),
         (SHED, "heater", Role::Output(rules.clone())),
         (SHED, "fan", Role::Output(rules)),
     ];
@@ -60,7 +60,7 @@ impl Pair {
 
 #[test]
 fn a_threshold_switches_exactly_at_its_limits_and_names_its_cause() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put(THERMOSTAT, "below 20 until 21");
     assert_eq!(
         [20.0, 19.9, 20.9, 21.0, 20.5, 19.0].map(|at| pair.heats_at(at)),
@@ -76,7 +76,7 @@ fn a_threshold_switches_exactly_at_its_limits_and_names_its_cause() {
 
 #[test]
 fn thresholds_are_renamed_reversed_and_removed() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put(THERMOSTAT, "below 20 until 22");
     assert!(pair.heats_at(19.0) && pair.heats_at(20.5));
     let renamed = "shed/heater/wire/attic/temp";
@@ -94,7 +94,7 @@ fn thresholds_are_renamed_reversed_and_removed() {
 
 #[test]
 fn an_override_is_named_after_a_restart_and_a_sensor_failure() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put("shed/heater/schedule", "11:00 to 13:00");
     pair.command(SHED, "heater", "off");
     pair.wait(s(1));
@@ -118,7 +118,7 @@ fn an_output_goes_off_when_its_automation_no_longer_runs() {
     ];
     for (key, value) in [(THERMOSTAT, "below 30 until 31"), ("shed/heater/schedule", "11:00 to 13:00")] {
         for (number, end) in ends.iter().enumerate() {
-            let mut pair = pair(Rules::default());
+            let mut pair = pair(OutputRules::default());
             pair.put(key, value);
             assert!(pair.heats_at(22.0));
             end(&mut pair, key, value);
@@ -137,7 +137,7 @@ fn an_output_goes_off_when_its_automation_no_longer_runs() {
 
 #[test]
 fn a_few_missed_reads_are_no_failure() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put(THERMOSTAT, "below 20 until 21");
     pair.put("shed/fan/wire/hall/temp", "above 30 until 29 if-unknown on");
     assert!(pair.heats_at(19.0));
@@ -152,7 +152,7 @@ fn a_few_missed_reads_are_no_failure() {
 
 #[test]
 fn a_timed_command_outlasts_the_hour_and_then_hands_back() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put(THERMOSTAT, "below 20 until 21");
     for (degrees, command, is_on) in [(22.0, "on for 3h", true), (19.0, "off for 3h", false)] {
         pair.heats_at(degrees);
@@ -171,7 +171,7 @@ fn a_timed_command_outlasts_the_hour_and_then_hands_back() {
 
 #[test]
 fn a_hold_wire_hands_back_to_the_schedule() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put("shed/heater/schedule", "11:00 to 13:00");
     pair.put("shed/heater/wire/hall/button", "hold 30s");
     pair.hold_button(100, 60_000);
@@ -183,7 +183,7 @@ fn a_hold_wire_hands_back_to_the_schedule() {
 
 #[test]
 fn a_sensor_is_unknown_while_the_keys_cannot_be_read() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put(THERMOSTAT, "below 20 until 21");
     assert!(pair.heats_at(19.0));
     pair.cut_power(HALL);
@@ -195,7 +195,7 @@ fn a_sensor_is_unknown_while_the_keys_cannot_be_read() {
 #[test]
 fn longest_on_is_not_undone_by_automations() {
     for (key, value) in [(THERMOSTAT, "below 30 until 31"), ("shed/heater/schedule", "11:00 to 23:00")] {
-        let mut pair = pair(Rules { on_max: Some(s(600)), ..Rules::default() });
+        let mut pair = pair(OutputRules { longest_on: Some(s(600)), ..OutputRules::default() });
         pair.put(key, value);
         assert!(pair.heats_at(22.0), "{value}: a new automation applies immediately");
         pair.wait(2 * HOUR);
@@ -217,7 +217,7 @@ fn longest_on_is_not_undone_by_automations() {
 #[test]
 fn a_schedule_does_not_end_a_failsafe() {
     let failsafe = Some(Failsafe { level: Level::OFF, after: s(30) });
-    let mut pair = pair(Rules { failsafe, ..Rules::default() });
+    let mut pair = pair(OutputRules { failsafe, ..OutputRules::default() });
     pair.put("shed/heater/schedule", "12:10 to 14:00");
     pair.connect(SHED, false);
     pair.wait(HOUR);
@@ -229,7 +229,7 @@ fn a_schedule_does_not_end_a_failsafe() {
 
 #[test]
 fn a_schedule_pulses_only_on_time() {
-    let mut pair = pair(Rules { pulse: Some(ms(500)), ..Rules::default() });
+    let mut pair = pair(OutputRules { pulse: Some(ms(500)), ..OutputRules::default() });
     pair.put("shed/heater/schedule", "11:00 to 12:30; 13:00 to 13:30; 14:00 to 14:30; 15:00 to 15:30");
     pair.wait(HOUR + s(60));
     assert_eq!(pair.starts["heater"], 1);
@@ -244,7 +244,7 @@ fn a_schedule_pulses_only_on_time() {
 #[test]
 fn the_later_of_two_interlocked_schedules_wins() {
     let interlock = Some(Interlock { group: "air".into(), pause: s(1) });
-    let mut pair = pair(Rules { interlock, ..Rules::default() });
+    let mut pair = pair(OutputRules { interlock, ..OutputRules::default() });
     pair.put("shed/heater/schedule", "12:10 to 14:00");
     pair.put("shed/fan/schedule", "12:30 to 14:00");
     pair.wait(HOUR);
@@ -253,7 +253,7 @@ fn the_later_of_two_interlocked_schedules_wins() {
 
 #[test]
 fn conditions_that_chase_each_other_are_throttled() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put("shed/heater/schedule", "00:00 to 24:00 while shed/fan off");
     pair.put("shed/fan/schedule", "00:00 to 24:00 while shed/heater on");
     pair.wait(s(60));
@@ -262,7 +262,7 @@ fn conditions_that_chase_each_other_are_throttled() {
 
 #[test]
 fn a_schedule_without_clock_or_location_says_why_it_is_off() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put("shed/heater/schedule", "sunrise to sunset");
     assert!(!pair.heats_at(22.0) && pair.note("schedule").contains("location"));
     pair.calendar = calendar("UTC0", "0, 0");
@@ -278,7 +278,7 @@ fn a_schedule_without_clock_or_location_says_why_it_is_off() {
 
 #[test]
 fn each_gesture_toggles_only_its_own_output() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     for (output, gesture) in [("hall/chime", "short"), ("shed/heater", "long"), ("shed/fan", "double")] {
         pair.put(&format!("{output}/wire/hall/button"), &format!("toggle on {gesture}-press"));
     }
@@ -301,7 +301,7 @@ fn each_gesture_toggles_only_its_own_output() {
 
 #[test]
 fn a_rocker_toggles_on_both_edges_but_not_at_a_restart() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     pair.put("shed/heater/wire/hall/button", "toggle on change");
     let mut expected = false;
     for is_on in [true, false, true, false, true] {
@@ -318,7 +318,7 @@ fn a_rocker_toggles_on_both_edges_but_not_at_a_restart() {
 
 #[test]
 fn a_counter_is_written_once_a_minute_and_survives_restarts() {
-    let mut pair = pair(Rules::default());
+    let mut pair = pair(OutputRules::default());
     let (before, state) = (pair.store.history.len(), |pair: &Pair| pair.report("hall/meter").state);
     pair.pulse_meter(30_000);
     assert!(pair.store.history.len() - before <= 6 && pair.boards[HALL].durable_writes == 0);
@@ -345,7 +345,7 @@ fn a_counter_is_written_once_a_minute_and_survives_restarts() {
 fn an_idle_board_with_twenty_automations_neither_writes_nor_wakes() {
     let names = Vec::from_iter((0..10).map(|number| format!("lamp{number}")));
     let mut devices =
-        Vec::from_iter(names.iter().map(|name| (SHED, &**name, Role::Output(Rules::default()))));
+        Vec::from_iter(names.iter().map(|name| (SHED, &**name, Role::Output(OutputRules::default()))));
     devices.push((HALL, "temp", sensor(24 * HOUR, 0)));
     let mut pair = Pair::new(calendar("UTC0", "51, 0"), unix_s("2026-01-05T01:00Z"), devices);
     pair.values.insert("temp".into(), 22.0);

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use fastrand::Rng;
 use solder_control::device::{
-    Bias, BoardList, DeviceName, Failsafe, Interlock, Level, Part, Rules, Trigger,
+    Bias, BoardList, DeviceName, Failsafe, Interlock, KeyPart, Level, OutputRules, Trigger,
     controller::{
-        Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, is_relevant, wired_inputs,
+        Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, is_relevant,
+        remote_inputs_of,
     },
 };
 use solder_core::store::RevRecord;
@@ -28,7 +29,7 @@ pub(super) enum End {
 }
 
 pub(super) struct Output {
-    pub(super) rules: Rules,
+    pub(super) rules: OutputRules,
     pub(super) is_program: bool,
     pub(super) link: Option<Link>,
     pub(super) takes_commands: bool,
@@ -88,16 +89,21 @@ pub(super) struct Process {
 
 impl Board {
     pub(super) fn draw(boards: usize, rng: &mut Rng) -> Board {
-        let plain = Rules::default;
-        let failsafe = || Rules { failsafe: Some(Failsafe { level: Level::OFF, after: s(4) }), ..plain() };
+        let plain = OutputRules::default;
+        let failsafe =
+            || OutputRules { failsafe: Some(Failsafe { level: Level::OFF, after: s(4) }), ..plain() };
         let pause = ms(rng.u64(..2) * 500);
-        let motor = || Rules { interlock: Some(Interlock { group: "motor".into(), pause }), ..plain() };
-        let pulse = || Rules { pulse: Some(ms(500)), ..plain() };
+        let motor = || OutputRules { interlock: Some(Interlock { group: "motor".into(), pause }), ..plain() };
+        let pulse = || OutputRules { pulse: Some(ms(500)), ..plain() };
         let mut link = |input, trigger| Some(Link::draw(boards, input, trigger, rng));
         let groups = [
             vec![("lamp", plain(), None)],
             vec![("heater", failsafe(), None)],
-            vec![("valve", Rules { on_max: Some(s(4)), ..plain() }, link("float", Trigger::Follow))],
+            vec![(
+                "valve",
+                OutputRules { longest_on: Some(s(4)), ..plain() },
+                link("float", Trigger::Follow),
+            )],
             vec![("up", motor(), link("motion", Trigger::Follow)), ("down", motor(), None)],
             vec![("door", pulse(), None)],
             vec![("gate", pulse(), link("button", Trigger::Toggle))],
@@ -141,12 +147,12 @@ impl Board {
         self.outputs.iter().filter_map(|(name, output)| Some((*name, output.link?))).collect()
     }
 
-    fn specs(&self) -> BTreeMap<String, Spec> {
+    fn specs(&self) -> BTreeMap<String, DeviceSpec> {
         let sensor = SensorSpec {
             unit: String::new(),
             interval: SENSOR_INTERVAL,
             time_limit: s(5),
-            change: 0.0,
+            min_change: 0.0,
             retries: 0,
             is_program: false,
         };
@@ -155,7 +161,9 @@ impl Board {
         let roles = (self.outputs.iter().map(|(name, one)| (name, output(one))))
             .chain(self.inputs.keys().map(|name| (name, Role::Input(Bias::AsIs))))
             .chain(self.sensors.keys().map(|name| (name, Role::Sensor(sensor.clone()))));
-        roles.map(|(name, role)| (name.to_string(), Spec::new(name, role, Levels::Dimmable))).collect()
+        roles
+            .map(|(name, role)| (name.to_string(), DeviceSpec::new(name, role, Dimming::Supported)))
+            .collect()
     }
 }
 
@@ -331,7 +339,7 @@ impl World {
     fn execute(&mut self, at: usize, now: Duration, effect: Effect) {
         match effect {
             Effect::Drive(name, level) => self.drive(at, now, &name, level),
-            Effect::Open(name) => {
+            Effect::OpenInput(name) => {
                 let is_on = self.boards[at].inputs[&*name].is_on;
                 self.controller(at).opened(now, &name, Ok(is_on));
             }
@@ -355,8 +363,10 @@ impl World {
                 },
             ),
             Effect::Save { all, durable } => self.save(at, all, durable),
-            Effect::Reply { id, answer, is_shared, .. } => self.replied(id as usize, answer, is_shared),
-            Effect::Play(..) | Effect::Configure(..) => panic!("nothing has asked for {effect:?}"),
+            Effect::Reply { id, outcome, is_replicated, .. } => {
+                self.replied(id as usize, outcome, is_replicated)
+            }
+            Effect::SimulatePress(..) | Effect::Configure(..) => panic!("nothing has asked for {effect:?}"),
         }
     }
 
@@ -365,11 +375,11 @@ impl World {
             let (board, store) = (format!("b{at}"), &world.store);
             let mut rows: Vec<RevRecord> =
                 store.rows.values().filter(|row| is_relevant(&board, &row.key)).cloned().collect();
-            let inputs = wired_inputs(&board, &rows);
+            let inputs = remote_inputs_of(&board, &rows);
             rows.extend(
                 inputs
                     .iter()
-                    .filter_map(|input: &DeviceName| store.rows.get(&input.key(&Part::Info)).cloned()),
+                    .filter_map(|input: &DeviceName| store.rows.get(&input.key(&KeyPart::Info)).cloned()),
             );
             Ok((rows, store.history.len()))
         };

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use solder_base::types::{TxnOp, TxnRequest};
-use solder_control::device::{Action, Answer, DeviceName, IfUnknown, Level, Part, Trigger, UNKNOWN};
+use solder_control::device::{Action, DeviceName, IfUnknown, KeyPart, Level, Outcome, Trigger, UNKNOWN};
 
 use super::{
     board::{Board, End, HOLD, Output, REPORT_BYTES_PER_DAY, SENSOR_INTERVAL},
@@ -26,7 +26,7 @@ use super::{
 const PROGRAM: Duration = ms(400);
 
 fn has_failed(command: &Command) -> bool {
-    matches!(command.answer, Some((_, Answer::Failed(_) | Answer::Late)))
+    matches!(command.answer, Some((_, Outcome::Failed(_) | Outcome::Late)))
 }
 
 impl World {
@@ -68,7 +68,7 @@ impl World {
             Action::Timed(_, time) => Some(self.commands[id].confirmed_at? + time),
             _ => None,
         });
-        let longest = output.rules.on_max.or(output.rules.pulse).map(|longest| output.on_since + longest);
+        let longest = output.rules.longest_on.or(output.rules.pulse).map(|longest| output.on_since + longest);
         let local_hold =
             output.link.filter(|link| link.from == at && link.wire.trigger == Trigger::Hold(HOLD));
         let hold = local_hold
@@ -171,14 +171,14 @@ impl World {
 
     /// Pulse commands that failed because the driver failed. They have used their one call.
     fn failed_pulses(&self, at: usize) -> u64 {
-        let is_broken = |command: &&Command| matches!(&command.answer, Some((_, Answer::Failed(error))) if error == "it is broken");
+        let is_broken = |command: &&Command| matches!(&command.answer, Some((_, Outcome::Failed(error))) if error == "it is broken");
         self.commands_for(at, "door").filter(is_broken).count() as u64
     }
 
     /// Tells whether every command for this output has succeeded, so that its level is not in doubt.
     fn is_steady(&self, at: usize, name: &str) -> bool {
         self.boards[at].broken_until.is_zero()
-            && self.commands_for(at, name).all(|command| matches!(command.answer, Some((_, Answer::Done))))
+            && self.commands_for(at, name).all(|command| matches!(command.answer, Some((_, Outcome::Done))))
     }
 
     pub(super) fn drive_finished(&mut self, at: usize, name: &'static str, level: Level, is_ok: bool) {
@@ -194,9 +194,9 @@ impl World {
         }
     }
 
-    pub(super) fn check_answer(&mut self, id: usize, answer: &Answer) {
+    pub(super) fn check_answer(&mut self, id: usize, answer: &Outcome) {
         let command = &self.commands[id];
-        if *answer == Answer::Done
+        if *answer == Outcome::Done
             && self.command_of(command.action.level()).is_some()
             && command.confirmed_at.is_none()
         {
@@ -211,7 +211,7 @@ impl World {
         let left_on = self.boards[at].outputs.iter().find(|(name, output)| {
             let level = output.last_call.map_or(Level::OFF, |(level, _)| level);
             let is_timed = is_timed(level) && output.level == level && self.boards[at].broken_until.is_zero();
-            level.is_on() && (output.rules.is_guarded() || **name == "light" || is_timed)
+            level.is_on() && (output.rules.needs_supervision() || **name == "light" || is_timed)
         });
         if let Some((name, _)) = left_on {
             self.violate(format!("b{at}/{name} is still on after a clean stop"));
@@ -232,7 +232,7 @@ impl World {
         });
         let repeated = applied.flat_map(|txn| &txn.success).find_map(|op| {
             let TxnOp::Put(put) = op else { return None };
-            let (device, _) = DeviceName::of_key(&put.key).filter(|(_, part)| *part == Part::State)?;
+            let (device, _) = DeviceName::from_key(&put.key).filter(|(_, part)| *part == KeyPart::State)?;
             self.store
                 .rows
                 .get(&put.key)
@@ -275,9 +275,9 @@ impl World {
             // A program that has failed may have left any level.
             "lamp" | "heater" if !output.is_program || self.boards[at].broken_until.is_zero() => {
                 let done =
-                    commands.clone().filter(|command| matches!(command.answer, Some((_, Answer::Done))));
+                    commands.clone().filter(|command| matches!(command.answer, Some((_, Outcome::Done))));
                 let last_done = done.map(|command| command.given_at).max();
-                let is_superseded = |command: &Command| matches!(command.answer, Some((at, Answer::Done)) if Some(at) < last_done);
+                let is_superseded = |command: &Command| matches!(command.answer, Some((at, Outcome::Done)) if Some(at) < last_done);
                 let mut candidates = commands.filter(|command| !is_superseded(command));
                 level == Level::OFF && last_done.is_none()
                     || candidates.any(|command| match command.action {
@@ -338,7 +338,7 @@ impl World {
         }
         self.run_until(self.now + s(1) + PROGRAM);
         if let Some(id) = (first..self.commands.len())
-            .find(|id| !matches!(self.commands[*id].answer, Some((_, Answer::Done))))
+            .find(|id| !matches!(self.commands[*id].answer, Some((_, Outcome::Done))))
         {
             self.violate(format!("command {id} has not succeeded within a second"));
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
 use solder_control::device::{
-    Action, Answer, DeviceName, Level, Part, Report,
-    remote::{RemoteCommand, Step, Withdrawal},
+    Action, DeviceName, KeyPart, Level, Outcome, Report,
+    remote::{NextStep, RemoteCommand, Withdrawal},
     txn::{delete, if_unchanged, put},
 };
 
@@ -21,7 +21,7 @@ pub(super) struct Command {
     pub(super) action: Action,
     pub(super) given_at: Duration,
     /// `None` while the client waits, or if it does not wait for an answer.
-    pub(super) answer: Option<(Duration, Answer)>,
+    pub(super) answer: Option<(Duration, Outcome)>,
     pub(super) drives: u32,
     /// When the hardware first confirmed the level.
     pub(super) confirmed_at: Option<Duration>,
@@ -54,7 +54,7 @@ impl World {
     }
 
     pub(super) fn unique_level(&self) -> Level {
-        Level::millionths(100 * (self.commands.len() as u32 + 1))
+        Level::from_millionths(100 * (self.commands.len() as u32 + 1))
     }
 
     /// `is_plain`: the client writes the key `set` itself, and does not wait.
@@ -91,7 +91,7 @@ impl World {
                 controller.command(now, output, Some(action), "a client", id as u64)
             });
             if let Some(Err(error)) = started {
-                self.answered(id, Answer::Failed(error));
+                self.answered(id, Outcome::Failed(error));
             }
         } else {
             self.send(id);
@@ -100,7 +100,8 @@ impl World {
 
     fn write_request(&self, id: usize, lease: LeaseId) -> TxnRequest {
         let command = &self.commands[id];
-        let success = vec![put(command.device().key(&Part::Set), command.action.to_string().as_str(), lease)];
+        let success =
+            vec![put(command.device().key(&KeyPart::Set), command.action.to_string().as_str(), lease)];
         TxnRequest { success, ..TxnRequest::default() }
     }
 
@@ -117,27 +118,27 @@ impl World {
                 world.take_step(id, step);
                 world.deliver_answers(from, revision.0 as usize);
             }
-            Err(Error::Timeout) => world.answered(id, Answer::Unknown("a timeout".to_owned())),
-            Err(error) => world.answered(id, Answer::Failed(error.to_string())),
+            Err(Error::Timeout) => world.answered(id, Outcome::Unknown("a timeout".to_owned())),
+            Err(error) => world.answered(id, Outcome::Failed(error.to_string())),
         });
     }
 
-    fn take_step(&mut self, id: usize, step: Step) {
+    fn take_step(&mut self, id: usize, step: NextStep) {
         let from = self.commands[id].from;
         let Some((_, revision, _, wait)) = &mut self.commands[id].remote else { return };
         *wait += 1;
         let (revision, wait) = (*revision, *wait);
-        let continue_with = move |world: &mut World, next: &dyn Fn(&mut RemoteCommand) -> Step| {
+        let continue_with = move |world: &mut World, next: &dyn Fn(&mut RemoteCommand) -> NextStep| {
             if let Some((remote, ..)) = world.commands[id].remote.as_mut().filter(|remote| remote.3 == wait) {
                 let step = next(remote);
                 world.take_step(id, step);
             }
         };
         match step {
-            Step::Wait(time) => {
+            NextStep::Wait(time) => {
                 self.later(from, time, move |world| continue_with(world, &RemoteCommand::timed_out))
             }
-            Step::Withdraw => self.request(
+            NextStep::Withdraw => self.request(
                 from,
                 move |world| world.withdraw(id, revision),
                 move |world, result| {
@@ -146,13 +147,13 @@ impl World {
                     })
                 },
             ),
-            Step::GiveUp(answer) => self.answered(id, answer),
+            NextStep::GiveUp(answer) => self.answered(id, answer),
         }
     }
 
     /// Puts back the last command without a lease, as a server does.
     fn withdraw(&mut self, id: usize, revision: Revision) -> Result<Withdrawal, Error> {
-        let [set, reason] = [Part::Set, Part::Reason].map(|part| self.commands[id].device().key(&part));
+        let [set, reason] = [KeyPart::Set, KeyPart::Reason].map(|part| self.commands[id].device().key(&part));
         let (mut at, mut operations) = (revision, vec![delete(KeyRange::single(set.clone()))]);
         loop {
             let rows = self.store.rows_at(at.0 as usize - 1);
@@ -177,17 +178,17 @@ impl World {
         let answer = |(id, command): (usize, &Command)| {
             let (remote, ..) =
                 command.remote.as_ref().filter(|remote| command.from == at && remote.2 == board.run)?;
-            let key = command.device().key(&Part::Info);
+            let key = command.device().key(&KeyPart::Info);
             let rows = revisions.iter().flatten().filter(|row| row.key == key);
             let mut reports = rows.filter_map(|row| serde_json::from_slice::<Report>(&row.value).ok());
-            Some((id, reports.find_map(|report| remote.answer(&report))?))
+            Some((id, reports.find_map(|report| remote.outcome_in(&report))?))
         };
         for (id, answer) in self.commands.iter().enumerate().filter_map(answer).collect::<Vec<_>>() {
             self.answered(id, answer);
         }
     }
 
-    pub(super) fn replied(&mut self, id: usize, answer: Answer, is_shared: bool) {
+    pub(super) fn replied(&mut self, id: usize, answer: Outcome, is_shared: bool) {
         let is_calm = self.commands[id].given_at > super::world::STORM;
         if is_calm && !is_shared {
             self.violate(format!("command {id} was applied only locally, although the cluster is healthy"));
@@ -195,12 +196,12 @@ impl World {
         self.answered(id, answer);
     }
 
-    fn answered(&mut self, id: usize, answer: Answer) {
+    fn answered(&mut self, id: usize, answer: Outcome) {
         self.trace(|| format!("command {id}: {answer:?}"));
         self.count(match answer {
-            Answer::Done => "commands done",
-            Answer::Failed(_) | Answer::Late => "commands failed",
-            Answer::Unknown(_) => "commands unknown",
+            Outcome::Done => "commands done",
+            Outcome::Failed(_) | Outcome::Late => "commands failed",
+            Outcome::Unknown(_) => "commands unknown",
         });
         self.check_answer(id, &answer);
         (self.commands[id].answer, self.commands[id].remote) = (Some((self.now, answer)), None);

@@ -96,7 +96,7 @@ fn symptom(bug: Bug) -> &'static str {
 #[test]
 fn bugs_are_found() {
     let is_asked = |bug: &Bug| env::var("BUG").map_or(true, |name| name == format!("{bug:?}"));
-    for bug in Bug::OF_DEVICES.into_iter().filter(is_asked) {
+    for bug in Bug::DEVICE_BUGS.into_iter().filter(is_asked) {
         let is_symptom = |(_, reason): &(u64, String)| reason.contains(symptom(bug));
         let found = (0..SEEDS_FOR_A_BUG)
             .filter_map(|seed| Some((seed, World::run(seed, Bugs::only(bug)).err()?)))

@@ -6,7 +6,9 @@ use jiff::tz::TimeZone;
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
 use solder_control::device::{
     Action, BoardList, Calendar, Location, Report,
-    controller::{Config, Controller, Effect, Levels, Role, SavedOutputs, SensorSpec, Spec, WallClock},
+    controller::{
+        Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SensorSpec, WallClock,
+    },
     txn::{delete, put},
 };
 
@@ -21,7 +23,7 @@ pub(super) const LEASE_TTL: Duration = s(400 * 86_400);
 #[derive(Default)]
 pub(super) struct Board {
     name: &'static str,
-    devices: BTreeMap<String, Spec>,
+    devices: BTreeMap<String, DeviceSpec>,
     controller: Option<Controller>,
     started: Duration,
     starts: u64,
@@ -52,7 +54,7 @@ pub(super) struct Pair {
 
 pub(super) fn sensor(interval: Duration, retries: u32) -> Role {
     let (unit, time_limit) = (String::new(), s(10));
-    Role::Sensor(SensorSpec { unit, interval, time_limit, change: 0.0, retries, is_program: false })
+    Role::Sensor(SensorSpec { unit, interval, time_limit, min_change: 0.0, retries, is_program: false })
 }
 
 pub(super) fn calendar(zone: &str, location: &str) -> Calendar {
@@ -68,7 +70,7 @@ impl Pair {
     pub(super) fn new(calendar: Calendar, clock_s: i64, devices: Vec<(usize, &str, Role)>) -> Pair {
         let mut boards = ["hall", "shed"].map(|name| Board { name, ..Board::default() });
         for (at, name, role) in devices {
-            boards[at].devices.insert(name.to_owned(), Spec::new(name, role, Levels::OnOff));
+            boards[at].devices.insert(name.to_owned(), DeviceSpec::new(name, role, Dimming::Unsupported));
         }
         let (store, now, values, levels, starts, wakeups) = Default::default();
         Pair { store, boards, now, calendar, clock_s: Some(clock_s), values, levels, starts, wakeups }
@@ -225,7 +227,7 @@ impl Pair {
                     *self.starts.entry(name.clone()).or_default() += u64::from(level.is_on() && !was_on);
                     controller.driven(now, &name, Ok(()));
                 }
-                Effect::Open(name) => {
+                Effect::OpenInput(name) => {
                     controller.opened(now, &name, Ok(self.levels.get(&name) == Some(&true)))
                 }
                 Effect::Measure(name) => {
@@ -255,7 +257,9 @@ impl Pair {
                     controller.saved(now, Ok(()));
                 }
                 Effect::Reply { .. } => {}
-                Effect::Play(..) | Effect::Configure(..) => panic!("nothing has asked for {effect:?}"),
+                Effect::SimulatePress(..) | Effect::Configure(..) => {
+                    panic!("nothing has asked for {effect:?}")
+                }
             }
         }
         is_busy

@@ -4,8 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
 use solder_control::device::{
-    Action, Answer, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Report, Rules,
-    controller::{Config, Controller, Effect, Levels, Role, Saved, SavedOutputs, SensorSpec, Spec},
+    Action, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Outcome, OutputRules, Report,
+    controller::{
+        Config, Controller, DeviceSpec, Dimming, Effect, Role, SavedOutputs, SavedState, SensorSpec,
+    },
     txn::{delete, put},
 };
 
@@ -19,19 +21,19 @@ const LAMP: &str = "devices/hall/lamp";
 #[derive(Default)]
 struct Hall {
     store: Store,
-    devices: BTreeMap<String, Spec>,
+    devices: BTreeMap<String, DeviceSpec>,
     controller: Option<Controller>,
     now: Duration,
     watched: usize,
     /// The calls to drivers, such as "lamp on".
     calls: Vec<String>,
-    replies: Vec<Answer>,
+    replies: Vec<Outcome>,
     is_broken: bool,
 }
 
 impl Hall {
     /// A board with an input `button`, an output `lamp`, and the free line `GPIO5`.
-    fn new(rules: Rules) -> Hall {
+    fn new(rules: OutputRules) -> Hall {
         let is_program = !rules.runs_at_startup;
         let mut hall = Hall::default();
         hall.add("lamp", if is_program { Role::Program(rules) } else { Role::Output(rules) });
@@ -39,7 +41,7 @@ impl Hall {
         hall
     }
 
-    fn started(rules: Rules) -> Hall {
+    fn started(rules: OutputRules) -> Hall {
         let mut hall = Hall::new(rules);
         hall.start(SavedOutputs::new());
         hall.calls();
@@ -47,7 +49,8 @@ impl Hall {
     }
 
     fn add(&mut self, name: &str, role: Role) {
-        self.devices.insert(name.to_owned(), Spec::new(&name.to_uppercase(), role, Levels::OnOff));
+        self.devices
+            .insert(name.to_owned(), DeviceSpec::new(&name.to_uppercase(), role, Dimming::Unsupported));
     }
 
     fn start(&mut self, local: SavedOutputs) {
@@ -91,8 +94,10 @@ impl Hall {
                             if self.is_broken { Err("it is stuck".to_owned()) } else { Ok(()) },
                         );
                     }
-                    Effect::Open(name) => controller.opened(now, &name, Ok(false)),
-                    Effect::Play(name, level) => controller.input_changed(now, &name, level.is_on(), 1),
+                    Effect::OpenInput(name) => controller.opened(now, &name, Ok(false)),
+                    Effect::SimulatePress(name, level) => {
+                        controller.input_changed(now, &name, level.is_on(), 1)
+                    }
                     Effect::Sync => {
                         controller.synced(now, &self.store.rows.values().cloned().collect::<Vec<_>>())
                     }
@@ -101,7 +106,7 @@ impl Hall {
                         controller.written(now, &names, self.store.txn(&request).map(drop))
                     }
                     Effect::Save { .. } => controller.saved(now, Ok(())),
-                    Effect::Reply { answer, .. } => self.replies.push(answer),
+                    Effect::Reply { outcome, .. } => self.replies.push(outcome),
                     Effect::Measure(_) | Effect::Configure(..) => {}
                 }
             }
@@ -155,7 +160,7 @@ impl Hall {
 
 #[test]
 fn a_plain_command_is_executed_and_acknowledged_without_rewriting_it() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     let before = hall.store.history.len();
     hall.put("hall/lamp/set", "ON");
     assert_eq!((hall.calls(), hall.store.text(LAMP)), ("lamp on".into(), "on".into()));
@@ -169,7 +174,7 @@ fn a_plain_command_is_executed_and_acknowledged_without_rewriting_it() {
 
 #[test]
 fn an_invalid_command_is_reported_and_replaced_by_the_level() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamp/set", "on");
     for (text, error) in [
         ("maybe", "is no level"),
@@ -186,7 +191,7 @@ fn an_invalid_command_is_reported_and_replaced_by_the_level() {
 
 #[test]
 fn the_error_about_an_unknown_name_ends_with_its_command() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamb/set", "on");
     assert!(hall.report("lamb").error.contains("no such device"));
     hall.delete("hall/lamb/set");
@@ -195,7 +200,7 @@ fn the_error_about_an_unknown_name_ends_with_its_command() {
 
 #[test]
 fn a_free_line_keeps_its_direction_and_level_after_a_restart() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/GPIO5/set", "on");
     assert_eq!(hall.calls(), "GPIO5 on");
     hall.start(SavedOutputs::new());
@@ -207,7 +212,7 @@ fn a_free_line_keeps_its_direction_and_level_after_a_restart() {
 
 #[test]
 fn the_keys_of_a_removed_device_are_deleted_except_its_wires() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamp/wire/hall/button", "toggle");
     hall.command("on");
     hall.devices.remove("lamp");
@@ -217,7 +222,7 @@ fn the_keys_of_a_removed_device_are_deleted_except_its_wires() {
 
 #[test]
 fn keys_that_another_writer_changes_are_repaired() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     let list = hall.store.text("devices/hall");
     hall.put("hall/lamp", "purple");
     hall.delete("hall/button/info");
@@ -229,7 +234,7 @@ fn keys_that_another_writer_changes_are_repaired() {
 
 #[test]
 fn a_simulated_press_ends_with_its_key() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/button/press", "on");
     assert_eq!(hall.report("button").state, "on");
     hall.delete("hall/button/press");
@@ -245,7 +250,7 @@ fn a_simulated_press_ends_with_its_key() {
 
 #[test]
 fn a_press_that_ends_before_it_is_reported_is_still_published() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     let before = hall.store.history.len();
     hall.with(|controller, now| controller.input_changed(now, "button", false, 2));
     hall.wait(s(1));
@@ -256,7 +261,7 @@ fn a_press_that_ends_before_it_is_reported_is_still_published() {
 
 /// Plays a button at these times in milliseconds, and returns when the lamp was switched.
 fn wired(wire: &str, edges: &[u64]) -> String {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamp/wire/hall/button", wire);
     let mut switched = Vec::new();
     for now in (0..5000).step_by(10) {
@@ -282,7 +287,7 @@ fn what_wires_do() {
 
 #[test]
 fn a_wire_that_switches_too_often_is_throttled_and_recovers() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamp/wire/hall/button", "follow");
     for edge in 0..201 {
         hall.button(edge % 2 == 0);
@@ -301,7 +306,7 @@ fn a_wire_that_switches_too_often_is_throttled_and_recovers() {
 
 #[test]
 fn a_command_overrides_a_wire_until_its_next_change() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamp/wire/hall/button", "follow");
     hall.command("on");
     hall.start(SavedOutputs::new());
@@ -313,7 +318,7 @@ fn a_command_overrides_a_wire_until_its_next_change() {
 
 #[test]
 fn a_hold_wire_that_is_still_pressed_acts_again_after_a_clean_stop() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("shed/motion/info", r#"{"state":"on"}"#);
     hall.put("hall/lamp/wire/shed/motion", "hold 1s");
     hall.with(|controller, _| controller.stop());
@@ -324,7 +329,7 @@ fn a_hold_wire_that_is_still_pressed_acts_again_after_a_clean_stop() {
 #[test]
 fn a_lost_input_does_what_if_unknown_says() {
     for (wire, expected) in [("follow", ""), ("follow if-unknown off", "lamp off"), ("hold 1s", "lamp off")] {
-        let mut hall = Hall::started(Rules::default());
+        let mut hall = Hall::started(OutputRules::default());
         hall.put("shed/float/info", r#"{"state":"on"}"#);
         hall.put("hall/lamp/wire/shed/float", wire);
         assert_eq!(hall.calls(), "lamp on", "{wire}");
@@ -336,7 +341,7 @@ fn a_lost_input_does_what_if_unknown_says() {
 
 #[test]
 fn a_press_that_was_published_late_toggles_nothing() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.put("shed/bell/info", r#"{"state":"off"}"#);
     hall.put("hall/lamp/wire/shed/bell", "toggle");
     hall.put("shed/bell/info", r#"{"state":"off","presses":1,"late":1}"#);
@@ -353,7 +358,7 @@ fn a_press_that_was_published_late_toggles_nothing() {
 
 #[test]
 fn an_expired_longest_on_stays_off_until_a_new_edge() {
-    let mut hall = Hall::started(Rules { on_max: Some(s(2)), ..Rules::default() });
+    let mut hall = Hall::started(OutputRules { longest_on: Some(s(2)), ..OutputRules::default() });
     hall.put("hall/lamp/wire/hall/button", "follow");
     hall.button(true);
     hall.wait(s(60));
@@ -368,9 +373,9 @@ fn an_expired_longest_on_stays_off_until_a_new_edge() {
 
 #[test]
 fn a_failsafe_ends_once_the_quorum_has_been_back_for_as_long() {
-    let mut hall = Hall::started(Rules {
+    let mut hall = Hall::started(OutputRules {
         failsafe: Some(Failsafe { level: Level::OFF, after: s(5) }),
-        ..Rules::default()
+        ..OutputRules::default()
     });
     hall.command("on");
     for (has_quorum, seconds, calls) in
@@ -384,22 +389,22 @@ fn a_failsafe_ends_once_the_quorum_has_been_back_for_as_long() {
 
 #[test]
 fn a_pulse_is_answered_when_it_has_ended() {
-    let mut hall = Hall::started(Rules { pulse: Some(ms(500)), ..Rules::default() });
+    let mut hall = Hall::started(OutputRules { pulse: Some(ms(500)), ..OutputRules::default() });
     hall.command("on");
     hall.command("pulse");
-    assert_eq!(hall.replies, [Answer::Failed("a pulse is already running".into())]);
+    assert_eq!(hall.replies, [Outcome::Failed("a pulse is already running".into())]);
     hall.wait(ms(500));
-    assert_eq!((hall.calls(), hall.replies.last()), ("lamp on, lamp off".into(), Some(&Answer::Done)));
+    assert_eq!((hall.calls(), hall.replies.last()), ("lamp on, lamp off".into(), Some(&Outcome::Done)));
 }
 
 #[test]
 fn a_failed_off_is_retried_and_a_failed_on_is_not() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     hall.command("on");
     for (command, is_final) in [("off", false), ("on", true)] {
         hall.is_broken = true;
         hall.command(command);
-        assert_eq!(matches!(hall.replies.last(), Some(Answer::Failed(_))), is_final, "{:?}", hall.replies);
+        assert_eq!(matches!(hall.replies.last(), Some(Outcome::Failed(_))), is_final, "{:?}", hall.replies);
         hall.is_broken = false;
         hall.wait(s(5));
         assert_eq!(hall.store.text(LAMP), "off");
@@ -408,7 +413,7 @@ fn a_failed_off_is_retried_and_a_failed_on_is_not() {
 
 #[test]
 fn a_program_can_opt_out_of_running_at_startup_unless_it_was_timed() {
-    let mut hall = Hall::new(Rules { runs_at_startup: false, ..Rules::default() });
+    let mut hall = Hall::new(OutputRules { runs_at_startup: false, ..OutputRules::default() });
     for (command, at_startup) in [("off", ""), ("on", ""), ("on for 1h", "lamp off")] {
         hall.start(SavedOutputs::new());
         hall.command(command);
@@ -420,7 +425,8 @@ fn a_program_can_opt_out_of_running_at_startup_unless_it_was_timed() {
 
 #[test]
 fn a_program_that_opts_out_is_not_run_by_a_wire_or_a_stop_that_changes_nothing() {
-    let mut hall = Hall::new(Rules { runs_at_startup: false, on_max: Some(s(1)), ..Rules::default() });
+    let mut hall =
+        Hall::new(OutputRules { runs_at_startup: false, longest_on: Some(s(1)), ..OutputRules::default() });
     hall.put("hall/lamp/wire/hall/button", "follow");
     hall.start(SavedOutputs::new());
     hall.with(|controller, _| controller.stop());
@@ -430,7 +436,7 @@ fn a_program_that_opts_out_is_not_run_by_a_wire_or_a_stop_that_changes_nothing()
 #[test]
 fn an_upgrade_continues_with_the_level_of_the_older_version() {
     let older = |keys: &[(&str, &str)], local: SavedOutputs| {
-        let mut hall = Hall::new(Rules::default());
+        let mut hall = Hall::new(OutputRules::default());
         hall.put("hall", r#"{"lines":[],"devices":{}}"#);
         keys.iter().for_each(|(part, value)| hall.put(&format!("hall/lamp/{part}"), value));
         hall.start(local);
@@ -445,7 +451,7 @@ fn an_upgrade_continues_with_the_level_of_the_older_version() {
         older(&[("saved", r#"{"millionths":0,"version":9}"#), on, ("reason", "x")], [].into()),
         "lamp on"
     );
-    let file = |seen| [("lamp".to_owned(), Saved { seen, ..Saved::default() })].into();
+    let file = |seen| [("lamp".to_owned(), SavedState { seen, ..SavedState::default() })].into();
     assert_eq!((older(&[on], file(2)), older(&[on], file(1))), ("lamp off".into(), "lamp on".into()));
 }
 
@@ -458,7 +464,7 @@ fn a_sensor_publishes_changes_and_the_first_value_after_an_error() {
             unit: String::new(),
             interval: s(10),
             time_limit: s(1),
-            change: 0.1,
+            min_change: 0.1,
             retries: 0,
             is_program: false,
         }),
@@ -482,11 +488,11 @@ fn a_sensor_publishes_changes_and_the_first_value_after_an_error() {
 
 #[test]
 fn times_appear_once_the_clock_is_set() {
-    let mut hall = Hall::started(Rules::default());
+    let mut hall = Hall::started(OutputRules::default());
     assert_eq!(hall.report("lamp").since, "");
     hall.with(|controller, _| controller.set_clock(Some(1_800_000_000)));
     hall.wait(s(9));
-    assert_eq!(hall.report("lamp").since, solder_base::logging::utc(1_800_000_000));
+    assert_eq!(hall.report("lamp").since, solder_base::logging::format_utc(1_800_000_000));
 }
 
 #[test]
@@ -494,14 +500,14 @@ fn rules_that_contradict_each_other() {
     let failsafe = Some(Failsafe { level: Level::ON, after: s(1) });
     let interlock = Some(Interlock { group: "motor".into(), pause: s(1) });
     for (rules, is_good) in [
-        (Rules { failsafe, ..Rules::default() }, true),
-        (Rules { failsafe, on_max: Some(s(1)), ..Rules::default() }, false),
-        (Rules { failsafe, interlock: interlock.clone(), ..Rules::default() }, false),
-        (Rules { initial: Level::ON, interlock: interlock.clone(), ..Rules::default() }, false),
-        (Rules { on_max: Some(s(1)), interlock, ..Rules::default() }, true),
-        (Rules { pulse: Some(s(0)), ..Rules::default() }, false),
-        (Rules { pulse: Some(s(1)), failsafe, ..Rules::default() }, false),
+        (OutputRules { failsafe, ..OutputRules::default() }, true),
+        (OutputRules { failsafe, longest_on: Some(s(1)), ..OutputRules::default() }, false),
+        (OutputRules { failsafe, interlock: interlock.clone(), ..OutputRules::default() }, false),
+        (OutputRules { initial: Level::ON, interlock: interlock.clone(), ..OutputRules::default() }, false),
+        (OutputRules { longest_on: Some(s(1)), interlock, ..OutputRules::default() }, true),
+        (OutputRules { pulse: Some(s(0)), ..OutputRules::default() }, false),
+        (OutputRules { pulse: Some(s(1)), failsafe, ..OutputRules::default() }, false),
     ] {
-        assert_eq!(rules.check().is_ok(), is_good, "{rules:?}");
+        assert_eq!(rules.validate().is_ok(), is_good, "{rules:?}");
     }
 }

@@ -1,17 +1,17 @@
 //! The text forms of automations, and the times at which schedules change.
 
-use solder_control::device::{Automation, Calendar, DeviceName, Part, Rule};
+use solder_control::device::{Automation, Calendar, DeviceName, KeyPart, Rule};
 
 use super::pair::{calendar, unix_s};
 
 pub(super) const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 
-fn normal(part: &Part, text: &str) -> Result<String, String> {
+fn normal(part: &KeyPart, text: &str) -> Result<String, String> {
     Automation::parse(part, text).map(|automation| automation.to_string())
 }
 
 fn state_at(calendar: &Calendar, schedule: &str, now_s: i64) -> (bool, Option<i64>) {
-    match Automation::parse(&Part::Schedule, schedule) {
+    match Automation::parse(&KeyPart::Schedule, schedule) {
         Ok(Automation { rule: Rule::Schedule(windows), .. }) => calendar.state_at(&windows, now_s),
         other => panic!("{schedule}: {other:?}"),
     }
@@ -19,7 +19,7 @@ fn state_at(calendar: &Calendar, schedule: &str, now_s: i64) -> (bool, Option<i6
 
 #[test]
 fn automations_as_people_write_them() {
-    let (wire, schedule) = (&Part::Wire(DeviceName::new("hall", "temp")), &Part::Schedule);
+    let (wire, schedule) = (&KeyPart::Wire(DeviceName::new("hall", "temp")), &KeyPart::Schedule);
     for (part, text, expected) in [
         (wire, "\u{feff}Below 20,5 until 21\r\n", "below 20.5 until 21"),
         (

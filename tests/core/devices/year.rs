@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, f64::consts::TAU, time::Duration};
 
 use fastrand::Rng;
 use jiff::{Timestamp, civil::DateTime};
-use solder_control::device::{Bias, Rules, controller::Role};
+use solder_control::device::{Bias, OutputRules, controller::Role};
 
 use super::{
     pair::{HALL, Pair, SHED, calendar, sensor},
@@ -200,7 +200,7 @@ struct Year {
 impl Year {
     fn new(seed: u64) -> Year {
         let (mut rng, place) = (Rng::with_seed(seed), PLACES[seed as usize % PLACES.len()]);
-        let output = || Role::Output(Rules::default());
+        let output = || Role::Output(OutputRules::default());
         let devices = vec![
             (HALL, "temp", sensor(s(60 * READ_EVERY as u64), 0)),
             (HALL, "window", Role::Input(Bias::AsIs)),

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use solder_base::types::{Entry, EntryId, HardState, Index, Membership, NodeId, Payload, Starts};
-use solder_core::raft::{Envelope, Node, Options, Persist, Ready, Restored, Ticket};
+use solder_base::types::{Entry, EntryId, HardState, Index, Membership, NodeId, Payload, StartHistory};
+use solder_core::raft::{Envelope, InitialState, Node, Options, Persist, Ready, WriteTicket};
 
 pub(crate) struct Board {
     pub(crate) options: Options,
@@ -24,7 +24,7 @@ pub(crate) struct Disk {
     pub(crate) entries: Vec<Entry>,
     pub(crate) store: Store,
     pub(crate) catching_up: bool,
-    pub(crate) starts: Starts,
+    pub(crate) starts: StartHistory,
 }
 
 #[derive(Clone, Default)]
@@ -41,7 +41,7 @@ impl Store {
 
     pub(crate) fn membership(&self) -> Membership {
         self.history.iter().fold(self.initial.clone(), |members, entry| match entry.payload {
-            Payload::Membership { change, .. } => members.with(change).unwrap_or(members),
+            Payload::Membership { change, .. } => members.with_change(change).unwrap_or(members),
             Payload::Empty | Payload::Command { .. } => members,
         })
     }
@@ -75,13 +75,13 @@ impl Disk {
         }
     }
 
-    fn restored(&mut self) -> Restored {
+    fn restored(&mut self) -> InitialState {
         let applied = self.store.applied();
         if !self.holds(applied) {
             self.start = applied;
             self.entries.clear();
         }
-        Restored {
+        InitialState {
             hard_state: self.hard_state,
             applied,
             membership: self.store.membership(),
@@ -121,7 +121,7 @@ impl Board {
     }
 
     /// Syncs up to `count` writes at once. Returns the messages that may be sent now, and the ticket to report to the node.
-    pub(crate) fn sync(&mut self, count: usize) -> (Vec<Envelope>, Option<Ticket>) {
+    pub(crate) fn sync(&mut self, count: usize) -> (Vec<Envelope>, Option<WriteTicket>) {
         let mut ticket = None;
         let mut leave = Vec::new();
         for (persist, after) in self.writing.drain(..count.min(self.writing.len())) {

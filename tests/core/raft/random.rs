@@ -194,7 +194,7 @@ impl Cluster {
     fn new(seed: u64, bugs: Bugs) -> Cluster {
         let mut rng = fastrand::Rng::with_seed(seed);
         let size = [1, 2, 3, 3, 3, 5][rng.usize(..6)];
-        let initial = Membership::of_voters((1..=size).map(NodeId));
+        let initial = Membership::from_voters((1..=size).map(NodeId));
         let rates = Rates::draw(&mut rng);
         let options = draw_options(&mut rng, bugs);
         let mut cluster = Cluster {
@@ -398,7 +398,7 @@ impl Cluster {
         self.transfers.remove(&(from, to));
         if is_useful && self.rng.u32(..10) < 8 {
             let sender = self.boards.get_mut(&from).expect("it is up");
-            sender.node.keep_tail_for(to, store.applied().index);
+            sender.node.pin_log_for(to, store.applied().index);
             self.boards.get_mut(&to).expect("it is up").finish_catch_up(store);
         }
         self.boards.get_mut(&from).expect("it is up").node.catch_up_ended(to);

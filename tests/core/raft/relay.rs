@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, Error, Membership, MembershipChange, NodeId, Payload, ProposalId,
 };
-use solder_core::raft::{Envelope, Memory, Message, Node, Notice, Options, Relay, Restored, Role};
+use solder_core::raft::{
+    Envelope, InitialState, Message, Node, Notice, Options, PeerMemory, RelayMessage, Role,
+};
 
 const LEADER: NodeId = NodeId(1);
 const ELECTION_TICKS: u32 = 10;
@@ -26,7 +28,7 @@ struct Cluster {
 impl Cluster {
     /// The members in `released` know no sources.
     fn new(voters: u64, learners: u64, released: &[u64]) -> Cluster {
-        let mut membership = Membership::of_voters((1..=voters).map(NodeId));
+        let mut membership = Membership::from_voters((1..=voters).map(NodeId));
         membership.learners.extend((voters + 1..=voters + learners).map(NodeId));
         let mut cluster = Cluster::default();
         for id in membership.members() {
@@ -46,10 +48,10 @@ impl Cluster {
                 relay_busy_entries: 5,
                 bugs: Bugs::default(),
             };
-            let restored = Restored { membership: membership.clone(), ..Restored::default() };
+            let restored = InitialState { membership: membership.clone(), ..InitialState::default() };
             let mut node = Node::new(options, restored, fastrand::Rng::with_seed(id.0));
             membership.members().for_each(|by| {
-                node.greeted(by, Memory { relays: !released.contains(&by.0), ..Memory::NONE })
+                node.on_handshake(by, PeerMemory { relays: !released.contains(&by.0), ..PeerMemory::NONE })
             });
             cluster.nodes.insert(id, node);
         }
@@ -134,7 +136,7 @@ fn a_hundred_learners_cost_the_leader_no_message_for_a_put() {
         assert_eq!((peers, cluster.behind(), cluster.depth()), ([2, 3].into(), vec![], 3));
         assert!(cluster.nodes.keys().all(|id| cluster.fed_by(*id).len() <= 8));
         cluster.ticks(CHECK_TICKS);
-        for position in cluster.nodes[&LEADER].positions() {
+        for position in cluster.nodes[&LEADER].replication_statuses() {
             assert_eq!(
                 (Some(position.source), position.behind),
                 (cluster.nodes[&position.id].source(), Some(0))
@@ -152,7 +154,7 @@ fn the_trouble_of_a_source_stays_with_it() {
         |cluster| cluster.cuts.extend([(LEADER, SOURCE)]),
         |cluster| cluster.stuck = Some(SOURCE),
         |cluster| cluster.node(SOURCE).set_corrupt(true),
-        |cluster| cluster.node(SOURCE).set_room(false),
+        |cluster| cluster.node(SOURCE).set_has_space(false),
         |cluster| {
             cluster.node(LEADER).change_members(
                 ProposalId::default(),
@@ -184,7 +186,7 @@ fn the_tree_becomes_shallow_again() {
     cluster.ticks(CHECK_TICKS);
     assert_eq!(cluster.depth(), 3);
     cluster.cuts.clear();
-    cluster.node(LEADER).greeted(NodeId(2), Memory { relays: true, ..Memory::NONE });
+    cluster.node(LEADER).on_handshake(NodeId(2), PeerMemory { relays: true, ..PeerMemory::NONE });
     cluster.ticks(2 * CHECK_TICKS);
     assert_eq!(cluster.depth(), 2);
 }
@@ -197,9 +199,16 @@ fn a_learner_that_is_cut_off_is_known_as_that() {
     cluster.put();
     for (id, ticks) in [(NodeId(4), 3 * ELECTION_TICKS), (NodeId(5), CHECK_TICKS + 3 * ELECTION_TICKS)] {
         cluster.ticks(ticks);
-        assert_eq!((cluster.node(LEADER).hears(id), cluster.node(id).leader()), (false, None), "{id}");
+        assert_eq!(
+            (cluster.node(LEADER).is_responsive(id), cluster.node(id).leader()),
+            (false, None),
+            "{id}"
+        );
     }
-    assert!(cluster.node(LEADER).positions()[2].age_ticks > CHECK_TICKS.into(), "it is known from before");
+    assert!(
+        cluster.node(LEADER).replication_statuses()[2].age_ticks > CHECK_TICKS.into(),
+        "it is known from before"
+    );
 }
 
 #[test]
@@ -249,14 +258,18 @@ fn a_gap_or_a_difference_is_never_taken() {
     for (prev, is_reported) in [(EntryId::new(1, 5), false), (EntryId::new(0, 1), true)] {
         let (mut cluster, learner) = (Cluster::new(3, 1, &[]), NodeId(4));
         let asked = cluster.sent.iter().rfind(|sent| sent.from == learner).cloned();
-        let Some(Envelope { to: source, term, message: Message::Relay(Relay::Want { request, .. }), .. }) =
-            asked
+        let Some(Envelope {
+            to: source,
+            term,
+            message: Message::Relay(RelayMessage::Want { request, .. }),
+            ..
+        }) = asked
         else {
             panic!("{asked:?}")
         };
         let entries = vec![Entry { id: EntryId { term, index: prev.index.next() }, payload: Payload::Empty }];
         let message =
-            Message::Relay(Relay::Entries { request, leader: LEADER, silent_ticks: 0, prev, entries });
+            Message::Relay(RelayMessage::Entries { request, leader: LEADER, silent_ticks: 0, prev, entries });
         cluster.node(learner).step(Envelope { from: source, to: learner, term, message });
         cluster.settle();
         assert_eq!(

@@ -37,10 +37,10 @@ use std::{
 
 use goldenscript::{Argument, Command, Context};
 use solder_base::types::{
-    Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
-    Start, Starts, Term,
+    Bugs, Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload,
+    ProcessStart, ProposalId, StartHistory, Term,
 };
-use solder_core::raft::{Envelope, Memory, Message, Options, Refusal, Role};
+use solder_core::raft::{Envelope, Message, Options, PeerMemory, RejectReason, Role};
 
 use crate::raft::{
     board::{Board, Disk, Store},
@@ -232,7 +232,7 @@ impl Script {
             relay_busy_entries: 2,
             bugs: args.named.remove("bug").map_or(Ok(Bugs::default()), |name| bug(&name))?,
         };
-        let mut initial = Membership::of_voters(args.ids()?);
+        let mut initial = Membership::from_voters(args.ids()?);
         if let Some(ids) = args.named.remove("learners") {
             initial.learners = ids.split('-').map(id).collect::<Result<_, _>>()?;
         }
@@ -274,9 +274,9 @@ impl Script {
         let hard_state =
             HardState { term: Term(args.number("term", last_term)?), vote: args.named_id("vote")? };
         let marks = args.named.remove("starts").unwrap_or_default();
-        let mut starts = Starts::default();
+        let mut starts = StartHistory::default();
         for mark in marks.split('-').filter(|mark| !mark.is_empty()) {
-            starts.begin(mark.parse()?);
+            starts.record_start(mark.parse()?);
         }
         let applied = args.number("applied", 0)? as usize;
         let store = Store { initial, history: log[..applied].to_vec() };
@@ -458,10 +458,10 @@ impl Script {
         let id = args.id()?;
         let reason = match args.word()?.as_str() {
             "yes" => None,
-            "no" => Some(Refusal::NoSpace),
+            "no" => Some(RejectReason::NoSpace),
             room => return Err(format!("neither yes nor no: {room}").into()),
         };
-        self.get(id)?.node.close(reason);
+        self.get(id)?.node.set_reject_reason(reason);
         Ok(())
     }
 
@@ -472,14 +472,14 @@ impl Script {
             "full" => false,
             card => return Err(format!("neither roomy nor full: {card}").into()),
         };
-        self.get(id)?.node.set_room(has_room);
+        self.get(id)?.node.set_has_space(has_room);
         Ok(())
     }
 
     fn overfilled(&mut self, args: &mut Args) -> Told {
         for id in args.ids()? {
             let names: Vec<String> =
-                self.get(id)?.node.overfilled().iter().map(|id| format!("{:x}", id.0)).collect();
+                self.get(id)?.node.needed_despite_full().iter().map(|id| format!("{:x}", id.0)).collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(" ") };
             self.say(format!("{:x} names {names}", id.0));
         }
@@ -489,7 +489,7 @@ impl Script {
     fn met(&mut self, args: &mut Args) -> Told {
         let peer = args.id()?;
         args.ids()?.into_iter().try_for_each(|id| {
-            self.get(id)?.node.peer_met(peer);
+            self.get(id)?.node.peer_connected(peer);
             Ok(())
         })
     }
@@ -499,17 +499,18 @@ impl Script {
         let start = match args.named.remove("start") {
             Some(start) => {
                 let (number, mark) = start.split_once('-').ok_or("no start, as in 3-7")?;
-                Start { number: number.parse()?, mark: mark.parse()? }
+                ProcessStart { number: number.parse()?, mark: mark.parse()? }
             }
-            None => Start::default(),
+            None => ProcessStart::default(),
         };
         let (term, index) = (Term(args.number("term", 0)?), Index(args.number("index", 0)?));
         let last = args.named.remove("last").map_or(Ok(EntryId::default()), |last| entry_id(&last))?;
         let is_entry_of_term = args.words.front().is_some_and(|word| word == "in-term");
         args.words.drain(..usize::from(is_entry_of_term));
         let last_candidacy = Term(args.number("candidacy", 0)?);
-        let memory = Memory { start, term, index, last, is_entry_of_term, last_candidacy, ..Memory::NONE };
-        self.get(to)?.node.greeted(by, memory);
+        let memory =
+            PeerMemory { start, term, index, last, is_entry_of_term, last_candidacy, ..PeerMemory::NONE };
+        self.get(to)?.node.on_handshake(by, memory);
         Ok(())
     }
 
@@ -549,7 +550,7 @@ impl Script {
         let mut store = self.get(from)?.store.clone();
         store.history.truncate(args.number("at", u64::MAX)? as usize);
         let at = store.applied().index;
-        self.get(from)?.node.keep_tail_for(to, at);
+        self.get(from)?.node.pin_log_for(to, at);
         self.get(to)?.finish_catch_up(store);
         self.get(from)?.node.catch_up_ended(to);
         Ok(())

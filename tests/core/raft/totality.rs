@@ -4,7 +4,7 @@ use arbtest::arbitrary::{Result, Unstructured};
 use solder_base::types::{
     Bugs, Bytes, Entry, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, Term,
 };
-use solder_core::raft::{Envelope, Message, Options, Refusal, Relay};
+use solder_core::raft::{Envelope, Message, Options, RejectReason, RelayMessage};
 
 use crate::raft::board::{Board, Disk, Store};
 
@@ -34,7 +34,7 @@ fn invalid_messages_are_tolerated() {
 
 /// A voter, a learner, or a node without a cluster, with a log of a few terms.
 fn board(u: &mut Unstructured) -> Result<Board> {
-    let mut initial = Membership::of_voters((1..=u.int_in_range(1..=4)?).map(NodeId));
+    let mut initial = Membership::from_voters((1..=u.int_in_range(1..=4)?).map(NodeId));
     if u.ratio(1, 6)? {
         initial = Membership::default();
     }
@@ -139,28 +139,30 @@ fn message(u: &mut Unstructured, board: &Board) -> Result<Message> {
         10 => Message::ChangeMembers { id: proposal(u)?, change: change(u)?, info: Bytes::new() },
         11 => Message::ReadIndex { id: proposal(u)? },
         12 => Message::ReadIndexAt { id: proposal(u)?, index },
-        13 => Message::Refuse { id: proposal(u)?, reason: Refusal::NotLeader, is_certain: u.arbitrary()? },
+        13 => {
+            Message::Refuse { id: proposal(u)?, reason: RejectReason::NotLeader, is_certain: u.arbitrary()? }
+        }
         14 => Message::TimeoutNow,
         _ => Message::Relay(relay(u, board, index)?),
     })
 }
 
-fn relay(u: &mut Unstructured, board: &Board, index: Index) -> Result<Relay> {
+fn relay(u: &mut Unstructured, board: &Board, index: Index) -> Result<RelayMessage> {
     let (number, other) = (near(u, 1)?, NodeId(u.int_in_range(0..=6)?));
     let request = (number, near(u, 0)?);
     Ok(match (u.int_in_range(0..=7)?, append(u, board)?) {
-        (0 | 1, _) => Relay::Assign { number, source: u.ratio(4, 5)?.then_some(other) },
-        (2, _) => Relay::Position { number, is_fed: u.arbitrary()?, commit: index },
-        (3, _) => Relay::Want { request, after: index },
-        (4 | 5, Message::Append { prev, entries, .. }) => Relay::Entries {
+        (0 | 1, _) => RelayMessage::Assign { number, source: u.ratio(4, 5)?.then_some(other) },
+        (2, _) => RelayMessage::Position { number, is_fed: u.arbitrary()?, commit: index },
+        (3, _) => RelayMessage::Want { request, after: index },
+        (4 | 5, Message::Append { prev, entries, .. }) => RelayMessage::Entries {
             request,
             leader: board.node.leader().unwrap_or(other),
             silent_ticks: near(u, 0)? as u32,
             prev,
             entries,
         },
-        (6, _) => Relay::End { number },
-        _ => Relay::Silent { number, learner: other },
+        (6, _) => RelayMessage::End { number },
+        _ => RelayMessage::Silent { number, learner: other },
     })
 }
 
@@ -196,7 +198,7 @@ fn payload(u: &mut Unstructured) -> Result<Payload> {
 #[test]
 fn a_blocked_disk_does_not_fill_the_memory() {
     const TICKETS_MAX: usize = 1024;
-    let mut board = Board::new(options(), Membership::of_voters([NodeId(1), NodeId(2)]), 1);
+    let mut board = Board::new(options(), Membership::from_voters([NodeId(1), NodeId(2)]), 1);
     let follower = board.node.id();
     let say = |board: &mut Board, message| {
         board.node.step(Envelope { from: NodeId(2), to: follower, term: Term(7), message });

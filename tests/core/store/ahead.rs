@@ -23,7 +23,7 @@ impl Board {
         let options = Options { flush_pages_max: 1, ..Options::default() };
         let mut store = Store::open(backend.clone(), options).expect("a good database");
         if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("a fresh database");
+            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         }
         Board { backend, store }
     }
@@ -32,8 +32,8 @@ impl Board {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
         let data = command.encode();
         let payload = Payload::Command { id: ProposalId::default(), data };
-        let outcome = self.store.apply_whole(&Entry { id, payload }).expect("a command");
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+        let outcome = self.store.apply_fully(&Entry { id, payload }).expect("a command");
+        assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
 
     fn put_all(&mut self, value: &str) {
@@ -53,7 +53,7 @@ impl Board {
                     resume_unwind(Box::new("no power"));
                 }
             };
-            let run = AssertUnwindSafe(|| job.run_in_pieces(&*self.backend, &mut between));
+            let run = AssertUnwindSafe(|| job.run_with_pauses(&*self.backend, &mut between));
             let Ok(result) = catch_unwind(run) else { break };
             self.store.finish_flush(result).expect("room");
         }
@@ -73,7 +73,7 @@ impl Board {
 /// After each of these interruptions the log goes on with other entries, as one does that has lost some.
 #[test]
 fn an_interrupted_flush_leaves_nothing() {
-    let twin = Twin::new();
+    let twin = SimBackend::new();
     let mut whole = Board::on(Arc::new(twin.copy()));
     whole.put_all("old");
     let transactions = whole.flush(None);
@@ -102,12 +102,12 @@ fn an_interrupted_flush_leaves_nothing() {
 
 /// A flush finds the disk full after its first transaction. Returns what the database had before.
 fn half_flushed() -> (Board, Content) {
-    let twin = Twin::new();
+    let twin = SimBackend::new();
     let mut board = Board::on(Arc::new(twin.clone()));
     let before = board.content();
     board.put_all("new");
     let job = board.store.start_flush(Index(u64::MAX)).expect("changes are pending");
-    let result = job.run_in_pieces(&twin, &mut || twin.set_fault(Some(Fault::Full)));
+    let result = job.run_with_pauses(&twin, &mut || twin.set_fault(Some(Fault::Full)));
     twin.set_fault(None);
     assert!(matches!(board.store.finish_flush(result), Err(StoreError::Full { .. })));
     assert_ne!(board.content(), before);
@@ -140,11 +140,11 @@ fn readable(store: &Store) -> String {
 /// The card is full when the board starts again, and the log goes on with other entries.
 #[test]
 fn a_full_disk_hides_what_an_interrupted_flush_has_left() {
-    let twin = Twin::new();
+    let twin = SimBackend::new();
     let mut board = Board::on(Arc::new(twin.clone()));
     board.put_all("first");
     board.flush(None);
-    let flush_lost = |twin: &Twin, power_fails_after| {
+    let flush_lost = |twin: &SimBackend, power_fails_after| {
         let mut board = Board::on(Arc::new(twin.clone()));
         board.put_all("lost");
         board.apply(&Command::Put(PutRequest { key: "also lost".into(), ..PutRequest::default() }));
@@ -160,7 +160,7 @@ fn a_full_disk_hides_what_an_interrupted_flush_has_left() {
 }
 
 /// The store must always show the same as `expected`, whose database has no rows ahead of its state.
-fn start_on_full_disk(twin: &Twin, mut expected: Board) {
+fn start_on_full_disk(twin: &SimBackend, mut expected: Board) {
     twin.set_fault(Some(Fault::Full));
     let mut board = Board::on(Arc::new(twin.clone()));
     assert_ne!(board.content(), expected.content());
@@ -190,7 +190,7 @@ fn start_on_full_disk(twin: &Twin, mut expected: Board) {
 fn a_flush_goes_on_once_there_is_room() {
     let mut board = half_flushed().0;
     board.flush(None);
-    let mut expected = Board::on(Arc::new(Twin::new()));
+    let mut expected = Board::on(Arc::new(SimBackend::new()));
     expected.put_all("new");
     expected.flush(None);
     assert_eq!(board.content(), expected.content());

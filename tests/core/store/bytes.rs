@@ -80,7 +80,7 @@ fn hash(store: &Store, revision: i64) -> String {
         Err(error) => return error.to_string(),
     };
     loop {
-        if let Some(HashAt { hash, revision, compact_revision }) =
+        if let Some(RevisionHash { hash, revision, compact_revision }) =
             store.hash(&mut cursor, LIMITS).expect("readable")
         {
             return format!("{hash:08x} of {revision}, compacted {compact_revision}");
@@ -107,10 +107,10 @@ fn rows(backend: &dyn Backend, told: &mut String) {
 
 fn tell(backend: Arc<dyn Backend>) -> String {
     let mut store = Store::open(backend.clone(), Options::default()).expect("a fresh database");
-    store.init(ClusterId(0xc1), Membership::of_voters([NodeId(1), NodeId(u64::MAX)])).expect("room");
+    store.init(ClusterId(0xc1), Membership::from_voters([NodeId(1), NodeId(u64::MAX)])).expect("room");
     let mut told = String::new();
     for (payload, index) in entries().into_iter().zip(1..) {
-        store.apply_whole(&Entry { id: EntryId::new(3, index), payload }).expect("applied");
+        store.apply_fully(&Entry { id: EntryId::new(3, index), payload }).expect("applied");
         writeln!(told, "entry {index} revision {} state {:08x}", store.revision(), store.state_hash())
             .expect("memory");
     }
@@ -135,7 +135,7 @@ fn the_bytes_of_the_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let options = LmdbOptions { map_bytes: 1 << 20, map_bytes_max: 1 << 24, headroom_bytes: 0 };
     let lmdb = tell(Arc::new(Lmdb::open(dir.path(), &options).expect("LMDB opens")));
-    assert_eq!(tell(Arc::new(Twin::new())), lmdb, "the twin is as the real one");
+    assert_eq!(tell(Arc::new(SimBackend::new())), lmdb, "the twin is as the real one");
     golden::released("../../tests/data/0.1.0/store-2.golden", &lmdb, ADVICE);
 }
 
@@ -150,7 +150,7 @@ fn the_bytes_of_format_1() {
     };
     assert_eq!(others(&one), others(&two));
 
-    let twin: Arc<dyn Backend> = Arc::new(Twin::new());
+    let twin: Arc<dyn Backend> = Arc::new(SimBackend::new());
     put_rows(&*twin, &one);
     let mut store = Store::open(twin.clone(), Options::default()).expect("a store of format 1");
     let hashes = |store: &Store, told: &str| {
@@ -168,7 +168,7 @@ fn the_bytes_of_format_1() {
         let data = command.encode();
         let id = EntryId { index: store.applied().index.next(), ..store.applied() };
         let payload = Payload::Command { id: ProposalId::default(), data };
-        store.apply_whole(&Entry { id, payload }).expect("applied");
+        store.apply_fully(&Entry { id, payload }).expect("applied");
     }
     while let Some(job) = store.start_flush(Index(u64::MAX)) {
         store.finish_flush(job.run(&*twin)).expect("room");
@@ -203,7 +203,7 @@ fn put_rows(backend: &dyn Backend, told: &str) {
 /// The messages of boards when one catches up.
 #[test]
 fn the_bytes_of_a_transfer() {
-    let twin: Arc<dyn Backend> = Arc::new(Twin::new());
+    let twin: Arc<dyn Backend> = Arc::new(SimBackend::new());
     tell(twin.clone());
     let mut store = Store::open(twin, Options::default()).expect("it was written above");
     let base = store.pin_transfer(TransferId(1)).expect("no flush is under way");

@@ -36,10 +36,10 @@ fn apply(store: &mut Store, command: &Command) -> Result<Outcome, StoreError> {
     let applied = store.applied();
     let id = EntryId { term: applied.term.max(Term(1)), index: applied.index.next() };
     let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-    store.apply_whole(&Entry { id, payload })
+    store.apply_fully(&Entry { id, payload })
 }
 
-fn flush(store: &mut Store, twin: &Twin) -> Result<(), StoreError> {
+fn flush(store: &mut Store, twin: &SimBackend) -> Result<(), StoreError> {
     while let Some(job) = store.start_flush(Index(u64::MAX)) {
         store.finish_flush(job.run(twin))?;
     }
@@ -51,10 +51,10 @@ fn delete(range: KeyRange) -> Command {
 }
 
 /// A store with rows in every table, and versions that a compaction would remove.
-fn good() -> Twin {
-    let twin = Twin::new();
+fn good() -> SimBackend {
+    let twin = SimBackend::new();
     let mut store = Store::open(Arc::new(twin.clone()), Options::default()).expect("a fresh database");
-    store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("room");
+    store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
     let mut commands = vec![Command::LeaseGrant { id: LeaseId(7), ttl_s: 60 }];
     commands.extend((0..12).map(|n| put(["a", "b", "c/long/key"][n % 3], "value", 7 * (n as i64 % 2))));
     commands.extend([delete(KeyRange::single(b"b")), put("b", "again", 0), delete(KeyRange::single(b"a"))]);
@@ -65,12 +65,12 @@ fn good() -> Twin {
     let change = MembershipChange::AddLearner(NodeId(2));
     let payload = Payload::Membership { id: ProposalId::default(), change, info: b"info".into() };
     let id = EntryId { term: Term(1), index: store.applied().index.next() };
-    store.apply_whole(&Entry { id, payload }).expect("a good database");
+    store.apply_fully(&Entry { id, payload }).expect("a good database");
     flush(&mut store, &twin).expect("room");
     twin
 }
 
-fn rows(twin: &Twin) -> Rows {
+fn rows(twin: &SimBackend) -> Rows {
     let snapshot = twin.read().expect("readable");
     let of =
         |table| snapshot.scan(table, &[]).expect("readable").map(move |row| (table, row.expect("readable")));
@@ -125,7 +125,7 @@ fn read_all(store: &Store) {
     }
 }
 
-fn write_all(store: &mut Store, twin: &Twin) -> Result<(), StoreError> {
+fn write_all(store: &mut Store, twin: &SimBackend) -> Result<(), StoreError> {
     let keep =
         PutRequest { key: b"d".into(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
     let revision = store.revision();
@@ -156,7 +156,7 @@ fn damaged_rows_do_not_stop_the_process() {
             let (_, key, value) = rng.choice(&mut spoiled).expect("some rows");
             spoil(if rng.u8(..4) == 0 { key } else { value }, &mut rng);
         }
-        let twin = Twin::new();
+        let twin = SimBackend::new();
         twin.write(&mut |txn| spoiled.iter().try_for_each(|(table, key, value)| txn.put(*table, key, value)))
             .expect("room");
         let Ok(mut store) = Store::open(Arc::new(twin.clone()), Options::default()) else { return };
@@ -167,8 +167,8 @@ fn damaged_rows_do_not_stop_the_process() {
     });
 }
 
-fn receiver() -> (Store, Twin) {
-    let twin = Twin::new();
+fn receiver() -> (Store, SimBackend) {
+    let twin = SimBackend::new();
     let mut store = Store::open(Arc::new(twin.clone()), Options::default()).expect("a fresh database");
     store.init(ClusterId(1), Membership::default()).expect("room");
     (store, twin)
@@ -226,7 +226,7 @@ fn invalid_data_from_a_peer_is_not_stored() {
         store.receive_begin(base).expect("room");
         let cursor = store.receive_slice(&slice).expect("room");
         assert!(store.receive_slice(&slice).expect("room") >= cursor);
-        if store.receive_finish(&tail).expect("room") == ReceiveEnd::Done {
+        if store.receive_finish(&tail).expect("room") == ReceiveResult::Done {
             read_all(&store);
             let _ = write_all(&mut store, &twin);
         }
@@ -254,7 +254,7 @@ fn valid_data_from_a_peer_is_stored() {
     }
     assert_eq!(
         store.receive_finish(&sender.transfer_tail().expect("readable")).expect("room"),
-        ReceiveEnd::Done
+        ReceiveResult::Done
     );
     assert_eq!(store.state_hash(), sender.state_hash());
     write_all(&mut store, &twin).expect("a good database");

@@ -45,7 +45,7 @@ impl Board {
         let backend = Arc::new(open_lmdb(dir));
         let mut store = Store::open(backend.clone(), Options::default()).expect("the store opens");
         if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("room");
+            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
         }
         Board { dir: dir.to_path_buf(), backend, store }
     }
@@ -78,7 +78,7 @@ impl Board {
     fn apply(&mut self, command: &Command) {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        self.store.apply_whole(&Entry { id, payload }).expect("applied");
+        self.store.apply_fully(&Entry { id, payload }).expect("applied");
     }
 
     fn put(&mut self, key: &str, value: Vec<u8>) {
@@ -100,7 +100,7 @@ impl Board {
         self.store.finish_defragment(job.run(&*self.backend))
     }
 
-    fn hash(&self) -> HashAt {
+    fn hash(&self) -> RevisionHash {
         let mut cursor = self.store.hash_at(Revision(0)).expect("now");
         loop {
             if let Some(hash) = self.store.hash(&mut cursor, LIMITS).expect("readable") {
@@ -160,23 +160,23 @@ fn removal_includes_what_the_compacted_revision_has_deleted() {
         board.flush();
     }
     board.apply(&Command::DeleteRange(DeleteRangeRequest { range: KeyRange::all(), prev_kv: false }));
-    assert!(board.store.is_removed(board.store.compacted()) && !board.store.is_removing());
+    assert!(board.store.is_gc_done(board.store.compacted()) && !board.store.is_gc_pending());
     let revision = board.store.revision();
     let pin = board.store.pin(Revision(2));
     board.apply(&Command::Compact { revision });
-    assert!(board.store.is_removing(), "the compaction waits for a flush");
+    assert!(board.store.is_gc_pending(), "the compaction waits for a flush");
     board.flush();
-    assert!(!board.store.is_removed(revision) && !board.store.is_removing(), "the pin stops it");
+    assert!(!board.store.is_gc_done(revision) && !board.store.is_gc_pending(), "the pin stops it");
     board.store.unpin(pin);
 
     let mut slices = 0;
     while let Some(job) = board.store.start_flush(Index(u64::MAX)) {
-        assert!(!board.store.is_removed(revision) && board.store.is_removing(), "after {slices} slices");
+        assert!(!board.store.is_gc_done(revision) && board.store.is_gc_pending(), "after {slices} slices");
         board.store.finish_flush(job.run(&*board.backend)).expect("room");
         slices += 1;
     }
     assert!(slices > 1, "one slice has removed everything");
-    assert!(board.crash().store.is_removed(revision));
+    assert!(board.crash().store.is_gc_done(revision));
 }
 
 /// Puts and reads go on while the copy is made, without flushes. The pending changes must survive the exchange of the files.

@@ -28,7 +28,7 @@ impl Board {
         let backend = Arc::new(Lmdb::open(dir, options).expect("LMDB opens"));
         let mut store = Store::open(backend.clone(), Options::default()).expect("the store opens");
         if !store.is_initialised() {
-            store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("room");
+            store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("room");
         }
         Board { backend, store }
     }
@@ -36,7 +36,7 @@ impl Board {
     fn apply(&mut self, command: &Command) -> Outcome {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        self.store.apply_whole(&Entry { id, payload }).expect("applied")
+        self.store.apply_fully(&Entry { id, payload }).expect("applied")
     }
 
     fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Outcome {
@@ -80,7 +80,7 @@ fn keys_of_every_length() {
         assert!(matches!(board.apply(&Command::Put(request)), Outcome::Put(_)), "{len} bytes");
     }
     let bytes = limits::KEY_BYTES_MAX + 1;
-    assert_eq!(board.put(key(bytes), b"v"), Outcome::Refused(Error::KeyTooLong { bytes }));
+    assert_eq!(board.put(key(bytes), b"v"), Outcome::Rejected(Error::KeyTooLong { bytes }));
     board.flush().expect("room");
     for len in 1..=limits::KEY_BYTES_MAX {
         assert_eq!(board.get(&key(len)).expect("there").key.len(), len);
@@ -141,7 +141,7 @@ fn a_full_disk_changes_nothing_and_work_continues_later() {
         });
         let error = error.expect("1 MB does not fit");
         assert!(matches!(error, StoreError::Full { .. }) && error.to_string().contains("disk"), "{error}");
-        assert!(matches!(board.store.secure_room(), Err(StoreError::Full { .. })));
+        assert!(matches!(board.store.reserve_space(), Err(StoreError::Full { .. })));
         let applied = board.store.applied();
         assert!(board.store.flushed() < applied);
         assert_eq!(board.count(), applied.index.0, "all can be read");
@@ -164,7 +164,7 @@ fn a_map_that_fills_up_is_reported_early() {
     let options = LmdbOptions { map_bytes: 1 << 17, map_bytes_max: 2 << 20, headroom_bytes: 256 << 10 };
     let mut board = Board::open(dir.path(), &options);
     for n in 0..2000 {
-        match board.store.secure_room() {
+        match board.store.reserve_space() {
             Ok(()) => {}
             Err(error @ StoreError::Full { .. }) => {
                 assert!(n > 500 && error.to_string().contains("raise the quota"), "after {n} puts: {error}");
@@ -178,7 +178,7 @@ fn a_map_that_fills_up_is_reported_early() {
                 let revision = board.store.revision();
                 board.apply(&Command::Compact { revision });
                 board.flush().expect("removal needs no more than is kept");
-                return board.store.secure_room().expect("there is room again");
+                return board.store.reserve_space().expect("there is room again");
             }
             Err(error) => panic!("{error}"),
         }
@@ -204,7 +204,7 @@ fn space_is_reserved_ahead() {
     let Some(dir) = SmallDisk::mount(512 << 10) else { return };
     let options = LmdbOptions { headroom_bytes: 200 << 10, ..ROOMY };
     let mut board = Board::open(&dir.path().join("db"), &options);
-    board.store.secure_room().expect("there is room");
+    board.store.reserve_space().expect("there is room");
     std::fs::write(dir.path().join("ballast"), vec![0; 1 << 20]).expect_err("it fills the disk");
     for n in 0..20 {
         board.put(format!("key-{n}").into_bytes(), vec![1; 1000]);

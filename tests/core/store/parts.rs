@@ -19,7 +19,7 @@ const TIGHT: u64 = 64 << 10;
 const OVERSHOOT: u64 = TIGHT / 64 + 1000;
 
 struct Board {
-    twin: Twin,
+    twin: SimBackend,
     options: Options,
     store: Store,
     pauses: u32,
@@ -29,9 +29,9 @@ struct Board {
 
 impl Board {
     fn new(pending_bytes_max: u64, crashes: bool) -> Board {
-        let (twin, options) = (Twin::new(), Options { pending_bytes_max, ..Options::default() });
+        let (twin, options) = (SimBackend::new(), Options { pending_bytes_max, ..Options::default() });
         let mut store = Store::open(Arc::new(twin.clone()), options).expect("a fresh database");
-        store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("a fresh database");
+        store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         Board { twin, options, store, pauses: 0, crashes }
     }
 
@@ -47,7 +47,7 @@ impl Board {
             Entry { id, payload: Payload::Command { id: ProposalId::default(), data: command.encode() } };
         let before = (self.store.revision(), self.store.applied(), self.count());
         loop {
-            if let Applying::Done(outcome) = self.store.apply(&entry).expect("a command") {
+            if let ApplyStatus::Done(outcome) = self.store.apply(&entry).expect("a command") {
                 return outcome;
             }
             self.pauses += 1;
@@ -68,7 +68,7 @@ impl Board {
         }
     }
 
-    fn range(&self, range: RangeAt) -> (usize, RangeDone) {
+    fn range(&self, range: RangeAt) -> (usize, RangeTotals) {
         let (mut cursor, mut rows) = (RangeCursor::new(range), 0);
         loop {
             let slice =
@@ -175,13 +175,13 @@ fn a_transaction_in_parts_has_the_same_result() {
         failure: Vec::new(),
     };
     let Outcome::Txn(txn) = check(&Command::Txn(txn)) else { panic!("a transaction leads to its outcome") };
-    let deleted = |part: &TxnPart| match part {
-        TxnPart::Delete(delete) => delete.deleted,
+    let deleted = |part: &OpOutcome| match part {
+        OpOutcome::Delete(delete) => delete.deleted,
         part => panic!("{part:?}"),
     };
     assert_eq!([deleted(&txn.parts[0]), deleted(&txn.parts[2])], [700, 800]);
     match &txn.parts[3] {
-        TxnPart::Txn { succeeded: true, parts } => {
+        OpOutcome::Txn { succeeded: true, parts } => {
             assert_eq!([deleted(&parts[0]), deleted(&parts[2])], [1500, 0]);
         }
         part => panic!("{part:?}"),
@@ -215,7 +215,7 @@ fn a_log_without_the_half_applied_entry_is_refused() {
         let payload = Payload::Command { id: ProposalId::default(), data: data.clone() };
         Entry { id: EntryId::new(term, 4), payload }
     };
-    assert!(matches!(board.store.apply(&entry(1)), Ok(Applying::Paused)));
+    assert!(matches!(board.store.apply(&entry(1)), Ok(ApplyStatus::Paused)));
     let error = board.store.apply(&entry(2)).expect_err("another entry");
     assert!(
         error.to_string().contains("entry 4@1 is half done in the database, the log goes on with 4@2"),

@@ -51,7 +51,7 @@ fn grant(board: &mut Board, id: i64) -> Outcome {
 fn apply(board: &mut Board, command: &Command) -> Outcome {
     let id = EntryId { term: Term(1), index: board.store.applied().index.next() };
     let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-    board.store.apply_whole(&Entry { id, payload }).expect("a command")
+    board.store.apply_fully(&Entry { id, payload }).expect("a command")
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn the_number_of_leases_is_limited() {
     for id in 1..=limits::LEASES_MAX as i64 {
         assert!(matches!(grant(&mut board, id), Outcome::LeaseGranted { .. }));
     }
-    assert_eq!(grant(&mut board, -1), Outcome::Refused(solder_base::types::Error::TooManyLeases));
+    assert_eq!(grant(&mut board, -1), Outcome::Rejected(solder_base::types::Error::TooManyLeases));
     board.flush(Index(u64::MAX)).expect("room");
     assert_eq!(board.store.leases().expect("readable").len(), limits::LEASES_MAX);
     board.apply(&Command::LeaseRevoke { id: LeaseId(1), only_in: None }).expect("a command");
@@ -79,10 +79,10 @@ fn the_number_of_alarms_is_limited() {
     for member in 2..2 + limits::ALARMS_MAX as u64 {
         assert!(matches!(alarm(on, member, nospace), Outcome::Alarm { touched: Some(_), .. }));
     }
-    assert_eq!(alarm(on, 1 << 40, nospace), Outcome::Refused(TooManyAlarms));
+    assert_eq!(alarm(on, 1 << 40, nospace), Outcome::Rejected(TooManyAlarms));
     assert!(matches!(alarm(on, 2, nospace), Outcome::Alarm { .. }), "it is there already");
     assert!(matches!(alarm(on, 1, AlarmKind::Corrupt), Outcome::Alarm { .. }), "a member is never refused");
-    assert_eq!(alarm(on, 1 << 40, nospace), Outcome::Refused(TooManyAlarms));
+    assert_eq!(alarm(on, 1 << 40, nospace), Outcome::Rejected(TooManyAlarms));
     for member in [2, 3] {
         alarm(off, member, nospace);
     }
@@ -97,13 +97,13 @@ fn add_user(name: &str) -> Command {
 fn apply_allowed(board: &mut Board, at: u64) -> Outcome {
     let put = Command::Put(PutRequest { key: b"a".into(), ..PutRequest::default() });
     let id = EntryId { term: Term(1), index: board.store.applied().index.next() };
-    let payload = Payload::Command { id: ProposalId::default(), data: put.encode_allowed(at) };
-    board.store.apply_whole(&Entry { id, payload }).expect("a command")
+    let payload = Payload::Command { id: ProposalId::default(), data: put.encode_authorized(at) };
+    board.store.apply_fully(&Entry { id, payload }).expect("a command")
 }
 
 #[test]
 fn a_write_is_refused_if_users_have_changed_since_it_was_allowed() {
-    let refused = |error: AuthError| Outcome::Refused(error.into());
+    let refused = |error: AuthError| Outcome::Rejected(error.into());
     let mut board = Board::new();
     let before = board.store.revision();
     assert!(matches!(apply_allowed(&mut board, 0), Outcome::Put(_)));
@@ -128,7 +128,7 @@ fn a_write_is_refused_if_users_have_changed_since_it_was_allowed() {
 fn users_and_roles_are_bounded() {
     let mut board = Board::new();
     let name = "x".repeat(limits::USERS_BYTES_MAX);
-    assert_eq!(apply(&mut board, &add_user(&name)), Outcome::Refused(AuthError::TooManyUsers.into()));
+    assert_eq!(apply(&mut board, &add_user(&name)), Outcome::Rejected(AuthError::TooManyUsers.into()));
     assert!(matches!(apply(&mut board, &add_user("x")), Outcome::ClusterChanged { .. }));
 }
 
@@ -136,7 +136,7 @@ fn users_and_roles_are_bounded() {
 fn an_entry_that_cannot_be_read_stops_the_store() {
     let mut board = Board::new();
     let payload = Payload::Command { id: ProposalId::default(), data: b"\x09".into() };
-    let error = board.store.apply_whole(&Entry { id: EntryId::new(1, 1), payload }).expect_err("no command");
+    let error = board.store.apply_fully(&Entry { id: EntryId::new(1, 1), payload }).expect_err("no command");
     assert!(error.to_string().contains("install the newer build"), "{error}");
     assert!(board.store.start_flush(Index(u64::MAX)).is_none(), "half an entry is never flushed");
 }
@@ -165,7 +165,7 @@ struct Story {
 }
 
 struct Board {
-    twin: Twin,
+    twin: SimBackend,
     store: Store,
     log: Vec<Entry>,
     options: Options,
@@ -179,11 +179,11 @@ const LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 1 << 20 };
 
 impl Board {
     fn new() -> Board {
-        let twin = Twin::new();
+        let twin = SimBackend::new();
         let options = Options::default();
         let store = Store::open(Arc::new(twin.clone()), options).expect("a fresh database");
         let mut board = Board { twin, store, log: Vec::new(), options, pins: Vec::new() };
-        board.store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("a fresh database");
+        board.store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         board
     }
 
@@ -202,9 +202,9 @@ impl Board {
             return Ok("nothing is half done\n".into());
         }
         match self.store.apply(entry)? {
-            Applying::Done(outcome) => self.outcome(&outcome),
-            Applying::Paused => {
-                let (entry, changes) = self.store.unfinished().ok_or("nothing is half done")?;
+            ApplyStatus::Done(outcome) => self.outcome(&outcome),
+            ApplyStatus::Paused => {
+                let (entry, changes) = self.store.partly_applied().ok_or("nothing is half done")?;
                 Ok(format!("entry {entry} has paused, {changes} changes are done\n"))
             }
         }
@@ -212,14 +212,14 @@ impl Board {
 
     fn follow(&mut self, log: &[Entry]) -> Said {
         while let Some(entry) = log.get(self.store.applied().index.0 as usize)
-            && let Applying::Done(_) = self.store.apply(entry)?
+            && let ApplyStatus::Done(_) = self.store.apply(entry)?
         {}
         self.status()
     }
 
     fn outcome(&self, outcome: &Outcome) -> Said {
         Ok(match outcome {
-            Outcome::Refused(error) => format!("refused: {error}\n"),
+            Outcome::Rejected(error) => format!("refused: {error}\n"),
             Outcome::Put(put) => format!("revision {}\n{}", put.revision, self.before(put)?),
             Outcome::Delete(delete) => self.deleted(delete)?,
             Outcome::Txn(txn) => {
@@ -242,18 +242,18 @@ impl Board {
         Ok(said)
     }
 
-    fn parts(&self, parts: &[TxnPart]) -> Said {
+    fn parts(&self, parts: &[OpOutcome]) -> Said {
         let mut said = String::new();
         for part in parts {
             match part {
-                TxnPart::Range { revision, range } => {
+                OpOutcome::Range { revision, range } => {
                     write!(said, "- range at revision {revision}\n{}", self.range(range.clone(), LIMITS)?)?;
                 }
-                TxnPart::Put(put) => {
+                OpOutcome::Put(put) => {
                     write!(said, "- put at revision {}\n{}", put.revision, self.before(put)?)?
                 }
-                TxnPart::Delete(delete) => write!(said, "- {}", self.deleted(delete)?)?,
-                TxnPart::Txn { succeeded, parts } => {
+                OpOutcome::Delete(delete) => write!(said, "- {}", self.deleted(delete)?)?,
+                OpOutcome::Txn { succeeded, parts } => {
                     write!(said, "- succeeded {succeeded}\n{}", self.parts(parts)?)?;
                 }
             }
@@ -299,7 +299,7 @@ impl Board {
             store.revision(),
             store.compacted()
         );
-        if let Some((entry, changes)) = store.unfinished() {
+        if let Some((entry, changes)) = store.partly_applied() {
             writeln!(said, "half done: entry {entry}, {changes} changes")?;
         }
         if let Some(mark) = store.receive_mark() {
@@ -543,7 +543,7 @@ impl goldenscript::Runner for Story {
             "replay" => {
                 let from = board.store.applied().index.0 as usize;
                 let entries = &log[from.min(log.len())..];
-                entries.iter().try_for_each(|entry| board.store.apply_whole(entry).map(drop))?;
+                entries.iter().try_for_each(|entry| board.store.apply_fully(entry).map(drop))?;
                 format!("applied {} entries\n{}", entries.len(), board.status()?)
             }
             "follow" => board.follow(&log)?,

@@ -119,9 +119,9 @@ impl Board {
         self.durable = model;
         self.apply(wal);
         if self.rng.bool() {
-            wal.note(self.durable.last())?;
+            wal.write_unsynced_mark(self.durable.last())?;
         }
-        wal.secure_room()
+        wal.ensure_spare()
     }
 
     fn apply(&mut self, wal: &mut Wal<SimDisk>) {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use solder_base::types::EntryId;
-use solder_core::wal::{Disk, Options, Plan, Record, Recovered, Slot, WalError};
+use solder_core::wal::{Disk, Options, Record, Recovered, SalvagePlan, Slot, WalError};
 
 use crate::{
     support::sim_disk::{Faults, SimDisk},
@@ -62,8 +62,8 @@ impl Disk for Witness {
         self.twin.sync(slot)
     }
 
-    fn settle(&mut self, slot: Slot) -> io::Result<()> {
-        self.twin.settle(slot)
+    fn sync_and_drop_cache(&mut self, slot: Slot) -> io::Result<()> {
+        self.twin.sync_and_drop_cache(slot)
     }
 
     fn remove(&mut self, slot: Slot) -> io::Result<()> {
@@ -114,7 +114,7 @@ fn sample() -> Sample {
             applied = whole.last().index.0;
             wal.release(solder_base::types::Index(applied));
         }
-        wal.secure_room().expect("space");
+        wal.ensure_spare().expect("space");
     }
     drop(wal);
     let batches = places.borrow().clone();
@@ -351,10 +351,10 @@ fn a_salvaged_log_is_a_prefix_of_the_original() {
 fn salvage(sample: &Sample, twin: &SimDisk, seed: u64) {
     let mut disk = twin.clone();
     for power in 1..12 {
-        let plan = Plan::make(&mut disk, &mut |_| {}).expect("readable");
+        let plan = SalvagePlan::build(&mut disk, &mut |_| {}).expect("readable");
         let Some(plan) = plan else { break };
         twin.set_faults(Faults { power_for_verbs: Some(power), ..Faults::default() });
-        if plan.carry_out(&mut disk).is_err() {
+        if plan.execute(&mut disk).is_err() {
             twin.crash(&mut fastrand::Rng::with_seed(seed * 31 + power));
         }
         twin.set_faults(Faults::default());

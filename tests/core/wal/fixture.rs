@@ -5,7 +5,7 @@ use std::fmt;
 use solder_base::types::{
     Bugs, Bytes, ClusterId, Entry, EntryId, HardState, Index, Membership, NodeId, Payload, ProposalId, Term,
 };
-use solder_core::wal::{Disk, Known, Options, Record, Recovered, Wal, WalError};
+use solder_core::wal::{Disk, Options, Record, Recovered, StoreCheckpoint, Wal, WalError};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const MEMBER: NodeId = NodeId(1);
@@ -15,7 +15,7 @@ pub(crate) fn options(segment_blocks: u32) -> Options {
 }
 
 pub(crate) fn members() -> Membership {
-    Membership::of_voters([MEMBER])
+    Membership::from_voters([MEMBER])
 }
 
 pub(crate) fn open<D: Disk>(
@@ -25,7 +25,7 @@ pub(crate) fn open<D: Disk>(
     seed: u64,
 ) -> Result<(Wal<D>, Recovered), WalError> {
     let members = members();
-    let known = Known { applied: Index(applied), catching_up: false, members: &members };
+    let known = StoreCheckpoint { applied: Index(applied), catching_up: false, members: &members };
     Wal::open(disk, options.clone(), known, fastrand::Rng::with_seed(seed))
 }
 

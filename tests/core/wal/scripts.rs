@@ -7,7 +7,7 @@ use solder_base::types::{
     Bytes, Entry, EntryId, HardState, Index, Membership, MembershipChange, NodeId, Payload, ProposalId,
     PutRequest, Term,
 };
-use solder_core::wal::{Inspector, Known, Options, Plan, Record, Recovered, Slot, Wal};
+use solder_core::wal::{Inspector, Options, Record, Recovered, SalvagePlan, Slot, StoreCheckpoint, Wal};
 
 use crate::{
     support::sim_disk::{Faults, SimDisk},
@@ -40,7 +40,7 @@ impl Runner for Story {
                 self.room()
             }
             "secure-room" => {
-                self.wal()?.secure_room()?;
+                self.wal()?.ensure_spare()?;
                 self.room()
             }
             "room" => self.room(),
@@ -82,7 +82,7 @@ impl Story {
         let catching_up = args.take_key("catching_up").is_some();
         args.reject_next()?;
         self.boots += 1;
-        let known = Known { applied, catching_up, members: &self.members };
+        let known = StoreCheckpoint { applied, catching_up, members: &self.members };
         let rng = fastrand::Rng::with_seed(self.boots);
         let (wal, recovered) = Wal::open(self.twin.clone(), self.options.clone(), known, rng)?;
         self.wal = Some(wal);
@@ -108,13 +108,13 @@ impl Story {
         let mut args = command.consume_args();
         let committed = entry_id(args.next_pos().ok_or("which entry?")?)?;
         args.reject_next()?;
-        done(self.wal()?.note(committed))
+        done(self.wal()?.write_unsynced_mark(committed))
     }
 
     fn room(&mut self) -> Outcome {
         let wal = self.wal()?;
         let (live, spare) = wal.segments();
-        Ok(format!("{live} segments and {spare} spare, room for {} bytes", wal.room()))
+        Ok(format!("{live} segments and {spare} spare, room for {} bytes", wal.available_bytes()))
     }
 
     /// crash [seed=N]: a power cut; data that was not synced is lost, written, or torn
@@ -162,19 +162,19 @@ impl Story {
     fn voters(&mut self, command: &Command) -> Outcome {
         let mut args = command.consume_args();
         let ids = std::iter::from_fn(|| args.next_pos()).map(|id| id.parse().map(NodeId));
-        self.members = Membership::of_voters(ids.collect::<Result<Vec<_>, _>>()?);
+        self.members = Membership::from_voters(ids.collect::<Result<Vec<_>, _>>()?);
         Ok(String::new())
     }
 
     fn dump(&mut self, records: bool) -> Outcome {
         let mut text = String::new();
         let mut twin = self.twin.clone();
-        let mut found = |found: solder_core::wal::Found<'_>| {
+        let mut found = |found: solder_core::wal::WalItem<'_>| {
             if records {
                 writeln!(text, "{found}").expect("a string takes it");
             }
         };
-        let summary = Inspector { found: &mut found, pause: &mut || {} }.inspect(&mut twin)?;
+        let summary = Inspector { on_item: &mut found, pause: &mut || {} }.inspect(&mut twin)?;
         Ok(if records { text } else { summary.to_string() })
     }
 
@@ -185,14 +185,16 @@ impl Story {
         args.reject_next()?;
         let mut text = String::new();
         let mut twin = self.twin.clone();
-        let mut found = |found: solder_core::wal::Found<'_>| {
+        let mut found = |found: solder_core::wal::WalItem<'_>| {
             writeln!(text, "given up: {found}").expect("a string takes it");
         };
-        let Some(plan) = Plan::make(&mut twin, &mut found)? else { return Ok("nothing to give up".into()) };
+        let Some(plan) = SalvagePlan::build(&mut twin, &mut found)? else {
+            return Ok("nothing to give up".into());
+        };
         let slots: Vec<String> = plan.slots().iter().map(Slot::to_string).collect();
         writeln!(text, "{}\nkept: {}\nslots: {}", plan.damage, plan.kept, slots.join(", "))?;
         if give_up {
-            plan.carry_out(&mut twin)?;
+            plan.execute(&mut twin)?;
         }
         Ok(text)
     }

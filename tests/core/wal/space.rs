@@ -40,11 +40,11 @@ fn a_full_disk_at_every_allocation() {
             model = model.with(&group);
             index += 2;
             // A careful caller would stop here.
-            let _ = wal.secure_room();
+            let _ = wal.ensure_spare();
         };
         assert!(matches!(refused, WalError::Full { .. }), "{refused:?}");
         assert_eq!(index, 1 + 2 * segments.max(1), "each segment holds one such group");
-        assert!(wal.room() < 3 * 4096, "{}", wal.room());
+        assert!(wal.available_bytes() < 3 * 4096, "{}", wal.available_bytes());
         // A small write still fits, and a restart makes no difference.
         let small = [hard_state(7, 1)];
         wal.write(&small, &members()).expect("a block is left");
@@ -54,12 +54,12 @@ fn a_full_disk_at_every_allocation() {
         assert_eq!(found(&twin, &options, 0), model);
         // Once there is space, the same write works.
         let (mut wal, _) = open(twin.clone(), &options, 0, 1).expect("a full disk is no damage");
-        assert!(matches!(wal.secure_room(), Err(WalError::Full { .. })));
+        assert!(matches!(wal.ensure_spare(), Err(WalError::Full { .. })));
         twin.set_faults(Faults::default());
         let group = [entry(7, index, 5000), entry(7, index + 1, 10)];
         wal.write(&group, &members()).expect("there is space again");
         wal.sync().expect("a good disk");
-        wal.secure_room().expect("there is space again");
+        wal.ensure_spare().expect("there is space again");
         assert_eq!(found(&twin, &options, 0), model.with(&group));
     }
 }
@@ -94,7 +94,7 @@ fn an_older_segment_on_a_full_disk_continues_without_marks() {
     assert_eq!((recovered.last(), recovered.committed), (EntryId::new(1, 2), None));
     // The store, or an operator, frees some space.
     twin.set_faults(Faults::default());
-    wal.secure_room().expect("there is space");
+    wal.ensure_spare().expect("there is space");
     wal.write(&[mark(2)], &members()).expect("room");
     wal.sync().expect("a good disk");
     assert_eq!(wal.segments().0, 2);
@@ -155,7 +155,7 @@ fn a_full_disk_that_copies_on_write() {
             }
             wal.write(&group, &members()).expect("there is room");
             wal.sync().expect("a good disk");
-            wal.secure_room().expect("there is room");
+            wal.ensure_spare().expect("there is room");
             model = model.with(&group);
         }
         drop(wal);
@@ -180,7 +180,7 @@ fn a_failed_sync_is_final() {
     let syncs = twin.counts().syncs;
     assert_eq!(wal.sync(), Err(failed.clone()));
     assert_eq!(wal.write(&[entry(1, 2, 10)], &members()), Err(failed.clone()));
-    assert_eq!(wal.secure_room(), Err(failed));
+    assert_eq!(wal.ensure_spare(), Err(failed));
     assert_eq!(twin.counts().syncs, syncs, "a sync is never tried again");
 }
 
@@ -250,7 +250,7 @@ fn segments_can_be_reused_any_number_of_times() {
         wal.sync().expect("a good disk");
         model = model.beyond(index.saturating_sub(3)).with(&group);
         wal.release(Index(index.saturating_sub(3)));
-        wal.secure_room().expect("space");
+        wal.ensure_spare().expect("space");
         if index % 50 == 0 {
             drop(wal);
             twin.crash(&mut rng);
@@ -276,7 +276,7 @@ fn the_log_grows_with_a_lagging_store_and_shrinks_again() {
     assert_eq!(wal.segments().0, 40);
     wal.release(Index(40));
     assert_eq!(wal.segments(), (1, 39));
-    wal.secure_room().expect("a good disk");
+    wal.ensure_spare().expect("a good disk");
     assert_eq!(wal.segments(), (1, SPARES_MAX));
     assert_eq!(twin.files().len(), 1 + SPARES_MAX);
 
@@ -285,7 +285,7 @@ fn the_log_grows_with_a_lagging_store_and_shrinks_again() {
         wal.write(&[entry(1, index, 5000)], &members()).expect("room");
         wal.sync().expect("a good disk");
         wal.release(Index(index));
-        wal.secure_room().expect("a good disk");
+        wal.ensure_spare().expect("a good disk");
     }
     assert_eq!(wal.segments(), (1, 2));
     assert_eq!(found(&twin, &options, 44).last(), EntryId::new(1, 44));
@@ -299,7 +299,7 @@ fn one_small_record_is_one_block_and_one_sync() {
     let before = twin.counts();
     wal.write(&[entry(1, 1, 200)], &members()).expect("room");
     wal.sync().expect("a good disk");
-    wal.secure_room().expect("space");
+    wal.ensure_spare().expect("space");
     let after = twin.counts();
     assert_eq!(after.bytes_written - before.bytes_written, 4096);
     assert_eq!(after.syncs - before.syncs, 1);
@@ -350,7 +350,7 @@ fn segments_of_another_size_are_replaced_as_they_are_released() {
         wal.sync().expect("a good disk");
         model = model.with(&group);
         wal.release(Index(index - 2));
-        wal.secure_room().expect("space");
+        wal.ensure_spare().expect("space");
     }
     assert!(twin.files().iter().all(|(_, bytes)| bytes.len() == 8 * 4096));
     assert_eq!(found(&twin, &large, 18), model.beyond(18));

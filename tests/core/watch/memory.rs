@@ -7,7 +7,7 @@ use std::{
 };
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
-use solder_core::watch::{Event, Hub, Options, Slice, WatchId, WatchRequest};
+use solder_core::watch::{Hub, HubEvent, Options, ScanSlice, WatchId, WatchRequest};
 
 struct Counting;
 
@@ -38,7 +38,7 @@ static ALLOCATOR: Counting = Counting;
 #[derive(Clone)]
 struct Change(Rc<(KeyRev, Bytes)>);
 
-impl Event for Change {
+impl HubEvent for Change {
     fn rev(&self) -> KeyRev {
         self.0.0
     }
@@ -61,7 +61,7 @@ fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> 
     let before = HELD.get();
     let mut hub: Hub<Change> = Hub::new(Options::default(), Revision(1), Revision(-1));
     for place in 0..streams {
-        let stream = hub.open();
+        let stream = hub.open_stream();
         for number in 0..watches {
             let request = WatchRequest {
                 range: range(place * watches + number),
@@ -73,10 +73,10 @@ fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> 
             };
             hub.create(stream, WatchId(number as i64), request);
         }
-        assert!(hub.take(stream).is_none());
+        assert!(hub.next_message(stream).is_none());
     }
     hub.scan().expect("the store is to tell of them");
-    hub.scanned(Ok(Slice { events: Vec::new(), next: KeyRev { main: Revision(2), sub: 0 } }));
+    hub.on_scan_result(Ok(ScanSlice { events: Vec::new(), next: KeyRev { main: Revision(2), sub: 0 } }));
     // Each watch gets one event.
     let events = (0..streams * watches).map(|number| {
         let rev = KeyRev { main: Revision(2), sub: number as u32 };
@@ -84,7 +84,7 @@ fn weight(streams: usize, watches: usize, range: impl Fn(usize) -> KeyRange) -> 
     });
     hub.publish(events.collect(), Revision(2), Revision(2));
     for stream in hub.woken() {
-        while hub.take(stream).is_some() {}
+        while hub.next_message(stream).is_some() {}
     }
     assert_eq!((hub.held_bytes(), hub.watchers()), (0, streams * watches));
     (HELD.get() - before) / (streams * watches)

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
-use solder_core::watch::{Message, News, Options, StreamId, WatchId, WatchRequest};
+use solder_core::watch::{HubMessage, HubPayload, Options, StreamId, WatchId, WatchRequest};
 
 use crate::{
     support::seeds,
@@ -79,7 +79,7 @@ impl Game {
             window_bytes_max: [30, 100, 1000][rng.usize(..3)],
             message_events_max: [1, 3, 1000][rng.usize(..3)],
             message_bytes_max: [1, 50, 10_000][rng.usize(..3)],
-            slice_patience: Duration::from_millis(100),
+            slice_timeout: Duration::from_millis(100),
         };
         let mut world = World::new(options);
         world.store.slice_max = [1, 2, 5, 100][rng.usize(..4)];
@@ -170,14 +170,14 @@ impl Game {
 
     fn open(&mut self) {
         if self.streams.len() < 6 {
-            self.streams.insert(self.world.hub.open(), Stream::default());
+            self.streams.insert(self.world.hub.open_stream(), Stream::default());
         }
     }
 
     fn close(&mut self) {
         if let Some(id) = self.any_stream() {
             self.streams.remove(&id);
-            self.world.hub.close(id);
+            self.world.hub.close_stream(id);
         }
     }
 
@@ -188,7 +188,7 @@ impl Game {
             // Sometimes the blocked client had been waiting for a message.
             if stream.stuck && self.rng.bool() {
                 stream.waits = false;
-                self.world.hub.rest(id);
+                self.world.hub.stop_waiting(id);
             }
         }
     }
@@ -196,7 +196,7 @@ impl Game {
     fn rest(&mut self) {
         if let Some(id) = self.any_stream() {
             self.streams.get_mut(&id).expect("it is there").waits = false;
-            self.world.hub.rest(id);
+            self.world.hub.stop_waiting(id);
         }
     }
 
@@ -264,12 +264,12 @@ impl Game {
 
     /// Returns true if there was a message.
     fn take(&mut self, id: StreamId) -> bool {
-        let synced = self.world.hub.synced(id);
+        let synced = self.world.hub.synced_revision(id);
         if synced.is_some() {
             let watches = &mut self.streams.get_mut(&id).expect("it is there").watches;
             watches.values_mut().for_each(|watch| watch.was_live = true);
         }
-        let Some(message) = self.world.hub.take(id) else {
+        let Some(message) = self.world.hub.next_message(id) else {
             self.streams.get_mut(&id).expect("it is there").waits = true;
             return false;
         };
@@ -283,7 +283,7 @@ impl Game {
         true
     }
 
-    fn judge(&mut self, id: StreamId, message: &Message<Handle>) {
+    fn judge(&mut self, id: StreamId, message: &HubMessage<Handle>) {
         let text = of_message(message);
         let Stream { watches, speaker, .. } = self.streams.get_mut(&id).expect("it is there");
         let was_open = speaker.take();
@@ -294,9 +294,9 @@ impl Game {
         let watch = watches
             .get_mut(&message.watch)
             .unwrap_or_else(|| panic!("a message for an unknown watch: {text}"));
-        match &message.what {
-            News::Events(events) | News::Part(events) => {
-                let goes_on = matches!(message.what, News::Part(_));
+        match &message.payload {
+            HubPayload::Events(events) | HubPayload::Fragment(events) => {
+                let goes_on = matches!(message.payload, HubPayload::Fragment(_));
                 assert!(!events.is_empty() || (was_open.is_some() && !goes_on), "{text} is empty");
                 let expected = expected(&self.world, &watch.request, watch.next, message.revision);
                 let got: Vec<_> = events.iter().map(|event| (event.0.rev, &event.0.key)).collect();
@@ -310,12 +310,12 @@ impl Game {
                 };
                 *speaker = goes_on.then_some(message.watch);
             }
-            News::Progress => {
+            HubPayload::Progress => {
                 let missed = expected(&self.world, &watch.request, watch.next, message.revision);
                 assert_eq!(missed, [], "{text} for {:?} from {}", watch.request, watch.next);
                 watch.next = behind(message.revision).max(watch.next);
             }
-            News::Compacted(compacted) => {
+            HubPayload::Compacted(compacted) => {
                 assert!(watch.next.main < *compacted, "{text} for {:?} from {}", watch.request, watch.next);
                 assert!(*compacted <= self.world.store.compacted, "{text}");
                 let owed = watch.was_live || was_open.is_some();
@@ -357,7 +357,7 @@ impl Game {
     fn check_end(&self) {
         let revision = self.world.store.revision;
         for (id, stream) in &self.streams {
-            assert_eq!(self.world.hub.synced(*id), Some(revision), "{id:?}");
+            assert_eq!(self.world.hub.synced_revision(*id), Some(revision), "{id:?}");
             for (name, watch) in &stream.watches {
                 let missed = expected(&self.world, &watch.request, watch.next, revision);
                 assert_eq!(missed, [], "{name:?} of {id:?} has missed events: {:?}", watch.request);

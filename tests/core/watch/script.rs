@@ -19,7 +19,9 @@ use std::{error::Error, fmt::Write, path::PathBuf, time::Duration};
 
 use goldenscript::{Argument, Command as Line, Context};
 use solder_base::types::{Bytes, KeyRange, KeyRev, Revision};
-use solder_core::watch::{Interest, Message, News, Options, Scan, StreamId, WatchId, WatchRequest};
+use solder_core::watch::{
+    HubMessage, HubPayload, KeyInterest, Options, Scan, StreamId, WatchId, WatchRequest,
+};
 
 use crate::watch::world::{Handle, Report, World};
 
@@ -95,7 +97,7 @@ impl Story {
         let Some(scan) = self.world.asked.pop_front() else { return Ok(false) };
         let report = self.world.store.carry_out(&scan);
         match &report {
-            Report::Scanned(Ok((events, next))) if scan.read != Interest::default() => {
+            Report::Scanned(Ok((events, next))) if scan.read != KeyInterest::default() => {
                 let upto = if next.sub == 0 {
                     format!("up to {}", next.main.0 - 1)
                 } else {
@@ -114,14 +116,14 @@ impl Story {
         match name {
             "open" => {
                 for name in words.plain.drain(..) {
-                    let stream = self.world.hub.open();
+                    let stream = self.world.hub.open_stream();
                     self.world.names.insert(name, stream);
                 }
             }
             "close" => {
                 let name = words.take()?;
                 let stream = self.world.names.remove(&name).ok_or("no such stream")?;
-                self.world.hub.close(stream);
+                self.world.hub.close_stream(stream);
             }
             "watch" => self.watch(words)?,
             "cancel" => {
@@ -133,7 +135,7 @@ impl Story {
                 let stream = self.stream(&words.take()?)?;
                 self.world.hub.request_progress(stream, WatchId(-1));
             }
-            "rest" => self.world.hub.rest(self.stream(&words.take()?)?),
+            "rest" => self.world.hub.stop_waiting(self.stream(&words.take()?)?),
             "synced" => return self.synced(words),
             "take" | "take_one" => return self.take(words, name == "take_one"),
             "put" | "delete" | "txn" | "many" => self.write(name, words)?,
@@ -188,7 +190,7 @@ impl Story {
     fn synced(&mut self, words: &mut Words) -> Said {
         let mut said = String::new();
         for name in words.plain.drain(..).collect::<Vec<_>>() {
-            match self.world.hub.synced(self.stream(&name)?) {
+            match self.world.hub.synced_revision(self.stream(&name)?) {
                 Some(revision) => writeln!(said, "{name}: synced at {revision}")?,
                 None => writeln!(said, "{name}: not synced")?,
             }
@@ -201,7 +203,7 @@ impl Story {
         for name in words.plain.drain(..).collect::<Vec<_>>() {
             let stream = self.stream(&name)?;
             loop {
-                match self.world.hub.take(stream) {
+                match self.world.hub.next_message(stream) {
                     Some(message) => writeln!(said, "{name}: {}", of_message(&message))?,
                     None => {
                         writeln!(said, "{name}: waits")?;
@@ -270,7 +272,7 @@ fn of_range(range: &KeyRange) -> String {
     }
 }
 
-fn of_interest(interest: &Interest) -> String {
+fn of_interest(interest: &KeyInterest) -> String {
     match (&interest.events, &interest.prev) {
         (None, _) => "nothing".into(),
         (Some(range), None) => of_range(range),
@@ -280,7 +282,7 @@ fn of_interest(interest: &Interest) -> String {
 
 fn of_scan(scan: &Scan) -> String {
     let to_come = of_interest(&scan.interest);
-    let owed = scan.owed.map_or(String::new(), |owed| format!(", keep what is owed from {owed}"));
+    let owed = scan.pinned_from.map_or(String::new(), |owed| format!(", keep what is owed from {owed}"));
     match scan.read.events {
         None => format!("tell of {to_come}{owed}"),
         Some(_) => {
@@ -294,15 +296,17 @@ fn of_place(place: KeyRev) -> String {
     if place.sub == 0 { place.main.to_string() } else { place.to_string() }
 }
 
-pub(crate) fn of_message(message: &Message<Handle>) -> String {
-    let Message { watch, revision, what } = message;
-    let what = match what {
-        News::Events(events) => events.iter().map(of_event).collect::<Vec<_>>().join(", "),
-        News::Part(events) => events.iter().map(of_event).chain(["..".into()]).collect::<Vec<_>>().join(", "),
-        News::Progress => "progress".into(),
-        News::Compacted(compacted) => format!("compacted at {compacted}"),
+pub(crate) fn of_message(message: &HubMessage<Handle>) -> String {
+    let HubMessage { watch, revision, payload } = message;
+    let payload = match payload {
+        HubPayload::Events(events) => events.iter().map(of_event).collect::<Vec<_>>().join(", "),
+        HubPayload::Fragment(events) => {
+            events.iter().map(of_event).chain(["..".into()]).collect::<Vec<_>>().join(", ")
+        }
+        HubPayload::Progress => "progress".into(),
+        HubPayload::Compacted(compacted) => format!("compacted at {compacted}"),
     };
-    format!("{} at {revision}: {what}", watch.0)
+    format!("{} at {revision}: {payload}", watch.0)
 }
 
 fn of_event(event: &Handle) -> String {

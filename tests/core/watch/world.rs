@@ -6,7 +6,7 @@ use std::{
 };
 
 use solder_base::types::{Bytes, KeyRev, Revision};
-use solder_core::watch::{Event, Hub, Interest, Options, Scan, Slice};
+use solder_core::watch::{Hub, HubEvent, KeyInterest, Options, Scan, ScanSlice};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Change {
@@ -21,7 +21,7 @@ pub(crate) struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Handle(pub(crate) Rc<Change>);
 
-impl Event for Handle {
+impl HubEvent for Handle {
     fn rev(&self) -> KeyRev {
         self.0.rev
     }
@@ -45,7 +45,7 @@ pub(crate) struct Store {
     pub(crate) changes: Vec<(KeyRev, Bytes, Option<String>)>,
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
-    interest: Interest,
+    interest: KeyInterest,
     /// From here on, compacted history is still readable.
     pub(crate) kept: Option<Revision>,
     /// The most events of one slice. Also the limit of one publication, which has whole revisions.
@@ -66,7 +66,7 @@ impl Store {
             changes: Vec::new(),
             revision: Revision(1),
             compacted: Revision(-1),
-            interest: Interest::default(),
+            interest: KeyInterest::default(),
             kept: None,
             slice_max: 100,
             publish_max: 100,
@@ -80,7 +80,7 @@ impl Store {
         past.next().and_then(|(_, _, value)| value.clone())
     }
 
-    fn read(&self, from: KeyRev, interest: &Interest, max: usize) -> (Vec<Change>, KeyRev) {
+    fn read(&self, from: KeyRev, interest: &KeyInterest, max: usize) -> (Vec<Change>, KeyRev) {
         let mut events: Vec<Change> = Vec::new();
         let readable_from = self.kept.map_or(self.compacted, |kept| kept.min(self.compacted));
         let some = self.changes.iter().filter(|(rev, key, _)| *rev >= from && interest.wants(key));
@@ -130,13 +130,13 @@ impl Store {
 
     pub(crate) fn carry_out(&mut self, scan: &Scan) -> Report {
         self.interest = scan.interest.clone();
-        if scan.heard >= self.compacted {
+        if scan.compacted >= self.compacted {
             // The same holds for previous values. Dropped history does not come back.
-            let owed = scan.owed.map(|owed| Revision(owed.0 - 1));
+            let owed = scan.pinned_from.map(|owed| Revision(owed.0 - 1));
             self.kept = self.kept.and_then(|kept| Some(owed?.max(kept)));
         }
         let from = scan.from.main;
-        let is_kept = scan.is_kept() && self.kept.is_some_and(|kept| from > kept);
+        let is_kept = scan.reads_pinned() && self.kept.is_some_and(|kept| from > kept);
         let slice = if from < self.compacted && !is_kept {
             Err(self.compacted)
         } else {
@@ -179,8 +179,8 @@ impl World {
                 self.hub.publish(handles(events), told, revision);
             }
             Some(Report::Scanned(slice)) => {
-                let slice = slice.map(|(events, next)| Slice { events: handles(events), next });
-                self.hub.scanned(slice);
+                let slice = slice.map(|(events, next)| ScanSlice { events: handles(events), next });
+                self.hub.on_scan_result(slice);
             }
             Some(Report::Compacted(revision)) => self.hub.compact(revision),
             None => {}

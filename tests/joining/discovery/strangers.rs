@@ -50,7 +50,7 @@ fn strangers_may_not_create_tokens() {
 
     let (public, _home) = everywhere(&["--discovery-public"]);
     let outside = SocketAddr::new(outside.ip(), public.address().port());
-    let most = limits::DISCOVERY_STRANGER_TOKENS_MAX;
+    let most = limits::DISCOVERY_BURST_MAX;
     (0..most).for_each(|_| drop(token(outside, 3)));
     let refused = get(outside, "/new");
     let text =

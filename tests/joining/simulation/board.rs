@@ -1,7 +1,7 @@
 //! A board on its way from nothing to a member, in steps. The power may fail after each. The order is that of `join` and
 //! `run/beginning`.
 
-use solder_node::join::id_of;
+use solder_node::member::join::registration_id;
 
 use super::service::{SECRET, TOKEN};
 
@@ -84,7 +84,7 @@ impl Board {
     /// Starts the board. Its card decides which step comes next.
     pub(crate) fn begin(&mut self, new_key: u32) {
         let key = *self.card.key.get_or_insert(new_key);
-        self.card.id.get_or_insert_with(|| id_of(&SECRET, TOKEN, &u64::from(key).to_be_bytes()));
+        self.card.id.get_or_insert_with(|| registration_id(&SECRET, TOKEN, &u64::from(key).to_be_bytes()));
         self.life = match self.card {
             Card { data: Some(_), .. } => Life::Member,
             Card { formation: true, .. } => Life::Founds(Founds::MakesAuthority),

@@ -6,7 +6,7 @@
 //! SEEDS=1000..99000 cargo test --release --test integration simulation::seeds minutes
 //! ```
 //!
-//! The decisions are those of the real code: `join::turn`, and the service's registry on a real store. The events around them are
+//! The decisions are those of the real code: `join::decision`, and the service's registry on a real store. The events around them are
 //! simulated: messages that are lost, duplicated and delayed; requests that overtake each other within the service; its restarts,
 //! and the end of its token; strangers that know the token; boards that lose their power after each step, their data, or their
 //! whole card.

@@ -6,8 +6,8 @@ use solder_base::types::{
     ClusterId, Command, Entry, EntryId, LeaseId, Membership, NodeId, Outcome, Payload, ProposalId,
     PutRequest, RangeRequest, Term, TxnOp, TxnRequest,
 };
-use solder_core::store::{Options, RangeCursor, RevRecord, SliceLimits, Store, Twin};
-use solder_node::join::{Board, Registered};
+use solder_core::store::{Options, RangeCursor, RevRecord, SimBackend, SliceLimits, Store};
+use solder_node::member::join::{RegisteredBoard, Registrations};
 use solder_server::api::discovery::{Registry, Token};
 
 const LEASE: LeaseId = LeaseId(7);
@@ -41,12 +41,12 @@ pub(crate) enum Taken {
 
 impl Service {
     pub(crate) fn new(size: u32) -> Service {
-        let store = Store::open(Arc::new(Twin::new()), Options::default()).expect("a fresh database");
+        let store = Store::open(Arc::new(SimBackend::new()), Options::default()).expect("a fresh database");
         let token = Token::new(TOKEN_BYTES);
         let mut service = Service { store, token, underway: Vec::new() };
-        service.store.init(ClusterId(1), Membership::of_voters([NodeId(1)])).expect("a fresh database");
+        service.store.init(ClusterId(1), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         service.apply(&Command::LeaseGrant { id: LEASE, ttl_s: 604_800 });
-        let (key, value) = (service.token.size(), size.to_string().into_bytes().into());
+        let (key, value) = (service.token.size_key(), size.to_string().into_bytes().into());
         let put = PutRequest { key, value, lease: LEASE, ..PutRequest::default() };
         let txn = TxnRequest { success: vec![TxnOp::Put(put)], ..TxnRequest::default() };
         service.apply(&Command::Txn(txn));
@@ -59,11 +59,11 @@ impl Service {
     }
 
     /// The registry as boards see it. `None`: the token does not exist.
-    pub(crate) fn registered(&self) -> Option<Registered> {
+    pub(crate) fn registered(&self) -> Option<Registrations> {
         let registry = self.registry()?;
         let size = registry.node("_config/size")?.value.parse().expect("a number");
-        let boards = registry.members().map(|node| Board::of_value(node.name.to_owned(), node.value));
-        Some(Registered::new(size, boards, &SECRET, TOKEN))
+        let boards = registry.members().map(|node| RegisteredBoard::parse(node.name.to_owned(), node.value));
+        Some(Registrations::new(size, boards, &SECRET, TOKEN))
     }
 
     /// Reads the registry for a registration. `Some`: it is answered at once, because the id exists or the token is full.
@@ -72,7 +72,7 @@ impl Service {
         if registry.node(id).is_some() || registry.is_full() {
             return Some(());
         }
-        let txn = registry.enlist(&self.token, id, &format!("{id}=https://{id}:2380"));
+        let txn = registry.register_txn(&self.token, id, &format!("{id}=https://{id}:2380"));
         self.underway.push(Underway { id: id.to_owned(), reply_to, txn });
         None
     }
@@ -94,12 +94,12 @@ impl Service {
             .range(&mut RangeCursor::new(at), SliceLimits { rows: 64, bytes: 64 << 10 })
             .expect("a range");
         let rows: Vec<RevRecord> = slice.rows.iter().map(RevRecord::from).collect();
-        Registry::of(&self.token, &rows, revision)
+        Registry::from_rows(&self.token, &rows, revision)
     }
 
     fn apply(&mut self, command: &Command) -> Outcome {
         let id = EntryId { term: Term(1), index: self.store.applied().index.next() };
         let payload = Payload::Command { id: ProposalId::default(), data: command.encode() };
-        self.store.apply_whole(&Entry { id, payload }).expect("a command")
+        self.store.apply_fully(&Entry { id, payload }).expect("a command")
     }
 }

@@ -1,7 +1,7 @@
 //! One seed: boards, the service and the network, with events in random order.
 
 use fastrand::Rng;
-use solder_node::join::{Registered, Turn, turn};
+use solder_node::member::join::{JoinStep, Registrations, next_step};
 
 use super::{
     board::{Board, Founds, LetIn, Life},
@@ -77,7 +77,7 @@ type Whose = (usize, u32);
 enum Message {
     Look { from: Whose },
     Register { from: Whose, id: String },
-    Registered { to: Whose, told: Option<Registered> },
+    Registered { to: Whose, told: Option<Registrations> },
     Taken { to: Whose },
     LetMeIn { from: Whose, at: String },
     Welcome { to: Whose, cluster: u32 },
@@ -302,7 +302,7 @@ impl World {
         (board.lives == life && board.life == Life::Waits).then_some(board)
     }
 
-    fn hears(&mut self, to: Whose, told: Option<Registered>) {
+    fn hears(&mut self, to: Whose, told: Option<Registrations>) {
         let bend = self.bend;
         let Some(board) = self.waiting(to) else { return };
         let Some(mut told) = told else {
@@ -312,7 +312,7 @@ impl World {
         let (id, has_certificate) =
             (board.id().expect("a board that looks has a key"), board.card.certificate);
         if bend == Some(Bend::Credulous) {
-            told.boards.splice(0..0, told.strangers.drain(..));
+            told.boards.splice(0..0, told.foreign.drain(..));
         }
         if bend == Some(Bend::FirstById) {
             told.boards.sort_by(|a, b| a.id.cmp(&b.id));
@@ -321,13 +321,13 @@ impl World {
             board.life = Life::Founds(Founds::KeepsFormation);
             return;
         }
-        match turn(&told, &id, has_certificate) {
-            Turn::Register => self.wires.push(Message::Register { from: to, id }),
-            Turn::Found(_) => board.life = Life::Founds(Founds::KeepsFormation),
-            Turn::HasFounded => board.life = Life::GivenUp,
+        match next_step(&told, &id, has_certificate) {
+            JoinStep::Register => self.wires.push(Message::Register { from: to, id }),
+            JoinStep::FoundCluster(_) => board.life = Life::Founds(Founds::KeepsFormation),
+            JoinStep::AlreadyFounded => board.life = Life::GivenUp,
             // It asks again.
-            Turn::Doubt => {}
-            Turn::Ask(others) => {
+            JoinStep::WaitForMore => {}
+            JoinStep::Join(others) => {
                 board.in_vain += 1;
                 let is_late = others.len() as u32 >= told.size;
                 let asks = others.iter().map(|other| Message::LetMeIn { from: to, at: other.id.clone() });
@@ -365,7 +365,7 @@ impl World {
         let founder = self.boards.iter().find(|board| board.id().as_ref() == Some(&first.id));
         let leads = founder.is_some_and(|founder| founder.card.data == founder.card.key);
         // If there is one board and strangers, it is undecidable which of them is right.
-        let is_in_doubt = self.size == 1 && !told.strangers.is_empty();
+        let is_in_doubt = self.size == 1 && !told.foreign.is_empty();
         match founder.filter(|founder| founder.life != Life::GivenUp) {
             Some(founder) if !leads && !is_in_doubt => {
                 return Err(format!("{} is the first, and founds nothing: {founder:?}", first.id));

@@ -4,19 +4,19 @@ use std::{env, fs, sync::Arc};
 
 use solder_base::types::{
     AlarmAction, AlarmKind, AlarmRequest, Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId,
-    Index, KeyRange, KeyRev, LeaseId, MemberRow, Membership, MembershipChange, NodeId, Payload, ProposalId,
-    PutRequest, Revision, Start, Term, TxnOp, TxnRequest,
+    Index, KeyRange, KeyRev, LeaseId, MemberRow, Membership, MembershipChange, NodeId, Payload, ProcessStart,
+    ProposalId, PutRequest, Revision, Term, TxnOp, TxnRequest,
 };
 use solder_client::rpc::{self, proto};
 use solder_core::{
-    raft::{Envelope, Memory, Message, Refusal as Refused},
-    replica::{PeerMessage, Session, TransferMessage},
-    snapshot::{SnapshotCursor, next_piece},
+    raft::{Envelope, Message, PeerMemory, RejectReason as Refused},
+    replica::{PeerMessage, TransferMessage, TransferSession},
+    snapshot::{SnapshotCursor, next_chunk},
     store::{Lmdb, LmdbOptions, Options, Store},
 };
 use solder_node::peer::{
-    Bye, CaKey, Frame, Greeting, JoinAnswer, JoinFrame, JoinRequest, ListedMember, MemberList, NoProof,
-    Purpose, Refusal,
+    CaKey, CloseReason, Frame, Greeting, JoinFrame, JoinRequest, JoinResponse, ListedMember, MemberList,
+    PeerRejection, ProofRejection, Purpose,
 };
 use tempfile::TempDir;
 
@@ -51,16 +51,16 @@ fn snapshot() -> Vec<u8> {
     let lmdb = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
     let lmdb = Arc::new(Lmdb::open(home.path(), &lmdb).expect("a new database"));
     let mut store = Store::open(lmdb, Options::default()).expect("a new store");
-    store.init(ClusterId(5), Membership::of_voters([NodeId(1)])).expect("room");
+    store.init(ClusterId(5), Membership::from_voters([NodeId(1)])).expect("room");
     for (index, (_, command)) in (1..).zip(commands()) {
         let id = ProposalId { origin: NodeId(1), number: 1 };
         let payload = Payload::Command { id, data: command.encode() };
-        store.apply_whole(&Entry { id: EntryId::new(1, index), payload }).expect("it is well-formed");
+        store.apply_fully(&Entry { id: EntryId::new(1, index), payload }).expect("it is well-formed");
     }
     assert_eq!(store.applied().index, Index(7));
     let mut cursor = SnapshotCursor::begin(&store).expect("it is not catching up");
     let mut stream = Vec::new();
-    while let Some(piece) = next_piece(&store, &mut cursor, 4096).expect("the revision is still available") {
+    while let Some(piece) = next_chunk(&store, &mut cursor, 4096).expect("the revision is still available") {
         stream.extend(piece);
     }
     stream
@@ -68,30 +68,30 @@ fn snapshot() -> Vec<u8> {
 
 fn greetings() -> Vec<(&'static str, Greeting)> {
     let first = Greeting {
-        lowest: 1,
-        highest: 1,
+        min_version: 1,
+        max_version: 1,
         purpose: Purpose::Urgent,
-        verdict: None,
+        refusal: None,
         cluster: ClusterId(5),
         from: NodeId(1),
         to: NodeId(2),
         frame_bytes_max: 4 << 20,
         incarnation: 9,
-        known_as: 7,
-        is_led: true,
+        your_incarnation: 7,
+        has_leader: true,
         reports_conditions: false,
-        start: Start::NONE,
-        memory: Memory::NONE,
+        start: ProcessStart::NONE,
+        memory: PeerMemory::NONE,
     };
-    let refused = Greeting { purpose: Purpose::Bulk, verdict: Some(Refusal::Removed), ..first };
+    let refused = Greeting { purpose: Purpose::Bulk, refusal: Some(PeerRejection::Removed), ..first };
     let (cluster, nobody) = (ClusterId(0), NodeId(0));
-    let ask = Greeting { purpose: Purpose::Ask, cluster, from: nobody, to: nobody, ..first };
+    let ask = Greeting { purpose: Purpose::MemberList, cluster, from: nobody, to: nobody, ..first };
     let join = Greeting { purpose: Purpose::Join, ..ask };
-    let plain = Greeting { verdict: Some(Refusal::Plain), from: NodeId(1), ..join };
+    let plain = Greeting { refusal: Some(PeerRejection::TlsRequired), from: NodeId(1), ..join };
     let voter = Greeting { purpose: Purpose::CaKey, ..first };
-    let learner = Greeting { verdict: Some(Refusal::NotVoter), ..voter };
+    let learner = Greeting { refusal: Some(PeerRejection::NotVoter), ..voter };
     let renewing = Greeting { purpose: Purpose::Certificate, ..first };
-    let wrong_key = Greeting { verdict: Some(Refusal::WrongKey), ..first };
+    let wrong_key = Greeting { refusal: Some(PeerRejection::WrongKey), ..first };
     vec![
         ("first", first),
         ("refused", refused),
@@ -122,10 +122,13 @@ fn frames() -> Vec<(&'static str, Frame)> {
         ("heartbeat", raft(Message::Heartbeat { commit: Index(4), round: 9 })),
         ("vote", raft(Message::VoteRequest { pre: true, last: EntryId::new(2, 4), transfer: false })),
         ("propose", raft(Message::Propose { id, data: commands()[1].1.encode() })),
-        ("want", Frame::Message(PeerMessage::Transfer { from, to, session: Session(8), message: want })),
+        (
+            "want",
+            Frame::Message(PeerMessage::Transfer { from, to, session: TransferSession(8), message: want }),
+        ),
         ("ping", Frame::Ping { number: 7 }),
         ("pong", Frame::Pong { number: u64::MAX }),
-        ("bye", Frame::Bye(Bye::Removed)),
+        ("bye", Frame::Bye(CloseReason::Removed)),
         ("member_list", Frame::MemberList(member_list())),
         ("certify", Frame::Certify(Bytes::from(&[0x30; 91]))),
         ("certificate", Frame::Certificate(Bytes::from(&[0x30; 480]))),
@@ -146,7 +149,7 @@ fn joining() -> Vec<(&'static str, JoinFrame)> {
         board: b"serial".into(),
         level: 2,
     };
-    let welcome = JoinAnswer::Welcome {
+    let welcome = JoinResponse::Welcome {
         cluster: ClusterId(5),
         member: NodeId(3),
         name: "pi-1234".into(),
@@ -154,10 +157,10 @@ fn joining() -> Vec<(&'static str, JoinFrame)> {
         certificate: Bytes::from(&[0x30; 60]),
         member_list: member_list(),
     };
-    let elsewhere = JoinAnswer::Elsewhere { urls: vec!["https://b:2380".into()] };
-    let later = JoinAnswer::Later { why: "no leader".into() };
-    let refused = JoinAnswer::Refused { why: "full".into() };
-    let unknown = JoinFrame::Refused { reason: NoProof::Token, why: "unknown".into() };
+    let elsewhere = JoinResponse::Elsewhere { urls: vec!["https://b:2380".into()] };
+    let later = JoinResponse::Later { why: "no leader".into() };
+    let refused = JoinResponse::Refused { why: "full".into() };
+    let unknown = JoinFrame::Refused { reason: ProofRejection::Token, why: "unknown".into() };
     vec![
         ("join_proof", JoinFrame::Proof { token: "c0ffee".into(), mac: Bytes::from(&[7; 32]) }),
         ("join_refused", unknown),

@@ -2,10 +2,10 @@
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, KeyRev,
-    LeaseId, NodeId, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest,
+    LeaseId, NodeId, OpOutcome, Outcome, PutRequest, RangeAt, RangeRequest, Revision, TxnOp, TxnRequest,
 };
 use solder_core::{
-    replica::{Answer, Event, RequestId},
+    replica::{Event, RequestId, RequestResult},
     store::{RangeCursor, ReadError, RevRecord, SliceLimits, Store},
 };
 
@@ -217,15 +217,15 @@ impl World {
     }
 
     /// A board has answered a request.
-    pub(super) fn answered(&mut self, board: NodeId, request: RequestId, answer: Answer) -> Verdict {
+    pub(super) fn answered(&mut self, board: NodeId, request: RequestId, answer: RequestResult) -> Verdict {
         let asked = self.requests.remove(&request).expect("a request is answered once");
         let store = &self.boards[&board].running.as_ref().expect("it answers").store;
-        if matches!(answer, Answer::Applied(_)) {
+        if matches!(answer, RequestResult::Applied(_)) {
             self.safety.acknowledged(store.applied().index)?;
         }
         match asked.asker {
             Asker::Probe => {
-                let acked = matches!(answer, Answer::Applied(Outcome::Put(_)));
+                let acked = matches!(answer, RequestResult::Applied(Outcome::Put(_)));
                 let probe = &mut self.boards.get_mut(&board).expect("it answers").probe;
                 probe.acked |= acked;
                 probe.asked_at = None;
@@ -394,22 +394,22 @@ fn command_of(op: &Op) -> Option<Command> {
 }
 
 /// Translates a board's answer for the record of the client's calls. `None` if the result is unknown.
-fn translate(store: &Store, op: &Op, answer: Answer) -> Result<Option<history::Answer>, String> {
+fn translate(store: &Store, op: &Op, answer: RequestResult) -> Result<Option<history::Answer>, String> {
     Ok(Some(match answer {
-        Answer::Refused(_) | Answer::Applied(Outcome::Refused(_)) => history::Answer::Refused,
-        Answer::Unknown(_) => return Ok(None),
-        Answer::ReadAt(_) => match op {
+        RequestResult::Refused(_) | RequestResult::Applied(Outcome::Rejected(_)) => history::Answer::Refused,
+        RequestResult::Unknown(_) => return Ok(None),
+        RequestResult::ReadAt(_) => match op {
             Op::Get { key, at, .. } => return get(store, key, *at),
             _ => return Err(format!("{op:?} was answered as a read")),
         },
-        Answer::Applied(Outcome::Put(put)) => history::Answer::Put { revision: put.revision },
-        Answer::Applied(Outcome::Delete(delete)) => {
+        RequestResult::Applied(Outcome::Put(put)) => history::Answer::Put { revision: put.revision },
+        RequestResult::Applied(Outcome::Delete(delete)) => {
             history::Answer::Delete { revision: delete.revision, deleted: delete.deleted > 0 }
         }
-        Answer::Applied(Outcome::Compacted { revision }) => history::Answer::Compact { revision },
-        Answer::Applied(Outcome::Txn(txn)) => match (txn.succeeded, txn.parts.as_slice()) {
-            (true, [TxnPart::Put(_)]) => history::Answer::CasDone { revision: txn.revision },
-            (false, [TxnPart::Range { range, .. }]) => {
+        RequestResult::Applied(Outcome::Compacted { revision }) => history::Answer::Compact { revision },
+        RequestResult::Applied(Outcome::Txn(txn)) => match (txn.succeeded, txn.parts.as_slice()) {
+            (true, [OpOutcome::Put(_)]) => history::Answer::CasDone { revision: txn.revision },
+            (false, [OpOutcome::Range { range, .. }]) => {
                 let Some(kv) = first_of(store, range.clone()) else { return Ok(None) };
                 history::Answer::CasElse { revision: txn.revision, kv }
             }

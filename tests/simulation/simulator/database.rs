@@ -8,7 +8,9 @@ use std::{
     },
 };
 
-use solder_core::store::{Backend, Inspect, Lmdb, LmdbOptions, Snapshot, StoreError, Twin, Usage, Work};
+use solder_core::store::{
+    Backend, CopyCheck, Lmdb, LmdbOptions, SimBackend, Snapshot, StoreError, TxnBody, Usage,
+};
 use tempfile::TempDir;
 
 /// The part of a board's store that survives a power cut.
@@ -18,20 +20,22 @@ pub(super) struct Database {
 }
 
 enum Medium {
-    Twin(Twin),
+    SimBackend(SimBackend),
     Lmdb(TempDir),
 }
 
 impl Database {
     pub(super) fn new(lmdb: bool) -> Database {
-        let medium = if lmdb { Medium::Lmdb(on_ram_disk()) } else { Medium::Twin(Twin::new()) };
+        let medium = if lmdb { Medium::Lmdb(on_ram_disk()) } else { Medium::SimBackend(SimBackend::new()) };
         Database { medium, full: Arc::default() }
     }
 
     /// A copy of the current content. `None` for LMDB, because its files may be written at the same time.
     pub(super) fn copy(&self) -> Option<Database> {
         match &self.medium {
-            Medium::Twin(twin) => Some(Database { medium: Medium::Twin(twin.copy()), full: Arc::default() }),
+            Medium::SimBackend(twin) => {
+                Some(Database { medium: Medium::SimBackend(twin.copy()), full: Arc::default() })
+            }
             Medium::Lmdb(_) => None,
         }
     }
@@ -45,7 +49,7 @@ impl Database {
     pub(super) fn open(&self) -> Result<Arc<dyn Backend>, StoreError> {
         let full = self.full.clone();
         Ok(match &self.medium {
-            Medium::Twin(twin) => Arc::new(Faulty { inner: twin.clone(), full }),
+            Medium::SimBackend(twin) => Arc::new(Faulty { inner: twin.clone(), full }),
             Medium::Lmdb(directory) => {
                 // The kernel zeroes the headroom of every new database, and these stores are tiny.
                 let options =
@@ -77,7 +81,7 @@ impl<B: Backend> Backend for Faulty<B> {
         self.inner.read()
     }
 
-    fn write(&self, work: &mut Work<'_>) -> Result<(), StoreError> {
+    fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
         let full = self.full.load(Ordering::Relaxed);
         self.inner.write(&mut |transaction| {
             work(transaction)?;
@@ -85,10 +89,10 @@ impl<B: Backend> Backend for Faulty<B> {
         })
     }
 
-    fn secure(&self) -> Result<(), StoreError> {
+    fn reserve_space(&self) -> Result<(), StoreError> {
         match self.full.load(Ordering::Relaxed) {
             true => Err(full()),
-            false => self.inner.secure(),
+            false => self.inner.reserve_space(),
         }
     }
 
@@ -103,7 +107,7 @@ impl<B: Backend> Backend for Faulty<B> {
         }
     }
 
-    fn adopt_copy(&self, check: &mut Inspect<'_>) -> Result<(), StoreError> {
+    fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
         self.inner.adopt_copy(check)
     }
 }

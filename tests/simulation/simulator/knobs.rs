@@ -341,7 +341,7 @@ impl Knobs {
                     Faults { partition: Some(SECOND), crash: Some(2 * SECOND), ..Faults::default() };
             }
             // One voter is lost for good, and a learner could replace it.
-            Bug::DemoteTheLiving => {
+            Bug::DemoteReachableVoter => {
                 (knobs.voters, knobs.slow_clock, knobs.stormy) = (3, 0, 40 * SECOND);
                 knobs.network = Network::kind();
                 knobs.disk = Disk::kind();
@@ -350,7 +350,7 @@ impl Knobs {
                 knobs.switch_on_autopilot(Autopilot { voters_max: 3, learners: 1, replace_after });
             }
             // Others are elected while a board has lost what it had acknowledged, and one of them is behind.
-            Bug::OldVotes => {
+            Bug::RollbackIgnored => {
                 (knobs.voters, knobs.slow_clock, knobs.lmdb) = (3, 0, false);
                 knobs.network = Network { delay_max: MILLI, ..Network::kind() };
                 knobs.disk = Disk::kind();
@@ -383,7 +383,7 @@ impl Knobs {
             }
             _ => {}
         }
-        if bug != Bug::DemoteTheLiving {
+        if bug != Bug::DemoteReachableVoter {
             knobs.autopilot = None;
         }
         knobs

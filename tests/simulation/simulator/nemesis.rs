@@ -336,7 +336,9 @@ impl World {
         let (id, until) = self.nemesis.old?;
         let is_whole = self.boards[&id].running.as_ref().is_some_and(|running| {
             let node = running.node();
-            !node.is_old() && node.believes_leader() && node.applied_index().min(node.durable()) >= until
+            !node.is_rolled_back()
+                && node.is_leader_confirmed()
+                && node.applied_index().min(node.durable()) >= until
         });
         if is_whole {
             self.nemesis.old = None;
@@ -415,7 +417,7 @@ impl World {
         let is_up = |id: &NodeId| {
             let board = &self.boards[id];
             board.paused_until <= self.now
-                && board.running.as_ref().is_some_and(|running| running.node().believes_leader())
+                && board.running.as_ref().is_some_and(|running| running.node().is_leader_confirmed())
         };
         let is_linked = |a: &NodeId| voters.iter().all(|b| !self.wires.is_cut(*a, *b));
         voters.len() > 2 && voters.iter().all(|id| is_up(id) && is_linked(id))
@@ -431,7 +433,7 @@ impl World {
     fn committed_membership(&self) -> Membership {
         match &self.nemesis.members.1 {
             // No change has been made yet.
-            members if members.is_blank() => self.genesis.clone(),
+            members if members.is_unknown() => self.genesis.clone(),
             members => members.clone(),
         }
     }

@@ -91,5 +91,5 @@ pub fn over_the_wire(message: &PeerMessage) -> PeerMessage {
 }
 
 pub fn ends(message: &PeerMessage) -> (NodeId, NodeId) {
-    message.ends()
+    message.endpoints()
 }

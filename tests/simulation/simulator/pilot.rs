@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use solder_base::types::{Bytes, Membership, NodeId, RoleChange, Term};
 use solder_core::{
-    autopilot::{Advice, Autopilot, Settings, Sighting, Step},
+    autopilot::{Advice, Autopilot, AutopilotSettings, MembershipStep, Observation},
     raft::{Node, Role},
     replica::Event,
 };
@@ -50,23 +50,24 @@ impl Pilot {
     }
 }
 
-fn sightings(node: &Node, pilot: &Pilot, now: Micros, seldom: Micros) -> Vec<Sighting> {
+fn sightings(node: &Node, pilot: &Pilot, now: Micros, seldom: Micros) -> Vec<Observation> {
     let members = node.membership();
     let sighting = |id| {
         let is_me = id == node.id();
         let within = if members.voters.contains(&id) { HEARD_WITHIN } else { HEARD_WITHIN + seldom };
-        let has_source = node.hears(id) && node.progress_of(id).is_none();
-        let is_reached = is_me || has_source || pilot.reaches(id, now, within) && !node.is_known_old(id);
-        Sighting {
+        let has_source = node.is_responsive(id) && node.progress_of(id).is_none();
+        let is_reachable =
+            is_me || has_source || pilot.reaches(id, now, within) && !node.is_peer_rolled_back(id);
+        Observation {
             id,
             is_voter: members.voters.contains(&id),
             is_replica: false,
-            board: Bytes::new(),
-            is_reached,
-            is_caught_up: is_me || is_reached && node.keeps_up(id),
-            has_key: true,
-            is_tried: true,
-            cut_from: Vec::new(),
+            hardware_id: Bytes::new(),
+            is_reachable,
+            is_caught_up: is_me || is_reachable && node.is_caught_up(id),
+            has_ca_key: true,
+            is_tested: true,
+            unreachable_peers: Vec::new(),
         }
     };
     members.members().map(sighting).collect()
@@ -78,11 +79,11 @@ impl World {
         let Some(knobs) = self.knobs.autopilot else { return Ok(()) };
         self.note_links(id);
         let (now, bugs) = (self.now, self.bugs);
-        let settings = Settings {
+        let settings = AutopilotSettings {
             voters_max: knobs.voters_max,
             replace_after: Duration::from_micros(knobs.replace_after),
-            steady: Duration::from_secs(2),
-            blind: Duration::from_secs(4),
+            stabilization: Duration::from_secs(2),
+            detection_delay: Duration::from_secs(4),
             bugs,
         };
         let Some(board) = self.boards.get_mut(&id) else { return Ok(()) };
@@ -92,7 +93,7 @@ impl World {
         let term = (node.role() == Role::Leader).then(|| node.term());
         if pilot.term != term {
             (pilot.term, pilot.looked_at) = (term, None);
-            pilot.autopilot.begin_reign();
+            pilot.autopilot.reset_leader_view();
         }
         if term.is_none() || pilot.looked_at.is_some_and(|at| now - at < LOOK_EVERY) {
             return Ok(());
@@ -100,10 +101,11 @@ impl World {
         pilot.looked_at = Some(now);
         let seen = sightings(node, pilot, now, seldom);
         let members = node.membership().clone();
-        let Advice { step, .. } = pilot.autopilot.look(Duration::from_micros(now), &settings, id, &seen);
+        let Advice { step, .. } = pilot.autopilot.advise(Duration::from_micros(now), &settings, id, &seen);
         match step {
             Some((step, why)) => {
-                let blind = if matches!(step, Step::Promote(_)) { BLIND_MAX + seldom } else { BLIND_MAX };
+                let blind =
+                    if matches!(step, MembershipStep::Promote(_)) { BLIND_MAX + seldom } else { BLIND_MAX };
                 self.take_step(id, &members, step, why, blind)
             }
             None => Ok(()),
@@ -114,7 +116,7 @@ impl World {
         &mut self,
         leader: NodeId,
         members: &Membership,
-        step: Step,
+        step: MembershipStep,
         why: String,
         blind: Micros,
     ) -> Verdict {
@@ -123,11 +125,12 @@ impl World {
         let was_there =
             |id| id == leader || links.get(&(leader, id)).is_some_and(|linked_at| *linked_at >= since);
         let change = step.change();
-        let after = members.with(change).ok_or_else(|| format!("{change:?} does not fit {members:?}"))?;
+        let after =
+            members.with_change(change).ok_or_else(|| format!("{change:?} does not fit {members:?}"))?;
         roles::step(&members.voters, &after.voters, was_there)
             .map_err(|reason| format!("{leader} asks for {change:?} ({why}): {reason}"))?;
         self.report.roles_changed += 1;
-        self.report.demoted += u64::from(matches!(step, Step::Demote(_)));
+        self.report.demoted += u64::from(matches!(step, MembershipStep::Demote(_)));
         let request = self.take(leader, Asker::Operator, None);
         let info = RoleChange { since_s: self.now / SECOND, why }.encode();
         self.feed(leader, Event::ChangeMembers { request, change, info })

@@ -29,8 +29,8 @@ pub(super) fn state(node: &Node) -> String {
         vote.map_or_else(|| "-".into(), |id| if id.0 == u64::MAX { "old".into() } else { id.to_string() });
     let leader = node.leader().map_or_else(|| "-".into(), |id| id.to_string());
     let (last, durable, commit, applied) = (node.last(), node.durable(), node.commit(), node.applied_index());
-    let trust = if node.believes_leader() { "" } else { ", follows none" };
-    let old = if node.is_old() { ", old" } else { "" };
+    let trust = if node.is_leader_confirmed() { "" } else { ", follows none" };
+    let old = if node.is_rolled_back() { ", old" } else { "" };
     format!(
         "{role:?} in term {term}, vote {vote}, leader {leader}, last {last}, durable {durable}, commit {commit}, \
          applied {applied}{old}{trust}"

@@ -311,7 +311,7 @@ impl World {
     /// Creates the cluster. All voters know each other, and the store is empty.
     fn found(&mut self) -> Verdict {
         let voters = self.knobs.voters;
-        self.genesis = Membership::of_voters((1..=voters).map(NodeId));
+        self.genesis = Membership::from_voters((1..=voters).map(NodeId));
         let learners = self.knobs.learners + self.knobs.autopilot.map_or(0, |autopilot| autopilot.learners);
         self.genesis.learners.extend((voters + 1..=voters + learners).map(NodeId));
         for id in self.genesis.members().collect::<Vec<NodeId>>() {
@@ -549,7 +549,7 @@ impl World {
     fn compare_contents(&self) -> Verdict {
         let members: Vec<NodeId> = self.standings().iter().map(|standing| standing.node).collect();
         let mut running = self.boards.values().filter_map(|board| board.running.as_ref());
-        let nobody_is_half_done = running.all(|running| running.store.unfinished().is_none());
+        let nobody_is_half_done = running.all(|running| running.store.partly_applied().is_none());
         let mut first: Option<(NodeId, Content)> = None;
         for id in members {
             let content = self.boards[&id].content(nobody_is_half_done)?;

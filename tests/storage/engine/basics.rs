@@ -1,7 +1,8 @@
 //! The basic functions of a member.
 
 use solder_base::types::{
-    Command, DeleteRangeRequest, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest,
+    Command, DeleteRangeRequest, Error, KeyRange, OpOutcome, Outcome, RangeRequest, Revision, TxnOp,
+    TxnRequest,
 };
 
 use super::fixture::{get, options, put, put_of, rows, with};
@@ -89,11 +90,11 @@ fn the_places_in_an_outcome_can_be_read() {
         let mut seen = Vec::new();
         for part in &outcome.parts {
             match part {
-                TxnPart::Range { range, .. } => {
+                OpOutcome::Range { range, .. } => {
                     let slice = member.range_at(range.clone()).await.unwrap().next().await.unwrap();
                     seen.push(slice.rows.iter().next().unwrap().value.into());
                 }
-                TxnPart::Put(put) => {
+                OpOutcome::Put(put) => {
                     seen.push(member.record(put.prev.unwrap()).await.unwrap().0.value);
                 }
                 part => panic!("{part:?}"),

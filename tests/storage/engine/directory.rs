@@ -8,7 +8,7 @@ use std::{
 
 use futures_lite::future;
 use solder_base::types::{ClusterId, NodeId};
-use solder_node::member::{self, Options, Start};
+use solder_node::member::{self, Bootstrap, Options};
 
 use super::fixture::{get, options, put, with};
 
@@ -52,7 +52,7 @@ fn foreign_files_are_not_touched() {
 fn a_joining_board_founds_no_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, member) = (ClusterId(7), NodeId(8));
-    let start = Start::Join { cluster, member };
+    let start = Bootstrap::Join { cluster, member };
     drop(member::open(Options { start, ..options(dir.path()) }).unwrap());
     ["db", "wal"].iter().for_each(|name| fs::remove_dir_all(dir.path().join(name)).unwrap());
 
@@ -60,7 +60,7 @@ fn a_joining_board_founds_no_cluster() {
     let (is_cluster, is_member, _) = opened.ids();
     assert_eq!((is_cluster, is_member), (cluster, member));
     let (member, life) = opened.start(None);
-    let members = async { member.membership().members(false).await };
+    let members = async { member.membership().list(false).await };
     let never = async { panic!("it ended by itself: {:?}", life.await) };
     let members = async_io::block_on(future::or(members, never)).unwrap();
     assert!(members.is_empty(), "the member knows {members:?} before any connection");

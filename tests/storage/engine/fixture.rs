@@ -7,7 +7,7 @@ use futures_lite::future;
 use smol::LocalExecutor;
 use solder_base::types::{Command, Error, KeyRange, Outcome, PutRequest, RangeRequest, Revision};
 use solder_core::store::RevRecord;
-use solder_node::member::{self, Applied, Failure, Member, Opened, Options};
+use solder_node::member::{self, Applied, FatalError, Member, OpenedMember, Options};
 
 /// Small files make the tests fast.
 pub(crate) fn options(dir: &Path) -> Options {
@@ -25,7 +25,7 @@ where
     with_opened(member::open(options).expect("the member opens"), test)
 }
 
-pub(crate) fn with_opened<T, F>(opened: Opened, test: impl FnOnce(Member, Executor) -> F) -> T
+pub(crate) fn with_opened<T, F>(opened: OpenedMember, test: impl FnOnce(Member, Executor) -> F) -> T
 where
     F: Future<Output = T>,
 {
@@ -44,7 +44,7 @@ where
 }
 
 /// Runs a member until it ends.
-pub(crate) fn run_to_end<F>(opened: Opened, test: impl FnOnce(Member) -> F) -> Result<(), Failure>
+pub(crate) fn run_to_end<F>(opened: OpenedMember, test: impl FnOnce(Member) -> F) -> Result<(), FatalError>
 where
     F: Future<Output = ()>,
 {
@@ -60,9 +60,11 @@ where
 
 /// Waits until the member has published everything about itself.
 pub(crate) async fn introduced(member: &Member) {
-    let committed = || member.health().figures().proposals_committed;
+    let committed = || member.health().metrics().proposals_committed;
     let mut before = 0;
-    while before != committed() || member.membership().members(false).await.is_ok_and(|all| all[0].name.is_empty()) {
+    while before != committed()
+        || member.membership().list(false).await.is_ok_and(|all| all[0].name.is_empty())
+    {
         before = committed();
         Timer::after(Duration::from_millis(400)).await;
     }

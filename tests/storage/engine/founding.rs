@@ -6,11 +6,11 @@ use async_io::Timer;
 use solder_base::types::{
     AutopilotChange, Command, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_node::member::{ClusterSettingsChange, Formation, Member, Options, Start};
+use solder_node::member::{Bootstrap, ClusterSettingsChange, Formation, Member, Options};
 
 use super::fixture::{get, options, put, with};
 
-const MISSING: Error = Error::Founding { missing: 1, size: 2 };
+const MISSING: Error = Error::StillForming { missing: 1, size: 2 };
 
 fn founder(dir: &std::path::Path) -> Options {
     let autopilot = AutopilotChange {
@@ -36,7 +36,7 @@ async fn txn(member: &Member, op: TxnOp) -> Result<(), Error> {
 async fn refuses_writes(member: &Member) {
     assert_eq!(put(member, "a", "1").await, Err(MISSING));
     assert_eq!(member.compact(Revision(1), false).await, Err(MISSING));
-    assert_eq!(member.lease_handle().lease_grant(LeaseId(7), 60).await, Err(MISSING));
+    assert_eq!(member.leases().grant(LeaseId(7), 60).await, Err(MISSING));
     let op = TxnOp::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
     assert_eq!(txn(member, op).await, Err(MISSING));
     // Reads are answered.
@@ -56,7 +56,7 @@ fn no_write_is_acknowledged_before_all_have_joined() {
         let late = member.clone();
         let late = executor.spawn(async move { put(&late, "a", "1").await });
         // A board that was added and never connected does not count as joined.
-        member.membership().member_add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
+        member.membership().add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
         assert_eq!(late.await, Err(MISSING));
         let late = member.clone();
         let late = executor.spawn(async move { put(&late, "a", "1").await });
@@ -84,9 +84,10 @@ fn of(size: u32) -> ClusterSettingsChange {
 fn a_token_does_not_expire_before_all_have_joined() {
     let dir = tempfile::tempdir().unwrap();
     let (token, ttl) = ("ab".repeat(16), Duration::from_secs(2));
-    let formation = Formation { token: token.clone(), size: 3, key: "key".into(), board: "board".into() };
+    let formation =
+        Formation { token: token.clone(), size: 3, key: "key".into(), hardware_id: "board".into() };
     let options = Options {
-        start: Start::Formed(formation.clone()),
+        start: Bootstrap::Discovery(formation.clone()),
         founding_ttl_s: ttl.as_secs() as i64,
         autopilot: None,
         ..founder(dir.path())
@@ -94,7 +95,7 @@ fn a_token_does_not_expire_before_all_have_joined() {
     for life in 0..2 {
         let (token, formation) = (&token, &formation);
         with(options.clone(), |member, _| async move {
-            member.joining().begin_forming(formation, [7; 16]).await;
+            member.joining().start_formation(formation, [7; 16]).await;
             Timer::after(3 * ttl).await;
             assert!(has_token(&member, token).await, "in life {life} it has ended");
         });
@@ -107,7 +108,10 @@ fn a_token_does_not_expire_before_all_have_joined() {
         assert_eq!(put(&member, "a", "1").await, Err(MISSING));
         assert_eq!(member.membership().change_cluster_settings(of(1)).await.map(drop), Ok(()));
         assert!(put(&member, "a", "1").await.is_ok());
-        assert_eq!(member.membership().change_cluster_settings(of(1)).await.map(drop), Err(Error::Founded));
+        assert_eq!(
+            member.membership().change_cluster_settings(of(1)).await.map(drop),
+            Err(Error::AlreadyFormed)
+        );
         let begun = Instant::now();
         while has_token(&member, &token).await {
             assert!(begun.elapsed() < 10 * ttl, "it does not end");
@@ -124,7 +128,7 @@ fn roles_have_reasons() {
         while member.membership().cluster_settings().await.unwrap().voters_max == 0 {
             async_io::Timer::after(Duration::from_millis(10)).await;
         }
-        let (added, _) = member.membership().member_add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
+        let (added, _) = member.membership().add(vec!["http://10.0.0.2:2380".into()], true).await.unwrap();
         // A new leader gives the others time to answer.
         let mut whys = Vec::new();
         while !whys.last().is_some_and(|why: &String| why.starts_with("learner: not reached for ")) {

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use solder_base::types::{ClusterId, Command, NodeId};
-use solder_node::member::{self, Members, Options, Start};
+use solder_node::member::{self, Bootstrap, InitialCluster, Options};
 use tempfile::TempDir;
 
 use super::fixture::{get, options, put, put_of, with};
@@ -24,7 +24,7 @@ fn lost() -> TempDir {
         put(&member, "logged", "1").await.unwrap();
         let grant = Command::LeaseGrant { id: solder_base::types::LeaseId(7), ttl_s: 600 };
         member.propose(grant).await.unwrap();
-        member.membership().member_add(vec!["http://10.0.0.2:2380".into()], false).await.unwrap();
+        member.membership().add(vec!["http://10.0.0.2:2380".into()], false).await.unwrap();
         let late = member.clone();
         let never = executor.spawn(async move { late.propose(put_of("never committed", "1")).await.is_ok() });
         smol::Timer::after(Duration::from_millis(200)).await;
@@ -45,8 +45,8 @@ fn serves(options: Options) -> Seen {
             assert_eq!(get(&member, key).await.as_deref(), Some("1"), "{key}");
         }
         put(&member, "new", "1").await.unwrap();
-        assert_eq!(member.lease_handle().leases().await.unwrap().len(), 1);
-        let members = member.membership().members(true).await.unwrap();
+        assert_eq!(member.leases().list().await.unwrap().len(), 1);
+        let members = member.membership().list(true).await.unwrap();
         let members = members.into_iter().map(|info| info.id).collect();
         Seen { cluster: member.header().cluster, members }
     })
@@ -79,7 +79,7 @@ fn without_data_nothing_is_created() {
     assert!(error.contains("this board has no data"), "{error}");
     assert!(!dir.path().join("member.toml").exists());
     // The same for a board that is joining and has no data yet.
-    let start = Start::Join { cluster: ClusterId(5), member: NodeId(6) };
+    let start = Bootstrap::Join { cluster: ClusterId(5), member: NodeId(6) };
     drop(member::open(Options { start, ..options(dir.path()) }).unwrap());
     let error = member::open(forced(dir.path())).err().unwrap().to_string();
     assert!(error.contains("has not received its cluster's data yet"), "{error}");
@@ -90,17 +90,17 @@ fn without_data_nothing_is_created() {
 fn a_founder_without_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let url = |port: u16| vec![format!("http://127.0.0.1:{port}")];
-    let members: Members = [("a".into(), url(1)), ("b".into(), url(2)), ("c".into(), url(3))].into();
+    let members: InitialCluster = [("a".into(), url(1)), ("b".into(), url(2)), ("c".into(), url(3))].into();
     let me = Options {
         name: "a".into(),
         peer_urls: url(1),
-        start: Start::Together(members),
+        start: Bootstrap::Static(members),
         ..options(dir.path())
     };
     drop(member::open(me.clone()).unwrap());
     let members = with(Options { force_new_cluster: true, ..me }, |member, _| async move {
         put(&member, "a", "1").await.unwrap();
-        member.membership().members(true).await.unwrap()
+        member.membership().list(true).await.unwrap()
     });
     assert_eq!(members.len(), 1);
     assert_eq!(members[0].peer_urls, url(1));

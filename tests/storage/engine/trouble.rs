@@ -38,7 +38,7 @@ struct Twins {
     _dir: tempfile::TempDir,
     options: Options,
     disk: SimDisk,
-    database: Arc<store::Twin>,
+    database: Arc<store::SimBackend>,
 }
 
 impl Twins {
@@ -46,10 +46,10 @@ impl Twins {
         let dir = tempfile::tempdir().unwrap();
         let mut options = options(dir.path());
         change(&mut options);
-        Twins { options, _dir: dir, disk: SimDisk::new(), database: Arc::new(store::Twin::new()) }
+        Twins { options, _dir: dir, disk: SimDisk::new(), database: Arc::new(store::SimBackend::new()) }
     }
 
-    fn open(&self) -> member::Opened {
+    fn open(&self) -> member::OpenedMember {
         member::open_on(self.options.clone(), self.database.clone(), self.disk.clone()).unwrap()
     }
 }

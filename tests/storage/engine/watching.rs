@@ -13,7 +13,7 @@ use futures_lite::future;
 use solder_base::types::{
     Command, Error, KeyRange, KeyRev, LeaseId, Outcome, PutRequest, Revision, TxnOp, TxnRequest,
 };
-use solder_node::member::{Member, Options, WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream};
+use solder_node::member::{Member, Options, WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
 
 use super::fixture::{get, introduced, options, put, put_of, with};
 
@@ -43,7 +43,7 @@ async fn next(stream: &mut WatchStream) -> WatchMessage {
 
 /// The events of a message: place, key, value.
 fn told(message: &WatchMessage) -> Vec<(KeyRev, String, Option<String>)> {
-    let (WatchNews::Events(events) | WatchNews::Part(events)) = &message.what else {
+    let (WatchUpdate::Events(events) | WatchUpdate::Fragment(events)) = &message.payload else {
         panic!("{:?} is no event", message.watch)
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -91,7 +91,7 @@ fn changes_are_sent() {
         put(&member, "a", "3").await.unwrap();
         let message = next(&mut stream).await;
         assert_eq!(message.revision, Revision(5));
-        let WatchNews::Events(events) = &message.what else { panic!("no event") };
+        let WatchUpdate::Events(events) = &message.payload else { panic!("no event") };
         assert_eq!(&events[0].prev.as_ref().unwrap().value[..], b"2");
         assert_eq!(stream.synced(), Some(Revision(5)));
         assert!(stream.cancel(WatchId(7)) && !stream.cancel(WatchId(7)));
@@ -190,10 +190,10 @@ fn revisions_come_whole_and_histories_end_where_they_are_compacted() {
         for revision in 2..5 {
             let message = next(&mut stream).await;
             let mut all = told(&message);
-            let mut goes_on = matches!(message.what, WatchNews::Part(_));
+            let mut goes_on = matches!(message.payload, WatchUpdate::Fragment(_));
             while goes_on {
                 let message = next(&mut stream).await;
-                goes_on = matches!(message.what, WatchNews::Part(_));
+                goes_on = matches!(message.payload, WatchUpdate::Fragment(_));
                 all.extend(told(&message));
             }
             let whole: Vec<_> = (0..100).map(|sub| KeyRev::new(revision, sub)).collect();
@@ -206,7 +206,9 @@ fn revisions_come_whole_and_histories_end_where_they_are_compacted() {
         member.compact(Revision(3), false).await.unwrap();
         stream.create(WatchId(2), watch(KeyRange::all(), 2)).expect("no private keys");
         let message = next(&mut stream).await;
-        assert!(matches!(message.what, WatchNews::Compacted(Revision(3))) && message.watch == WatchId(2));
+        assert!(
+            matches!(message.payload, WatchUpdate::Compacted(Revision(3))) && message.watch == WatchId(2)
+        );
         stream.create(WatchId(3), watch(KeyRange::single(b"k00"), 3)).expect("no private keys");
         assert_eq!(until(&mut stream, Revision(4)).await.len(), 2);
     });
@@ -303,7 +305,7 @@ fn live_watchers_do_not_lose_events_to_compactions() {
         // A watch that is created now is too late.
         let mut late = member.watch_stream();
         late.create(WatchId(1), watch(KeyRange::all(), 3)).expect("no private keys");
-        assert!(matches!(next(&mut late).await.what, WatchNews::Compacted(Revision(22))));
+        assert!(matches!(next(&mut late).await.payload, WatchUpdate::Compacted(Revision(22))));
         put(&member, "a", "1").await.unwrap();
         let all = until(&mut stream, Revision(3 + PUTS)).await;
         let revisions: Vec<i64> = all.iter().map(|(rev, ..)| rev.main.0).collect();
@@ -367,13 +369,13 @@ fn progress_is_sent_when_there_are_no_events() {
             .expect("no private keys");
         let started = Instant::now();
         let message = next(&mut stream).await;
-        assert!(matches!(message.what, WatchNews::Progress) && message.revision == Revision(2));
+        assert!(matches!(message.payload, WatchUpdate::Progress) && message.revision == Revision(2));
         assert!(started.elapsed() >= Duration::from_millis(150));
     });
 }
 
 async fn grant(member: &Member, ttl_s: i64) -> LeaseId {
-    let (id, granted) = member.lease_handle().lease_grant(LeaseId::NONE, ttl_s).await.unwrap();
+    let (id, granted) = member.leases().grant(LeaseId::NONE, ttl_s).await.unwrap();
     assert!(id.0 > 0 && granted == ttl_s.max(1));
     id
 }
@@ -398,7 +400,7 @@ fn an_expired_lease_deletes_its_keys() {
         let granted_at = Instant::now();
         put_with(&member, "b", lease).await;
         put_with(&member, "a", lease).await;
-        let time = member.lease_handle().lease_time_to_live(lease, true).await.unwrap().unwrap();
+        let time = member.leases().time_to_live(lease, true).await.unwrap().unwrap();
         assert_eq!((time.ttl_s, time.granted_ttl_s, time.keys), (0, 1, vec!["a".into(), "b".into()]));
         let all = until(&mut stream, Revision(4)).await;
         let took = granted_at.elapsed();
@@ -406,9 +408,9 @@ fn an_expired_lease_deletes_its_keys() {
             all.ends_with(&[(KeyRev::new(4, 0), "a".into(), None), (KeyRev::new(4, 1), "b".into(), None)])
         );
         assert!(took > Duration::from_millis(950), "too early: {took:?}");
-        assert!(member.lease_handle().lease_time_to_live(lease, false).await.unwrap().is_none());
-        assert_eq!(member.lease_handle().lease_keep_alive(lease).await, Ok(None));
-        assert_eq!(member.lease_handle().lease_revoke(lease).await, Err(Error::LeaseNotFound));
+        assert!(member.leases().time_to_live(lease, false).await.unwrap().is_none());
+        assert_eq!(member.leases().keep_alive(lease).await, Ok(None));
+        assert_eq!(member.leases().revoke(lease).await, Err(Error::LeaseNotFound));
     });
 }
 
@@ -419,17 +421,17 @@ fn a_renewed_lease_stays_and_writes_nothing() {
         introduced(&member).await;
         let (short, long) = (grant(&member, 1).await, grant(&member, 1000).await);
         put_with(&member, "a", short).await;
-        let before = member.health().figures().proposals_committed;
+        let before = member.health().metrics().proposals_committed;
         for _ in 0..8 {
             Timer::after(Duration::from_millis(250)).await;
-            assert_eq!(member.lease_handle().lease_keep_alive(short).await, Ok(Some(1)));
-            assert_eq!(member.lease_handle().lease_keep_alive(long).await, Ok(Some(1000)));
+            assert_eq!(member.leases().keep_alive(short).await, Ok(Some(1)));
+            assert_eq!(member.leases().keep_alive(long).await, Ok(Some(1000)));
         }
-        assert_eq!(member.health().figures().proposals_committed, before);
-        assert_eq!(member.lease_handle().leases().await, Ok(vec![short, long]));
+        assert_eq!(member.health().metrics().proposals_committed, before);
+        assert_eq!(member.leases().list().await, Ok(vec![short, long]));
         assert_eq!(get(&member, "a").await.as_deref(), Some("v"));
-        member.lease_handle().lease_revoke(short).await.unwrap();
-        assert_eq!(member.lease_handle().leases().await, Ok(vec![long]));
+        member.leases().revoke(short).await.unwrap();
+        assert_eq!(member.leases().list().await, Ok(vec![long]));
         assert_eq!(get(&member, "a").await, None);
     });
 }
@@ -440,19 +442,19 @@ fn after_a_restart_leases_have_their_recorded_time() {
     let options = |dir: &Path| {
         let mut options = quick(dir);
         options.lease.checkpoint_interval = Duration::from_secs(2);
-        options.lease.checkpoint_together = Duration::ZERO;
+        options.lease.checkpoint_window = Duration::ZERO;
         options
     };
     let (short, long, renewed) = with(options(dir.path()), |member, _| async move {
         let leases = (grant(&member, 2).await, grant(&member, 100).await, grant(&member, 100).await);
         let (short, _, renewed) = leases;
         Timer::after(Duration::from_millis(1500)).await;
-        assert_eq!(member.lease_handle().lease_keep_alive(short).await, Ok(Some(2)));
+        assert_eq!(member.leases().keep_alive(short).await, Ok(Some(2)));
         Timer::after(Duration::from_millis(1200)).await;
-        let before = member.health().figures().proposals_committed;
-        assert_eq!(member.lease_handle().lease_keep_alive(renewed).await, Ok(Some(100)));
+        let before = member.health().metrics().proposals_committed;
+        assert_eq!(member.leases().keep_alive(renewed).await, Ok(Some(100)));
         assert_eq!(
-            member.health().figures().proposals_committed,
+            member.health().metrics().proposals_committed,
             before + 1,
             "it had been recorded: back to the full TTL"
         );
@@ -463,14 +465,14 @@ fn after_a_restart_leases_have_their_recorded_time() {
     with(options(dir.path()), |member, _| async move {
         let mut left = BTreeMap::new();
         for lease in [short, long, renewed] {
-            let time = member.lease_handle().lease_time_to_live(lease, false).await.unwrap().expect("it has not run out");
+            let time = member.leases().time_to_live(lease, false).await.unwrap().expect("it has not run out");
             left.insert(lease, time.ttl_s);
         }
         assert!((1..=2).contains(&left[&short]), "counted anew: {left:?}");
         assert!((96..=98).contains(&left[&long]), "two seconds had gone by when it was recorded: {left:?}");
         assert!((98..=100).contains(&left[&renewed]), "{left:?}");
         soon("the end of the short one", async {
-            while member.lease_handle().lease_time_to_live(short, false).await.unwrap().is_some() {
+            while member.leases().time_to_live(short, false).await.unwrap().is_some() {
                 Timer::after(Duration::from_millis(50)).await;
             }
         })
@@ -482,12 +484,12 @@ fn after_a_restart_leases_have_their_recorded_time() {
 fn a_lease_id_can_be_granted_once() {
     let dir = tempfile::tempdir().unwrap();
     with(options(dir.path()), |member, _| async move {
-        assert_eq!(member.lease_handle().lease_grant(LeaseId(-5), 60).await, Ok((LeaseId(-5), 60)));
-        assert_eq!(member.lease_handle().lease_grant(LeaseId(-5), 60).await, Err(Error::LeaseExists));
-        assert_eq!(member.lease_handle().lease_grant(LeaseId(6), 9_000_000_001).await, Err(Error::LeaseTtlTooLarge));
-        assert_eq!(member.lease_handle().lease_grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
-        assert_eq!(member.lease_handle().lease_grant(LeaseId(7), 9_000_000_000).await, Ok((LeaseId(7), 9_000_000_000)));
-        assert_eq!(member.lease_handle().leases().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
+        assert_eq!(member.leases().grant(LeaseId(-5), 60).await, Ok((LeaseId(-5), 60)));
+        assert_eq!(member.leases().grant(LeaseId(-5), 60).await, Err(Error::LeaseExists));
+        assert_eq!(member.leases().grant(LeaseId(6), 9_000_000_001).await, Err(Error::LeaseTtlTooLarge));
+        assert_eq!(member.leases().grant(LeaseId(6), -1).await, Ok((LeaseId(6), 2)));
+        assert_eq!(member.leases().grant(LeaseId(7), 9_000_000_000).await, Ok((LeaseId(7), 9_000_000_000)));
+        assert_eq!(member.leases().list().await, Ok(vec![LeaseId(6), LeaseId(-5), LeaseId(7)]));
         let revoked = member.propose(Command::LeaseRevoke { id: LeaseId(-5), only_in: None }).await.unwrap();
         assert!(matches!(revoked.outcome, Outcome::LeaseRevoked { revision: Revision(1) }));
     });
@@ -512,7 +514,7 @@ fn a_thousand_leases_expire() {
         }
         assert_eq!(*granted.borrow(), 1000);
         soon("the end of all leases", async {
-            while !member.lease_handle().leases().await.unwrap().is_empty() {
+            while !member.leases().list().await.unwrap().is_empty() {
                 Timer::after(Duration::from_millis(20)).await;
             }
         })

@@ -112,7 +112,7 @@ fn half_done(server: &Server) -> Option<(Index, u32)> {
     let lmdb = Lmdb::open(&db, &LmdbOptions::default()).expect("the database of a server that was killed");
     let store =
         Store::open(Arc::new(lmdb), Options::default()).expect("the store of a server that was killed");
-    store.unfinished().map(|(entry, changes)| (entry.index, changes))
+    store.partly_applied().map(|(entry, changes)| (entry.index, changes))
 }
 
 #[test]

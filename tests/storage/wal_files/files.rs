@@ -10,19 +10,19 @@ use std::{
 use solder_base::types::{
     Command, EntryId, Index, Membership, MembershipChange, NodeId, Payload, ProposalId, PutRequest,
 };
-use solder_core::wal::{Directory, Disk, Known, Options, Record, Slot, Wal};
+use solder_core::wal::{Disk, Options, Record, Slot, StoreCheckpoint, Wal, WalDirectory};
 
 use super::fixture::{Model, entry, hard_state, members, open, options};
 use crate::support::{runner, skip};
 
 fn found(path: &Path, options: &Options) -> Model {
-    open(Directory::open(path).expect("a directory"), options, 0, 1).expect("a good log").1.into()
+    open(WalDirectory::open(path).expect("a directory"), options, 0, 1).expect("a good log").1.into()
 }
 
 /// Writes a log with entries in several segments.
 fn written(path: &Path, options: &Options, members: &Membership) -> Model {
-    let known = Known { applied: Index(0), catching_up: false, members };
-    let disk = Directory::open(path).expect("a directory");
+    let known = StoreCheckpoint { applied: Index(0), catching_up: false, members };
+    let disk = WalDirectory::open(path).expect("a directory");
     let rng = fastrand::Rng::with_seed(1);
     let (mut wal, _) = Wal::open(disk, options.clone(), known, rng).expect("an empty directory");
     let mut model = Model::default();
@@ -31,7 +31,7 @@ fn written(path: &Path, options: &Options, members: &Membership) -> Model {
         let group: Vec<Record> = group.into_iter().chain(mark).collect();
         wal.write(&group, members).unwrap_or_else(|error| panic!("turn {turn}: {error}"));
         wal.sync().expect("a good disk");
-        wal.secure_room().expect("space");
+        wal.ensure_spare().expect("space");
         model = model.with(&group);
     }
     model
@@ -97,7 +97,7 @@ fn an_unfinished_segment_is_removed() {
     fs::write(&half, [0; 5000]).expect("a file");
     fs::write(directory.path().join("notes.txt"), "not ours").expect("a file");
     // Reading beside the owner changes nothing.
-    let seen = Directory::open_read_only(directory.path()).expect("readable").list().expect("readable");
+    let seen = WalDirectory::open_read_only(directory.path()).expect("readable").list().expect("readable");
     assert!(half.exists() && !seen.iter().any(|(slot, _)| *slot == Slot(7)), "{seen:?}");
     assert_eq!(found(directory.path(), &options(5)), model);
     assert!(!half.exists());
@@ -108,12 +108,12 @@ fn an_unfinished_segment_is_removed() {
 #[test]
 fn a_slot_is_made_in_pieces_beside_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut disk = Directory::open(directory.path()).expect("a new log");
+    let mut disk = WalDirectory::open(directory.path()).expect("a new log");
     let names =
         || fs::read_dir(directory.path()).expect("readable").map(|file| file.expect("a file").file_name());
-    let slot = disk.start(Slot(3), 1 << 20).expect("it can be made by others");
+    let slot = disk.allocate_later(Slot(3), 1 << 20).expect("it can be made by others");
     let mut pieces = 0;
-    let made = slot.make(&mut || {
+    let made = slot.create(&mut || {
         pieces += 1;
         assert!(names().eq(["03.new"]));
         pieces < 4
@@ -122,7 +122,7 @@ fn a_slot_is_made_in_pieces_beside_the_log() {
         (made.map_err(|error| error.kind()), pieces, names().count()),
         (Err(ErrorKind::Interrupted), 4, 0)
     );
-    slot.make(&mut || true).expect("room");
+    slot.create(&mut || true).expect("room");
     assert_eq!(disk.list().expect("readable"), [(Slot(3), 1 << 20)]);
     let mut bytes = vec![1; 1 << 20];
     disk.read(Slot(3), 0, &mut bytes).expect("readable");
@@ -133,7 +133,7 @@ fn a_slot_is_made_in_pieces_beside_the_log() {
 fn an_allocated_slot_has_all_its_blocks() {
     use std::os::unix::fs::MetadataExt as _;
     let directory = tempfile::tempdir().expect("a directory");
-    let mut disk = Directory::open(directory.path()).expect("a directory");
+    let mut disk = WalDirectory::open(directory.path()).expect("a directory");
     disk.allocate(Slot(0), 1 << 20).expect("space");
     let metadata = fs::metadata(disk.path(Slot(0))).expect("a file");
     assert_eq!(metadata.len(), 1 << 20);
@@ -163,8 +163,8 @@ fn a_real_disk_that_is_full() {
     let path = directory.path().join("wal");
     let options = options(10);
     let (mut wal, _) =
-        open(Directory::open(&path).expect("a directory"), &options, 0, 1).expect("room for one");
-    let full = wal.secure_room().expect_err("half of a segment is left").to_string();
+        open(WalDirectory::open(&path).expect("a directory"), &options, 0, 1).expect("room for one");
+    let full = wal.ensure_spare().expect_err("half of a segment is left").to_string();
     assert!(full.contains(&format!("{} needs 40960 bytes", path.display())), "{full}");
     let names: Vec<_> =
         fs::read_dir(&path).expect("readable").map(|file| file.expect("a file").file_name()).collect();
@@ -203,7 +203,7 @@ fn damage_in_real_files() {
     for (file, copy) in files.iter().zip(&copies) {
         for at in (0..copy.len()).step_by(1009) {
             damage(file, at, 1);
-            match open(Directory::open(directory.path()).expect("a directory"), &options(5), 0, 1) {
+            match open(WalDirectory::open(directory.path()).expect("a directory"), &options(5), 0, 1) {
                 Err(error) => {
                     assert!(error.to_string().contains(&file.display().to_string()), "{error}");
                     refused += 1;
@@ -329,7 +329,7 @@ fn salvage_of_a_truncated_file() {
 #[test]
 fn salvage_is_refused_for_one_of_several_voters() {
     let directory = tempfile::tempdir().expect("a directory");
-    let members = Membership::of_voters([NodeId(1), NodeId(2), NodeId(3)]);
+    let members = Membership::from_voters([NodeId(1), NodeId(2), NodeId(3)]);
     written(directory.path(), &options(5), &members);
     damage(&directory.path().join("00.seg"), 8192 + 45, 1);
     let refused = solder(&["salvage", "--give-up"], directory.path());
@@ -337,10 +337,10 @@ fn salvage_is_refused_for_one_of_several_voters() {
     assert!(stderr(&refused).contains("one of 3 voters"), "{}", stderr(&refused));
     // It is also refused if only the part after the damage has the entry that added a second voter.
     let directory = tempfile::tempdir().expect("a directory");
-    let alone = Membership::of_voters([NodeId(1)]);
+    let alone = Membership::from_voters([NodeId(1)]);
     written(directory.path(), &options(8), &alone);
-    let (mut wal, _) =
-        open(Directory::open(directory.path()).expect("a directory"), &options(8), 0, 1).expect("a good log");
+    let (mut wal, _) = open(WalDirectory::open(directory.path()).expect("a directory"), &options(8), 0, 1)
+        .expect("a good log");
     let id = ProposalId { origin: NodeId(1), number: 8 };
     let change = MembershipChange::AddVoter(NodeId(2));
     let payload = Payload::Membership { id, change, info: "".into() };
@@ -434,14 +434,15 @@ fn reading_beside_the_owner() {
     const ENTRIES: u64 = 80;
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().to_path_buf();
-    let (mut wal, _) = open(Directory::open(&path).expect("a directory"), &options(6), 0, 1).expect("empty");
+    let (mut wal, _) =
+        open(WalDirectory::open(&path).expect("a directory"), &options(6), 0, 1).expect("empty");
     let writer = thread::spawn(move || {
         for index in 1..=ENTRIES {
             wal.write(&[entry(1, index, (index * 997 % 7000) as usize)], &members()).expect("room");
             wal.sync().expect("a good disk");
-            wal.note(EntryId::new(1, index)).expect("a good disk");
+            wal.write_unsynced_mark(EntryId::new(1, index)).expect("a good disk");
             wal.release(Index(index.saturating_sub(8)));
-            wal.secure_room().expect("space");
+            wal.ensure_spare().expect("space");
         }
     });
     while !writer.is_finished() {
@@ -487,8 +488,8 @@ fn copy_of(sample: &str) -> tempfile::TempDir {
 fn an_older_log_continues_in_a_new_segment() {
     let directory = copy_of("wal");
     let before = contents(directory.path());
-    let (mut wal, _) =
-        open(Directory::open(directory.path()).expect("a directory"), &options(5), 0, 1).expect("a good log");
+    let (mut wal, _) = open(WalDirectory::open(directory.path()).expect("a directory"), &options(5), 0, 1)
+        .expect("a good log");
     wal.write(&[put(2, 8, "more"), Record::Committed(EntryId::new(2, 7))], &members()).expect("room");
     wal.sync().expect("a good disk");
     drop(wal);
@@ -497,7 +498,7 @@ fn an_older_log_continues_in_a_new_segment() {
     let old: Vec<_> = after.iter().filter(|(_, content)| format(content) == 1).collect();
     assert!(old.len() == 4 && old.iter().all(|file| before.contains(file)), "what was written is as it was");
     assert_eq!(after.iter().filter(|(_, content)| format(content) == 2).count(), 1);
-    let disk = Directory::open(directory.path()).expect("a directory");
+    let disk = WalDirectory::open(directory.path()).expect("a directory");
     let (_, recovered) = open(disk, &options(5), 0, 1).expect("a good log");
     assert_eq!((recovered.last(), recovered.committed), (EntryId::new(2, 8), Some(EntryId::new(2, 7))));
 }
@@ -521,18 +522,18 @@ fn other_users_cannot_read_the_log() {
     let scratch = tempfile::TempDir::new().expect("a temporary directory");
     let path = scratch.path().join("wal");
     let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
-    let mut disk = Directory::open(&path).expect("a directory");
+    let mut disk = WalDirectory::open(&path).expect("a directory");
     disk.allocate(Slot(0), 4096).expect("room");
     let segment = disk.path(Slot(0));
     assert_eq!((mode(&path), mode(&segment)), (0o700, 0o600));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("it is ours");
     fs::set_permissions(&segment, fs::Permissions::from_mode(0o644)).expect("it is ours");
-    Directory::open_read_only(&path).expect("a directory").list().expect("readable");
+    WalDirectory::open_read_only(&path).expect("a directory").list().expect("readable");
     assert_eq!(
         (mode(&path), mode(&segment)),
         (0o755, 0o644),
         "opening for reading must not change the modes"
     );
-    Directory::open(&path).expect("a directory").list().expect("readable");
+    WalDirectory::open(&path).expect("a directory").list().expect("readable");
     assert_eq!((mode(&path), mode(&segment)), (0o700, 0o600));
 }

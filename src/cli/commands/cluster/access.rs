@@ -8,14 +8,11 @@ use solder_base::input;
 use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessStatus, WireEnds};
 
 use super::invite::about;
-use crate::{
-    Answer, Failure, Session,
-    output::{print::Row, qr},
-    values,
-};
+use crate::output::{print::Row, qr};
+use crate::{CliError, Response, Session, values};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum AccessCommand {
     /// Print a code that opens the page on a phone, and a URL for 'solder login' on a laptop. All boards serve both by https.
     New {
         /// What the machine is called in 'solder access list', for example laptop.
@@ -41,44 +38,44 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: AccessCommand, session: &Session) -> Result<(), CliError> {
     match command {
-        Command::New { name, read_only, prefix, ttl } => {
+        AccessCommand::New { name, read_only, prefix, ttl } => {
             // An empty prefix is probably an unset variable in a script.
             if prefix.as_ref().is_some_and(String::is_empty) {
-                return Err(Failure::bad_arguments(
+                return Err(CliError::usage(
                     "--prefix is empty, so the access would have no limits: leave --prefix out if it is for all keys",
                 ));
             }
-            let (ttl, prefix) = (input::whole_seconds(ttl), prefix.unwrap_or_default());
+            let (ttl, prefix) = (input::ceil_seconds(ttl), prefix.unwrap_or_default());
             let request = AccessNewRequest { name, read_only, prefix: prefix.into_bytes().into(), ttl };
             let response = session.client.access_new(&request).await?;
-            session.print(&Answer::AccessMade(&response))?;
-            advise(&request.name, &response.page);
+            session.print(&Response::AccessCreated(&response))?;
+            print_instructions(&request.name, &response.page);
         }
-        Command::List => session.print(&Answer::Accesses(&session.client.accesses().await?))?,
-        Command::Revoke { name, wires } => {
+        AccessCommand::List => session.print(&Response::Accesses(&session.client.accesses().await?))?,
+        AccessCommand::Revoke { name, wires } => {
             let request = AccessEndRequest { name: name.clone(), wires };
             let revoked = session.client.access_end(&request).await?;
             outln!("access {name} revoked");
             for WireEnds { input, output } in revoked.wires.iter().filter(|_| wires) {
                 outln!("{input} no longer switches {output}");
             }
-            advise_after(&revoked, wires);
+            warn_after_revoke(&revoked, wires);
         }
     }
     Ok(())
 }
 
 /// Explains how to use a new token. Prints to standard error, so that standard output has only the URL for
-/// `solder login`. `page` is the sign-in URL for the web UI, and is empty if the board runs an older version.
-fn advise(name: &str, page: &str) {
-    if !page.is_empty() {
-        let code = if std::io::stderr().is_terminal() { qr::code(page) } else { None };
+/// `solder login`. `web_ui_url` is the sign-in URL for the web UI, and is empty if the board runs an older version.
+fn print_instructions(name: &str, web_ui_url: &str) {
+    if !web_ui_url.is_empty() {
+        let code = if std::io::stderr().is_terminal() { qr::render(web_ui_url) } else { None };
         let scan = if code.is_some() { "scan this code, or " } else { "" };
         eprint!("{}", code.map_or_else(String::new, |code| format!("\n{code}\n")));
         errln!(
-            "on a phone: {scan}open {page}\n  It works once, for 10 minutes. The browser warns of an unknown certificate \
+            "on a phone: {scan}open {web_ui_url}\n  It works once, for 10 minutes. The browser warns of an unknown certificate \
              the first time: go on to the page"
         );
     }
@@ -89,7 +86,7 @@ fn advise(name: &str, page: &str) {
 }
 
 /// Warns about what outlives a revoked token: wires that keep working, and boards that still accept the token.
-fn advise_after(revoked: &AccessEndResponse, are_wires_removed: bool) {
+fn warn_after_revoke(revoked: &AccessEndResponse, are_wires_removed: bool) {
     if !are_wires_removed && !revoked.wires.is_empty() {
         let wires = revoked.wires.iter();
         let wires: Vec<String> = wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();

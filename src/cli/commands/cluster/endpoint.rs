@@ -1,35 +1,30 @@
 //! `endpoint health|status|hashkv` and `defrag`: commands that send a separate request to each endpoint.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Instant,
-};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use clap::{Args, Subcommand};
-use solder_base::{signal::join_all, types::explained};
-use solder_client::{
-    client::{Client, ClientError},
-    rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader, conditions::FORMING},
-};
+use solder_base::{signal::join_all, types::append_reason};
+use solder_client::client::{Client, ClientError};
+use solder_client::rpc::{AlarmRequest, HashKVRequest, RangeRequest, ResponseHeader, conditions::FORMING};
 use solder_node::member;
 
-use super::targets::{self, NoAnswer, Target};
-use crate::{
-    Answer, Failure, Format, Session, Status, go, output::print::Health, say, store,
-    support::failure::is_unanswered,
-};
+use super::targets::{self, Target, TargetError};
+use crate::output::print::EndpointHealth;
+use crate::support::error::needs_diagnosis;
+use crate::{CliError, Format, Response, Session, Status, go, print_line, store};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct EndpointArgs {
     /// All endpoints of the cluster, not only those of --endpoints.
     #[arg(long, global = true)]
     cluster: bool,
     #[command(subcommand)]
-    command: Command,
+    command: EndpointCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum EndpointCommand {
     /// Check whether the endpoints answer and accept writes.
     Health,
     /// Print the status of the endpoints.
@@ -43,7 +38,7 @@ enum Command {
 }
 
 #[derive(Args)]
-pub(crate) struct Defrag {
+pub(crate) struct DefragArgs {
     /// All endpoints of the cluster, not only those of --endpoints.
     #[arg(long)]
     cluster: bool,
@@ -52,154 +47,160 @@ pub(crate) struct Defrag {
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let targets = targets::find(arguments.cluster, session).await?;
-    match arguments.command {
-        Command::Health => health(&targets, session).await,
-        Command::Status => status(&targets, session).await,
-        Command::Hashkv { rev } => hash(&targets, rev, session).await,
+pub(crate) async fn run(args: EndpointArgs, session: &Session) -> Result<(), CliError> {
+    let targets = targets::find(args.cluster, session).await?;
+    match args.command {
+        EndpointCommand::Health => health(&targets, session).await,
+        EndpointCommand::Status => status(&targets, session).await,
+        EndpointCommand::Hashkv { rev } => hash(&targets, rev, session).await,
     }
 }
 
-pub(crate) async fn defrag(arguments: Defrag, session: &Session) -> Result<(), Failure> {
-    if let Some(dir) = &arguments.data_dir {
+pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> Result<(), CliError> {
+    if let Some(dir) = &args.data_dir {
         return defrag_offline(dir);
     }
     let mut failed = false;
-    for target in targets::find(arguments.cluster, session).await? {
+    for target in targets::find(args.cluster, session).await? {
         let (client, endpoint) = (session.client.of(&target.endpoint), &target.endpoint);
         let defragment = async {
             // A response to `defrag` does not contain the member's id.
-            if arguments.cluster {
-                target.answer(&client, client.status().await, |status| &status.header).await?;
+            if args.cluster {
+                target.verify(&client, client.status().await, |status| &status.header).await?;
             }
-            client.defragment().await.map_err(NoAnswer::Failed)
+            client.defragment().await.map_err(TargetError::Failed)
         };
         let done = defragment.await;
         failed |= done.is_err();
         match done {
             Ok(_) => outln!("Finished defragmenting etcd member[{endpoint}]"),
-            Err(why) => target.tell(format_args!("defragment etcd member[{endpoint}]"), &why),
+            Err(reason) => target.print_error(format_args!("defragment etcd member[{endpoint}]"), &reason),
         }
     }
-    if failed { Err(Failure::silent(Status::Error)) } else { Ok(()) }
+    if failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
 }
 
-fn defrag_offline(dir: &Path) -> Result<(), Failure> {
-    let shown = dir.display();
+fn defrag_offline(dir: &Path) -> Result<(), CliError> {
+    let path = dir.display();
     let done = member::defragment(dir)
-        .map_err(|error| format!("failed to defragment etcd data[{shown}] ({error})"))?;
+        .map_err(|error| format!("failed to defragment etcd data[{path}] ({error})"))?;
     let (before, after) = (go::size(done.before.file_bytes), go::size(done.after.file_bytes));
-    say(format!("Finished defragmenting etcd data[{shown}]: {before} before, {after} now"))
+    print_line(format!("Finished defragmenting etcd data[{path}]: {before} before, {after} now"))
 }
 
-async fn health(targets: &[Target], session: &Session) -> Result<(), Failure> {
+async fn health(targets: &[Target], session: &Session) -> Result<(), CliError> {
     // Check all endpoints concurrently, because an unresponsive endpoint takes long to time out.
-    let all = join_all(targets.iter().map(|target| check(session.client.of(&target.endpoint), target))).await;
-    session.print(&Answer::Health(&all))?;
-    for Health { endpoint, trouble, .. } in all.iter().filter(|_| session.style.format == Format::Simple) {
-        match trouble {
-            Some(NoAnswer::Failed(error)) => {
+    let results =
+        join_all(targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target)))
+            .await;
+    session.print(&Response::EndpointHealth(&results))?;
+    for EndpointHealth { endpoint, failure, .. } in
+        results.iter().filter(|_| session.style.format == Format::Simple)
+    {
+        match failure {
+            Some(TargetError::Failed(error)) => {
                 errln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
             }
-            Some(NoAnswer::NotAsked(why) | NoAnswer::Down(why)) => errln!("{why}"),
+            Some(TargetError::Misrouted(reason) | TargetError::Down(reason)) => errln!("{reason}"),
             None => {}
         }
     }
-    let not_asked = all.iter().filter(|health| matches!(health.trouble, Some(NoAnswer::NotAsked(_)))).count();
-    match all.iter().filter(|health| health.trouble.is_some()).count() {
+    let misrouted =
+        results.iter().filter(|health| matches!(health.failure, Some(TargetError::Misrouted(_)))).count();
+    match results.iter().filter(|health| health.failure.is_some()).count() {
         0 => Ok(()),
-        bad if bad == not_asked => {
-            Err(format!("{bad} of {} endpoints could not be asked from here", all.len()).into())
+        unhealthy if unhealthy == misrouted => {
+            Err(format!("{unhealthy} of {} endpoints could not be asked from here", results.len()).into())
         }
-        _ => Err(Failure::error("unhealthy cluster")),
+        _ => Err(CliError::other("unhealthy cluster")),
     }
 }
 
-async fn check(client: Client, target: &Target) -> Health {
+async fn check_health(client: Client, target: &Target) -> EndpointHealth {
     let started = Instant::now();
     // A member without a leader is unhealthy now, even if it gets one soon.
     let read =
         client.impatient().range(&RangeRequest { key: b"health".into(), ..RangeRequest::default() }).await;
     let took = started.elapsed();
-    let trouble = match target.answer(&client, read, |read| &read.header).await {
-        Ok(_) => match alarms(&client).await {
-            None => founding(&client).await.map(NoAnswer::Failed),
-            error => error.map(NoAnswer::Failed),
+    let failure = match target.verify(&client, read, |read| &read.header).await {
+        Ok(_) => match alarm_error(&client).await {
+            None => forming_error(&client).await.map(TargetError::Failed),
+            error => error.map(TargetError::Failed),
         },
         // This response required consensus, so it counts as healthy.
-        Err(NoAnswer::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => None,
-        Err(NoAnswer::Failed(error)) => {
-            let why = if is_unanswered(&error) { client.why().await } else { None };
-            let told = why.map(|why| explained(&error.to_string(), &why));
-            Some(NoAnswer::Failed(told.unwrap_or_else(|| target.explain(&error))))
+        Err(TargetError::Failed(error)) if store::has_code(&error, store::PERMISSION_DENIED) => None,
+        Err(TargetError::Failed(error)) => {
+            let reason = if needs_diagnosis(&error) { client.why().await } else { None };
+            let diagnosed = reason.map(|reason| append_reason(&error.to_string(), &reason));
+            Some(TargetError::Failed(diagnosed.unwrap_or_else(|| target.explain(&error))))
         }
-        Err(NoAnswer::NotAsked(why)) => Some(NoAnswer::NotAsked(why)),
-        Err(NoAnswer::Down(why)) => Some(NoAnswer::Down(why)),
+        Err(TargetError::Misrouted(reason)) => Some(TargetError::Misrouted(reason)),
+        Err(TargetError::Down(reason)) => Some(TargetError::Down(reason)),
     };
-    Health { endpoint: target.endpoint.to_string(), took, trouble }
+    EndpointHealth { endpoint: target.endpoint.to_string(), took, failure }
 }
 
 /// Returns the reason if the cluster accepts reads but no writes because it still waits for its founding boards.
-async fn founding(client: &Client) -> Option<String> {
+async fn forming_error(client: &Client) -> Option<String> {
     let conditions = client.conditions().await.ok()?;
     conditions.iter().find(|condition| condition.is(FORMING)).map(ToString::to_string)
 }
 
 /// Returns an error message if an alarm is active, or if the alarms cannot be listed.
-async fn alarms(client: &Client) -> Option<String> {
-    let Ok(alarms) = client.alarm(&AlarmRequest::default()).await.map(|response| response.alarms) else {
+async fn alarm_error(client: &Client) -> Option<String> {
+    let Ok(active) = client.alarm(&AlarmRequest::default()).await.map(|response| response.alarms) else {
         return Some("Unable to fetch the alarm list".to_owned());
     };
-    let names = alarms.iter().map(|alarm| format!("{} ", alarm.alarm.name().unwrap_or("unknown")));
-    (!alarms.is_empty()).then(|| format!("Active Alarm(s): {}", names.collect::<String>()))
+    let names = active.iter().map(|alarm| format!("{} ", alarm.alarm.name().unwrap_or("unknown")));
+    (!active.is_empty()).then(|| format!("Active Alarm(s): {}", names.collect::<String>()))
 }
 
 /// Queries the targets in turn and prints each failure. Returns the responses, and the last error from a request that
 /// was actually sent.
-async fn one_by_one<T>(
+async fn query_each<T>(
     targets: &[Target],
     session: &Session,
     what: &str,
-    ask: impl AsyncFn(&Client) -> Result<T, ClientError>,
+    query: impl AsyncFn(&Client) -> Result<T, ClientError>,
     header: impl Fn(&T) -> &Option<ResponseHeader>,
 ) -> (Vec<(String, T)>, Option<ClientError>) {
-    let (mut all, mut failed) = (Vec::new(), None);
+    let (mut results, mut failed) = (Vec::new(), None);
     for target in targets {
         let endpoint = &target.endpoint;
         let client = session.client.of(endpoint);
-        match target.answer(&client, ask(&client).await, &header).await {
-            Ok(answer) => all.push((endpoint.to_string(), answer)),
-            Err(why) => {
-                target.tell(format_args!("get the {what} of endpoint {endpoint}"), &why);
-                if let NoAnswer::Failed(error) = why {
+        match target.verify(&client, query(&client).await, &header).await {
+            Ok(response) => results.push((endpoint.to_string(), response)),
+            Err(reason) => {
+                target.print_error(format_args!("get the {what} of endpoint {endpoint}"), &reason);
+                if let TargetError::Failed(error) = reason {
                     failed = Some(error);
                 }
             }
         }
     }
-    (all, failed)
+    (results, failed)
 }
 
-async fn status(targets: &[Target], session: &Session) -> Result<(), Failure> {
-    let ask = async |client: &Client| client.status().await;
-    let (all, _) = one_by_one(targets, session, "status", ask, |status| &status.header).await;
-    session.print(&Answer::Status(&all))?;
-    let is_for_people = !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
-    for (endpoint, status) in &all {
-        let wear = status.wear.iter().filter(|_| is_for_people).map(|wear| &wear.text);
+async fn status(targets: &[Target], session: &Session) -> Result<(), CliError> {
+    let query = async |client: &Client| client.status().await;
+    let (results, _) = query_each(targets, session, "status", query, |status| &status.header).await;
+    session.print(&Response::Status(&results))?;
+    let is_human_readable =
+        !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
+    for (endpoint, status) in &results {
+        let wear = status.wear.iter().filter(|_| is_human_readable).map(|wear| &wear.text);
         status.notes.iter().chain(wear).for_each(|note| errln!("{endpoint}: {note}"));
     }
-    if all.len() == targets.len() { Ok(()) } else { Err(Failure::silent(Status::Error)) }
+    if results.len() == targets.len() { Ok(()) } else { Err(CliError::silent(Status::Error)) }
 }
 
-async fn hash(targets: &[Target], revision: i64, session: &Session) -> Result<(), Failure> {
-    let ask = async |client: &Client| client.hash_kv(&HashKVRequest { revision }).await;
-    let (all, failed) = one_by_one(targets, session, "hash", ask, |hash| &hash.header).await;
-    session.print(&Answer::Hashes(&all))?;
+async fn hash(targets: &[Target], revision: i64, session: &Session) -> Result<(), CliError> {
+    let query = async |client: &Client| client.hash_kv(&HashKVRequest { revision }).await;
+    let (results, failed) = query_each(targets, session, "hash", query, |hash| &hash.header).await;
+    session.print(&Response::Hashes(&results))?;
     match failed {
         Some(error) => Err(error.into()),
-        None if all.len() < targets.len() => Err(Failure::silent(Status::Error)),
+        None if results.len() < targets.len() => Err(CliError::silent(Status::Error)),
         None => Ok(()),
     }
 }

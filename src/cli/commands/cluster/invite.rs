@@ -6,10 +6,10 @@ use clap::{Args, ValueEnum};
 use solder_base::input;
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
-use crate::{Answer, Failure, Session, output::print::Row, say, values};
+use crate::{CliError, Response, Session, output::print::Row, print_line, values};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct InviteArgs {
     /// How long the URL admits boards; 0: for ever, for an image that is written to every card.
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = values::duration)]
     ttl: Duration,
@@ -33,28 +33,28 @@ enum Role {
     Replica,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    if arguments.list {
+pub(crate) async fn run(args: InviteArgs, session: &Session) -> Result<(), CliError> {
+    if args.list {
         let response = session.client.invites().await?;
-        return session.print(&Answer::Invites(&response));
+        return session.print(&Response::Invites(&response));
     }
-    if let Some(id) = arguments.revoke.as_deref().map(id_in) {
+    if let Some(id) = args.revoke.as_deref().map(parse_id) {
         session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
-        return say(format!("invitation {id} revoked"));
+        return print_line(format!("invitation {id} revoked"));
     }
     let request = InviteRequest {
-        ttl: input::whole_seconds(arguments.ttl),
-        uses: arguments.uses,
-        replica: arguments.role == Role::Replica,
+        ttl: input::ceil_seconds(args.ttl),
+        uses: args.uses,
+        replica: args.role == Role::Replica,
     };
     let response = session.client.invite(&request).await?;
-    session.print(&Answer::Invited(&response))?;
-    advise(&request, &response);
+    session.print(&Response::Invited(&response))?;
+    print_instructions(&request, &response);
     Ok(())
 }
 
 /// Explains how to use a new invitation. Prints to standard error, so that standard output has only the URL.
-fn advise(request: &InviteRequest, response: &InviteResponse) {
+fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
     let boards = match request.uses {
         0 => "any number of boards".to_owned(),
         1 => "one board".into(),
@@ -90,8 +90,8 @@ fn advise(request: &InviteRequest, response: &InviteResponse) {
 }
 
 /// Extracts the invitation ID from `text`, which is either the ID or a whole invite URL.
-fn id_in(text: &str) -> String {
-    let url = input::plain_url(text);
+fn parse_id(text: &str) -> String {
+    let url = input::clean_url(text);
     let path = url.split('#').next().unwrap_or_default().trim_end_matches('/');
     path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase()
 }
@@ -119,7 +119,7 @@ pub(crate) fn about(seconds: i64) -> String {
 pub(crate) fn row(invite: &InviteStatus) -> Row {
     let uses = match invite.uses {
         0 => invite.used.to_string(),
-        most => format!("{} of {most}", invite.used),
+        max => format!("{} of {max}", invite.used),
     };
     vec![
         ("ID", invite.id.clone()),
@@ -137,13 +137,13 @@ mod tests {
     fn what_people_write() {
         for text in ["89ab", "https://10.0.0.1:2380/join/89ab#00.11", "http://10.0.0.1:2379/89ab/", " 89ab "]
         {
-            assert_eq!(id_in(text), "89ab", "{text}");
+            assert_eq!(parse_id(text), "89ab", "{text}");
         }
     }
 
     #[test]
     fn what_people_read() {
-        let said = [7, 119, 150, 86_399, 604_790].map(about);
-        assert_eq!(said, ["7 s", "119 s", "3 min", "24 h", "7 days"]);
+        let message = [7, 119, 150, 86_399, 604_790].map(about);
+        assert_eq!(message, ["7 s", "119 s", "3 min", "24 h", "7 days"]);
     }
 }

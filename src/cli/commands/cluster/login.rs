@@ -6,30 +6,20 @@
 //!     ca.crt                   the CA's certificate, for curl and other programs
 //! ```
 
-use std::{
-    fs::{self, DirBuilder},
-    io,
-    net::IpAddr,
-    os::unix::fs::{DirBuilderExt as _, PermissionsExt as _},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::{io, net::IpAddr, path::PathBuf, sync::Arc};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use solder_base::{
-    input::{self, Url},
-    system::write_whole,
-    tls::{Trust, pem, sha256},
-    types::from_hex,
-};
-use solder_client::{
-    client::{Client, Endpoint, Security},
-    rpc::{KnownMember, KnownMembersResponse},
-};
+use solder_base::input::{self, Url};
+use solder_base::tls::{Trust, pem, sha256};
+use solder_base::{system::write_atomic, types::from_hex};
+use solder_client::client::{Client, Endpoint, Security};
+use solder_client::rpc::{KnownMember, KnownMembersResponse};
 use solder_node::member::{AccessUrl, distinct};
 
-use crate::{Failure, Globals, say, support::prompt};
+use crate::{CliError, GlobalArgs, print_line, support::prompt};
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
@@ -37,10 +27,11 @@ const BOARDS_MAX: usize = 8;
 /// Up to this many of the saved addresses are host names, which stay valid when all IP addresses change.
 const NAMES_MAX: usize = 3;
 
-const ABOUT: &str = "# Made by `solder login`. Keep it secret: anyone who has it can use the cluster.\n";
+const FILE_HEADER: &str =
+    "# Made by `solder login`. Keep it secret: anyone who has it can use the cluster.\n";
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct LoginArgs {
     /// Not needed: the URL is asked for, or read from standard input, so that its secret is in no history of commands.
     #[arg(hide = true)]
     url: Option<String>,
@@ -65,13 +56,13 @@ pub(crate) struct Login {
 
 impl Login {
     /// Loads the saved login, or returns `None` if there is none. Fails if the file is unusable.
-    pub(crate) fn find() -> Result<Option<Login>, Failure> {
-        let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return Ok(None) };
+    pub(crate) fn load() -> Result<Option<Login>, CliError> {
+        let Some(path) = config_dir().map(|dir| dir.join("login.toml")) else { return Ok(None) };
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             // The file belongs to another user, for example after `su`. Ignore it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(None),
-            text => text.map_err(|error| Failure::of_file(&path, &error))?,
+            text => text.map_err(|error| CliError::file(&path, &error))?,
         };
         let read = toml::from_str(&text).map_err(|error| error.message().to_owned());
         let unusable =
@@ -79,8 +70,8 @@ impl Login {
         read.and_then(|login: Login| login.url().map(|_| login)).map(Some).map_err(unusable)
     }
 
-    fn of(url: &AccessUrl, given: &str) -> Login {
-        let access = given.split_once("/access/").map_or("", |(_, access)| access);
+    fn new(url: &AccessUrl, text: &str) -> Login {
+        let access = text.split_once("/access/").map_or("", |(_, access)| access);
         Login { boards: url.hosts.clone(), access: access.to_owned(), keys: Vec::new() }
     }
 
@@ -91,28 +82,32 @@ impl Login {
     /// Updates the saved list of boards, and stops trusting removed boards. Errors are ignored, because the old list is
     /// still usable.
     pub(crate) async fn refresh(self, client: &Client) {
-        let Some(path) = folder().map(|folder| folder.join("login.toml")) else { return };
+        let Some(path) = config_dir().map(|dir| dir.join("login.toml")) else { return };
         let Ok(list) = client.known_members().await else { return };
-        let login = self.clone().learn(&list);
+        let login = self.clone().with_members(&list);
         if login != self {
-            let _ = write_whole(&path, &login.text());
+            let _ = write_atomic(&path, &login.to_toml());
         }
     }
 
-    fn learn(self, list: &KnownMembersResponse) -> Login {
-        let serves =
+    fn with_members(self, list: &KnownMembersResponse) -> Login {
+        let has_https =
             |member: &&KnownMember| member.client_urls.iter().any(|url| Url::https_host(url).is_some());
-        let told = list.members.iter().filter(|member| !member.https_key.is_empty());
-        let mut told: Vec<String> = told.map(|member| member.https_key.clone()).collect();
-        told.sort_unstable();
-        let is_whole = list.members.iter().filter(serves).all(|member| !member.https_key.is_empty());
+        let published = list.members.iter().filter(|member| !member.https_key.is_empty());
+        let mut published: Vec<String> = published.map(|member| member.https_key.clone()).collect();
+        published.sort_unstable();
+        let all_published = list.members.iter().filter(has_https).all(|member| !member.https_key.is_empty());
         // If all boards have published keys before, a board without one is new and will publish its key soon.
-        let learns = !told.is_empty() && (is_whole || !self.keys.is_empty());
-        Login { boards: boards(list, &self.boards), keys: if learns { told } else { self.keys }, ..self }
+        let use_published = !published.is_empty() && (all_published || !self.keys.is_empty());
+        Login {
+            boards: boards(list, &self.boards),
+            keys: if use_published { published } else { self.keys },
+            ..self
+        }
     }
 
-    fn text(&self) -> String {
-        format!("{ABOUT}{}", toml::to_string(self).expect("it is text"))
+    fn to_toml(&self) -> String {
+        format!("{FILE_HEADER}{}", toml::to_string(self).expect("it is text"))
     }
 
     /// The TLS trust settings and credentials for this cluster's HTTPS endpoints.
@@ -127,30 +122,30 @@ impl Login {
 
     /// The saved boards as endpoints, with TLS settings and credentials.
     pub(crate) fn endpoints(&self) -> Result<Vec<Endpoint>, String> {
-        secured(&self.url()?, self.security()?)
+        secure_endpoints(&self.url()?, self.security()?)
     }
 
-    fn write(&self, ca: &[u8]) -> Result<PathBuf, Failure> {
-        let folder = folder().ok_or("this user has no home directory for the access")?;
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
-        made.map_err(|error| Failure::of_file(&folder, &error))?;
-        let text = self.text();
-        let ca_path = folder.join("ca.crt");
-        write_whole(&ca_path, &pem("CERTIFICATE", ca))
+    fn save(&self, ca: &[u8]) -> Result<PathBuf, CliError> {
+        let dir = config_dir().ok_or("this user has no home directory for the access")?;
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        created.map_err(|error| CliError::file(&dir, &error))?;
+        let text = self.to_toml();
+        let ca_path = dir.join("ca.crt");
+        write_atomic(&ca_path, &pem("CERTIFICATE", ca))
             .and_then(|()| fs::set_permissions(&ca_path, fs::Permissions::from_mode(0o644)))
-            .map_err(|error| Failure::of_file(&ca_path, &error))?;
-        let path = folder.join("login.toml");
-        write_whole(&path, &text).map_err(|error| Failure::of_file(&path, &error))?;
+            .map_err(|error| CliError::file(&ca_path, &error))?;
+        let path = dir.join("login.toml");
+        write_atomic(&path, &text).map_err(|error| CliError::file(&path, &error))?;
         Ok(ca_path)
     }
 }
 
 /// The endpoints in an access URL, configured with its secret and its pinned CA.
 pub(crate) fn endpoints(url: &AccessUrl) -> Result<Vec<Endpoint>, String> {
-    secured(url, security(url)?)
+    secure_endpoints(url, security(url)?)
 }
 
-fn secured(url: &AccessUrl, security: Security) -> Result<Vec<Endpoint>, String> {
+fn secure_endpoints(url: &AccessUrl, security: Security) -> Result<Vec<Endpoint>, String> {
     let security = Arc::new(security);
     let endpoint = |host: &String| Ok(format!("https://{host}").parse::<Endpoint>()?.secured(&security));
     url.hosts.iter().map(endpoint).collect()
@@ -161,36 +156,36 @@ pub(crate) fn security(url: &AccessUrl) -> Result<Security, String> {
 }
 
 fn authorization(url: &AccessUrl) -> String {
-    format!("Bearer {}", url.credential.token())
+    format!("Bearer {}", url.credential.to_token())
 }
 
 /// `$XDG_CONFIG_HOME/solder`, usually `~/.config/solder`.
-fn folder() -> Option<PathBuf> {
+fn config_dir() -> Option<PathBuf> {
     let set = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     Some(set.or_else(|| Some(input::home()?.join(".config")))?.join("solder"))
 }
 
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
-fn forget_boards(globals: &Globals) -> Result<(), Failure> {
-    let login = Login::find()?.ok_or("this machine has no access: run `solder login`")?;
+fn forget_boards(globals: &GlobalArgs) -> Result<(), CliError> {
+    let login = Login::load()?.ok_or("this machine has no access: run `solder login`")?;
     let login = Login { keys: Vec::new(), ..login };
     let url = login.url()?;
-    let (list, ca) = async_io::block_on(ask(&url, globals))?;
-    let login = login.learn(&list);
-    login.write(&ca)?;
-    say(format!("the boards are known anew: {}", login.boards.join(", ")))
+    let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
+    let login = login.with_members(&list);
+    login.save(&ca)?;
+    print_line(format!("the boards are known anew: {}", login.boards.join(", ")))
 }
 
-pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure> {
-    if arguments.forget_boards {
+pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> Result<(), CliError> {
+    if args.forget_boards {
         return forget_boards(globals);
     }
     let prompt = "URL that `solder access new` has printed on a board";
-    let given = prompt::url(arguments.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
+    let given = prompt::secret_url(args.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
     let url = AccessUrl::parse(&given)?;
-    let (list, ca) = async_io::block_on(ask(&url, globals))?;
-    let login = Login::of(&url, &given).learn(&list);
-    let ca_path = login.write(&ca)?;
+    let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
+    let login = Login::new(&url, &given).with_members(&list);
+    let ca_path = login.save(&ca)?;
     let (board, credential) = (&login.boards[0], &url.credential);
     outln!(
         "commands on this machine use the cluster at {} now, as {}",
@@ -203,16 +198,19 @@ pub(crate) fn run(arguments: Arguments, globals: &Globals) -> Result<(), Failure
         ca_path.display(),
         credential.name,
         credential.secret,
-        credential.token()
+        credential.to_token()
     );
     Ok(())
 }
 
 /// Fetches the cluster's members and its CA certificate.
-async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse, Vec<u8>), Failure> {
+async fn fetch_cluster(
+    url: &AccessUrl,
+    globals: &GlobalArgs,
+) -> Result<(KnownMembersResponse, Vec<u8>), CliError> {
     let client = Client::new(globals.options(endpoints(url)?));
-    let shown = client.certificates().await?;
-    let ca = shown.into_iter().find(|der| sha256(der) == url.pin);
+    let chain = client.certificates().await?;
+    let ca = chain.into_iter().find(|der| sha256(der) == url.pin);
     let ca = ca.ok_or("the board does not show the certificate whose fingerprint is in the URL")?;
     Ok((client.known_members().await?, ca))
 }
@@ -222,39 +220,42 @@ async fn ask(url: &AccessUrl, globals: &Globals) -> Result<(KnownMembersResponse
 fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
     let (mut published, mut guessed) = (Vec::new(), Vec::new());
     for member in &list.members {
-        for place in member.client_urls.iter().filter_map(|url| Url::https_host(url)) {
-            if let Some((_, port)) = place.rsplit_once(':').filter(|_| !member.name.is_empty()) {
+        for address in member.client_urls.iter().filter_map(|url| Url::https_host(url)) {
+            if let Some((_, port)) = address.rsplit_once(':').filter(|_| !member.name.is_empty()) {
                 let url = format!("https://{}.local:{port}", member.name);
                 guessed.extend(Url::https_host(&url));
             }
-            published.push(place);
+            published.push(address);
         }
     }
     let all = distinct(published.into_iter().chain(known.iter().cloned()).chain(guessed));
-    let (mut names, mut addresses): (Vec<_>, Vec<_>) = all.into_iter().partition(|place| is_name(place));
+    let (mut names, mut addresses): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|address| has_host_name(address));
     names.truncate(NAMES_MAX);
     addresses.truncate(BOARDS_MAX - names.len());
     [addresses, names].concat()
 }
 
-/// Whether `place` has a host name, such as `kitchen.local:2379`, rather than an IP address.
-fn is_name(place: &str) -> bool {
-    let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
+/// Whether `address` has a host name, such as `kitchen.local:2379`, rather than an IP address.
+fn has_host_name(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_matches(['[', ']']).split('%').next().is_some_and(|host| host.parse::<IpAddr>().is_err())
 }
 
-pub(crate) fn logout() -> Result<(), Failure> {
-    let folder = folder().unwrap_or_default();
-    let path = folder.join("login.toml");
+pub(crate) fn logout() -> Result<(), CliError> {
+    let dir = config_dir().unwrap_or_default();
+    let path = dir.join("login.toml");
     match fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(Failure::error("there is no access here to give up"));
+            return Err(CliError::other("there is no access here to give up"));
         }
-        removed => removed.map_err(|error| Failure::of_file(&path, &error))?,
+        removed => removed.map_err(|error| CliError::file(&path, &error))?,
     }
     // The CA certificate is not secret, so a failure to delete it does not matter.
-    let _ = fs::remove_file(folder.join("ca.crt"));
-    say("this machine has no access any more; to end it on the boards, too, run `solder access revoke` there")
+    let _ = fs::remove_file(dir.join("ca.crt"));
+    print_line(
+        "this machine has no access any more; to end it on the boards, too, run `solder access revoke` there",
+    )
 }
 
 #[cfg(test)]
@@ -274,10 +275,16 @@ mod tests {
             access: String::new(),
             keys: keys.iter().map(|key| key.repeat(32)).collect(),
         };
-        let learned = |known: &[&str], told: &[&str]| {
-            let members = told.iter().map(|key| member(key)).collect();
+        let learned = |known: &[&str], published: &[&str]| {
+            let members = published.iter().map(|key| member(key)).collect();
             let list = KnownMembersResponse { members, ..KnownMembersResponse::default() };
-            login(known).learn(&list).keys.iter().map(|key| key[..2].to_owned()).collect::<Vec<_>>().join(" ")
+            login(known)
+                .with_members(&list)
+                .keys
+                .iter()
+                .map(|key| key[..2].to_owned())
+                .collect::<Vec<_>>()
+                .join(" ")
         };
         assert_eq!(learned(&[], &["0a", "0b"]), "0a 0b");
         assert_eq!(learned(&[], &["0a", ""]), "", "a board of an older build");
@@ -297,7 +304,7 @@ mod tests {
             "a0".repeat(32)
         );
         let url = AccessUrl::parse(&given).expect("a good one");
-        let login = Login::of(&url, &given);
+        let login = Login::new(&url, &given);
         let text = toml::to_string(&login).expect("it is text");
         assert_eq!(toml::from_str::<Login>(&text).as_ref(), Ok(&login));
         assert_eq!(login.url(), Ok(url));

@@ -2,19 +2,17 @@
 
 use clap::{Args, Subcommand};
 use solder_base::{input, types::Error};
-use solder_client::{
-    client::ClientError,
-    rpc::{
-        ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
-        MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
-    },
+use solder_client::client::ClientError;
+use solder_client::rpc::{
+    ClusterPositionsRequest, ClusterRolesResponse, Member, MemberAddRequest, MemberEndRequest,
+    MemberEndResponse, MemberListRequest, MemberPromoteRequest, MemberUpdateRequest,
 };
 
-use super::{member_id, peer_url, targets::called};
-use crate::{Answer, Failure, Format, Output, Session, go};
+use super::{member_id, peer_url, targets::name_and_id};
+use crate::{CliError, Format, Output, Response, Session, go};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum MemberCommand {
     /// List the members.
     List {
         /// Show how far behind each member is, and which member feeds it. Where the cluster chooses its voters, that is the default,
@@ -26,7 +24,7 @@ pub(crate) enum Command {
         ignored: Vec<String>,
     },
     /// Add a member to the list, and print the settings with which to start its board.
-    Add(Add),
+    Add(MemberAddArgs),
     /// Remove a member for good.
     Remove {
         /// The member: its name or its id.
@@ -36,7 +34,7 @@ pub(crate) enum Command {
         stolen: bool,
     },
     /// Change the peer URLs of a member.
-    Update(Update),
+    Update(MemberUpdateArgs),
     /// Make a learner a voter.
     Promote {
         /// The member: its name or its id.
@@ -50,7 +48,7 @@ pub(crate) enum Command {
 }
 
 #[derive(Args)]
-pub(crate) struct Add {
+pub(crate) struct MemberAddArgs {
     /// The new member's name.
     name: Vec<String>,
     /// Its peer URL, at which the other members connect to it: http://HOST:PORT or https://HOST:PORT.
@@ -62,7 +60,7 @@ pub(crate) struct Add {
 }
 
 #[derive(Args)]
-pub(crate) struct Update {
+pub(crate) struct MemberUpdateArgs {
     /// The member: its name or its id.
     member: Vec<String>,
     /// Its new peer URL, at which the other members connect to it.
@@ -71,52 +69,52 @@ pub(crate) struct Update {
 }
 
 /// In etcdctl mode, prints exactly what etcdctl prints.
-pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: MemberCommand, session: &Session) -> Result<(), CliError> {
     match command {
-        Command::List { positions, .. } => list(positions, session).await,
-        Command::Add(arguments) => add(arguments, session).await,
-        Command::Remove { member, stolen } => {
+        MemberCommand::List { positions, .. } => list(positions, session).await,
+        MemberCommand::Add(args) => add(args, session).await,
+        MemberCommand::Remove { member, stolen } => {
             // Try the lookup first, because a name may look like an ID.
-            let id = match (id_of(&member, session).await, removed_id(&member).filter(|_| stolen)) {
+            let id = match (resolve_id(&member, session).await, removed_id(&member).filter(|_| stolen)) {
                 (Err(_), Some(id)) => id,
                 (found, _) => found?,
             };
             let response = session.client.member_end(&MemberEndRequest { id, stolen }).await?;
             let (header, members) = (&response.header, &response.members);
-            let answer = Answer::MemberChanged { id, done: "removed from", added: None, header, members };
-            session.print(&answer)?;
+            let changed = Response::MemberChanged { id, done: "removed from", added: None, header, members };
+            session.print(&changed)?;
             if !session.as_etcdctl {
-                tell_of_card(id, stolen, &response);
+                warn_about_card(id, stolen, &response);
             }
             Ok(())
         }
-        Command::Update(arguments) => update(arguments, session).await,
-        Command::Promote { member } => {
-            let id = id_of(&member, session).await?;
+        MemberCommand::Update(args) => update(args, session).await,
+        MemberCommand::Promote { member } => {
+            let id = resolve_id(&member, session).await?;
             let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
             let (header, members) = (&response.header, &response.members);
-            session.print(&Answer::MemberChanged { id, done: "promoted in", added: None, header, members })
+            session.print(&Response::MemberChanged { id, done: "promoted in", added: None, header, members })
         }
-        Command::RenewKey { member: None } => renew_key(session).await,
-        Command::RenewKey { member: Some(member) } => {
+        MemberCommand::RenewKey { member: None } => renew_key(session).await,
+        MemberCommand::RenewKey { member: Some(member) } => {
             // Any member can ask another member to renew its key.
-            let id = member_id::find(&member, session).await?;
-            session.print(&Answer::KeyRenewed(id, &session.client.member_renew_key_of(id).await?))
+            let id = member_id::resolve(&member, session).await?;
+            session.print(&Response::KeyRenewed(id, &session.client.member_renew_key_of(id).await?))
         }
     }
 }
 
 /// Renews the key of the member at the endpoint, which must be the only endpoint. This request cannot name a member.
-async fn renew_key(session: &Session) -> Result<(), Failure> {
+async fn renew_key(session: &Session) -> Result<(), CliError> {
     if session.endpoints().len() > 1 {
-        return Err(Failure::bad_arguments(format!(
+        return Err(CliError::usage(format!(
             "only a member itself can renew its key: name that member, or give one endpoint, not [{}]",
             session.endpoint_list()
         )));
     }
     let response = session.client.member_renew_key().await?;
     let id = response.header.as_ref().map_or(0, |header| header.member_id);
-    session.print(&Answer::KeyRenewed(id, &response))
+    session.print(&Response::KeyRenewed(id, &response))
 }
 
 /// Parses the argument as an ID without a lookup. A member that is already removed is no longer in the member list.
@@ -128,7 +126,7 @@ fn removed_id(member: &[String]) -> Option<u64> {
 }
 
 /// Tells the user what someone could still do with the removed board's SD card.
-fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
+fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
     match (stolen, response.is_shut_out) {
         // Version 0.1 does not know `stolen`.
@@ -156,10 +154,10 @@ fn tell_of_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     }
 }
 
-async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
+async fn list(wants_positions: bool, session: &Session) -> Result<(), CliError> {
     let members = session.members().await?;
     // etcd does not have this call. If it fails, list the members without their roles.
-    let known = if session.as_etcdctl {
+    let roles = if session.as_etcdctl {
         ClusterRolesResponse::default()
     } else {
         session.client.cluster_roles().await.unwrap_or_default()
@@ -167,7 +165,7 @@ async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
     // Scripts expect WHY to be the last column, so by default they get no position columns after it.
     let is_for_script =
         session.style.format == Format::Simple && !std::io::IsTerminal::is_terminal(&std::io::stdout());
-    let positions = match wants_positions || !known.roles.is_empty() && !is_for_script {
+    let positions = match wants_positions || !roles.roles.is_empty() && !is_for_script {
         true => session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions,
         false => Vec::new(),
     };
@@ -177,43 +175,43 @@ async fn list(wants_positions: bool, session: &Session) -> Result<(), Failure> {
             "Warning: the positions are not known: there is no leader, or its build or that of the asked member is older"
         );
     }
-    session.print(&Answer::Members(&members, &known, &positions))
+    session.print(&Response::Members(&members, &roles, &positions))
 }
 
-async fn add(arguments: Add, session: &Session) -> Result<(), Failure> {
-    let name = only_name(&arguments.name)?;
-    let peer_urls = split(&arguments.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
-    let given = peer_urls.join(",");
-    let request = MemberAddRequest { peer_urls, is_learner: arguments.learner };
+async fn add(args: MemberAddArgs, session: &Session) -> Result<(), CliError> {
+    let name = single_name(&args.name)?;
+    let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
+    let url_list = peer_urls.join(",");
+    let request = MemberAddRequest { peer_urls, is_learner: args.learner };
     let response = session.client.member_add(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;
     let id = response.member.as_ref().map_or(0, |member| member.id);
     let (header, added, members) = (&response.header, response.member.as_ref(), &response.members);
-    session.print(&Answer::MemberChanged { id, done: "added to", added, header, members })?;
+    session.print(&Response::MemberChanged { id, done: "added to", added, header, members })?;
     if session.style.format == Format::Simple {
         // List the members again, because the names of the other members may have changed.
         let listed = session.client.member_list(&MemberListRequest { linearizable: true }).await?;
         // The prefix of the variables that the new board's server reads.
         let prefix = if session.as_etcdctl { "ETCD" } else { "SOLDER" };
-        tell_environment(prefix, (name, id), &given, &listed.members);
+        print_environment(prefix, (name, id), &url_list, &listed.members);
     }
     Ok(())
 }
 
-fn only_name(names: &[String]) -> Result<&str, Failure> {
+fn single_name(names: &[String]) -> Result<&str, CliError> {
     match names {
-        [] => Err(Failure::bad_arguments("member name not provided")),
+        [] => Err(CliError::usage("member name not provided")),
         [name] => Ok(name),
         names => {
             let urls = names.iter().filter(|name| name.to_lowercase().starts_with("http"));
             let hint: String = urls.map(|url| format!(", did you mean --peer-urls={url}")).collect();
-            Err(Failure::bad_arguments(format!("too many arguments{hint}")))
+            Err(CliError::usage(format!("too many arguments{hint}")))
         }
     }
 }
 
 /// Prints the settings with which to start the new board.
-fn tell_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, members: &[Member]) {
+fn print_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, members: &[Member]) {
     let cluster = members.iter().flat_map(|member| {
         let name = if member.id == id { name } else { &member.name };
         member.peer_urls.iter().map(move |url| format!("{name}={url}"))
@@ -227,14 +225,14 @@ fn tell_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, memb
     output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
 }
 
-async fn update(arguments: Update, session: &Session) -> Result<(), Failure> {
-    let id = id_of(&arguments.member, session).await?;
-    let peer_urls = split(&arguments.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
+async fn update(args: MemberUpdateArgs, session: &Session) -> Result<(), CliError> {
+    let id = resolve_id(&args.member, session).await?;
+    let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let request = MemberUpdateRequest { id, peer_urls };
     let response = session.client.member_update(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;
     let (header, members) = (&response.header, &response.members);
-    session.print(&Answer::MemberChanged { id, done: "updated in", added: None, header, members })
+    session.print(&Response::MemberChanged { id, done: "updated in", added: None, header, members })
 }
 
 /// If an add or update failed because another member already has one of the peer URLs, names that member in the error.
@@ -242,7 +240,7 @@ async fn explain_conflict<T>(
     result: Result<T, ClientError>,
     urls: &[String],
     session: &Session,
-) -> Result<T, Failure> {
+) -> Result<T, CliError> {
     let error = match result {
         Err(error) if !session.as_etcdctl && error.to_string() == Error::PeerUrlExists.to_string() => error,
         result => return Ok(result?),
@@ -250,36 +248,35 @@ async fn explain_conflict<T>(
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
     let has_url = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
     let Some(member) = list.members.iter().find(has_url) else { return Err(error.into()) };
-    let (name, urls, id) = (called(member), member.peer_urls.join(","), member.id);
-    Err(Failure::error(format!(
+    let (name, urls, id) = (name_and_id(member), member.peer_urls.join(","), member.id);
+    Err(CliError::other(format!(
         "{error}: {name} is at {urls}. If that board was wiped or replaced, remove it first: `solder member remove {id:x}`"
     )))
 }
 
 /// Resolves the member argument. In etcdctl mode, accepts only IDs and does not look them up.
-async fn id_of(members: &[String], session: &Session) -> Result<u64, Failure> {
+async fn resolve_id(members: &[String], session: &Session) -> Result<u64, CliError> {
     const MISSING: &str = "member ID is not provided";
     match (members, session.as_etcdctl) {
-        ([member], true) => go::parse_uint(member, 16).map_err(|error| {
-            Failure::bad_arguments(format!("bad member ID arg ({error}), expecting ID in Hex"))
-        }),
-        (_, true) => Err(Failure::bad_arguments(MISSING)),
-        (members, false) => member_id::find(member_id::only(members, MISSING)?, session).await,
+        ([member], true) => go::parse_uint(member, 16)
+            .map_err(|error| CliError::usage(format!("bad member ID arg ({error}), expecting ID in Hex"))),
+        (_, true) => Err(CliError::usage(MISSING)),
+        (members, false) => member_id::resolve(member_id::single(members, MISSING)?, session).await,
     }
 }
 
 /// Splits and validates a list of peer URLs. Errors have the wording of etcd's client, which also checks URLs locally.
-fn split(urls: &str, as_etcdctl: bool) -> Result<Vec<String>, Failure> {
+fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> Result<Vec<String>, CliError> {
     if urls.is_empty() {
-        return Err(Failure::bad_arguments("member peer urls not provided"));
+        return Err(CliError::usage("member peer urls not provided"));
     }
     let urls: Vec<String> = if as_etcdctl {
         urls.split(',').map(str::to_owned).collect()
     } else {
-        input::words(urls).map(str::to_owned).collect()
+        input::split_words(urls).map(str::to_owned).collect()
     };
-    let right = if as_etcdctl { "" } else { ": write for example http://192.168.1.20:2380" };
-    let wrong = |error| Failure::error(format!("{error}{right}"));
-    urls.iter().try_for_each(|url| peer_url::check(url)).map_err(wrong)?;
+    let hint = if as_etcdctl { "" } else { ": write for example http://192.168.1.20:2380" };
+    let invalid = |error| CliError::other(format!("{error}{hint}"));
+    urls.iter().try_for_each(|url| peer_url::check(url)).map_err(invalid)?;
     Ok(urls)
 }

@@ -3,17 +3,17 @@
 use solder_base::input;
 use solder_client::rpc::{Member, MemberListRequest};
 
-use super::targets::called;
-use crate::{Failure, Session, go};
+use super::targets::name_and_id;
+use crate::{CliError, Session, go};
 
 /// A shorter number is more likely a name that happens to be hexadecimal.
 const ID_DIGITS_MIN: usize = 9;
 
 /// The id of the member that `text` names.
-pub(crate) async fn find(text: &str, session: &Session) -> Result<u64, Failure> {
+pub(crate) async fn resolve(text: &str, session: &Session) -> Result<u64, CliError> {
     let list = session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
-    match (list, id_in(text)) {
-        (Ok(list), _) => choose(text, &list.members).map_err(Failure::bad_arguments),
+    match (list, parse_id(text)) {
+        (Ok(list), _) => match_member(text, &list.members).map_err(CliError::usage),
         // The command itself will report the problem.
         (Err(_), Some(id)) if text.len() >= ID_DIGITS_MIN => Ok(id),
         (Err(error), _) => Err(error.into()),
@@ -21,32 +21,30 @@ pub(crate) async fn find(text: &str, session: &Session) -> Result<u64, Failure> 
 }
 
 /// Requires exactly one member argument. `missing` is etcdctl's message for a missing argument.
-pub(crate) fn only<'a>(members: &'a [String], missing: &str) -> Result<&'a str, Failure> {
+pub(crate) fn single<'a>(members: &'a [String], missing: &str) -> Result<&'a str, CliError> {
     match members {
         [member] => Ok(member),
-        [] => Err(Failure::bad_arguments(format!("{missing}: give the name or the id of a member"))),
-        several => {
-            Err(Failure::bad_arguments(format!("give one member, by name or id, not {}", several.len())))
-        }
+        [] => Err(CliError::usage(format!("{missing}: give the name or the id of a member"))),
+        several => Err(CliError::usage(format!("give one member, by name or id, not {}", several.len()))),
     }
 }
 
-fn id_in(text: &str) -> Option<u64> {
-    go::parse_uint(input::hexadecimal(text), 16).ok()
+fn parse_id(text: &str) -> Option<u64> {
+    go::parse_uint(input::strip_hex_prefix(text), 16).ok()
 }
 
 /// Finds the one member that `text` names. An exact name wins over a name that differs only in case.
-fn choose(text: &str, members: &[Member]) -> Result<u64, String> {
+fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
     // A member that has never served has no name.
-    let all = |is_it: &dyn Fn(&str) -> bool| {
+    let filter_by = |is_match: &dyn Fn(&str) -> bool| {
         let named = members.iter().filter(|member| !member.name.is_empty());
-        named.filter(|member| is_it(&member.name)).collect::<Vec<_>>()
+        named.filter(|member| is_match(&member.name)).collect::<Vec<_>>()
     };
-    let mut named = all(&|name| name == text);
+    let mut named = filter_by(&|name| name == text);
     if named.is_empty() {
-        named = all(&|name| name.to_lowercase() == text.to_lowercase());
+        named = filter_by(&|name| name.to_lowercase() == text.to_lowercase());
     }
-    let id = id_in(text);
+    let id = parse_id(text);
     let with_id = members.iter().find(|member| Some(member.id) == id);
     match (&named[..], with_id) {
         ([member], None) => Ok(member.id),
@@ -55,23 +53,23 @@ fn choose(text: &str, members: &[Member]) -> Result<u64, String> {
         ([], None) => match id.filter(|_| text.len() >= ID_DIGITS_MIN) {
             // It may be the ID of a removed member. Let the server decide.
             Some(id) => Ok(id),
-            None => Err(format!("no member is called {text:?}: there are {}", listed(members.iter()))),
+            None => Err(format!("no member is called {text:?}: there are {}", describe_all(members.iter()))),
         },
         (named, None) => {
-            let named = listed(named.iter().copied());
+            let named = describe_all(named.iter().copied());
             Err(format!("several members are called {text:?}: give the id of one of {named}"))
         }
         (named, Some(other)) => Err(format!(
             "{text:?} is the id of {}, and the name of {}: write 0x{text} for the former, or the id of the latter",
-            called(other),
-            listed(named.iter().copied())
+            name_and_id(other),
+            describe_all(named.iter().copied())
         )),
     }
 }
 
-fn listed<'a>(members: impl Iterator<Item = &'a Member>) -> String {
-    let place = |member: &Member| format!("{} at {}", called(member), member.peer_urls.join(","));
-    members.map(place).collect::<Vec<_>>().join("; ")
+fn describe_all<'a>(members: impl Iterator<Item = &'a Member>) -> String {
+    let describe = |member: &Member| format!("{} at {}", name_and_id(member), member.peer_urls.join(","));
+    members.map(describe).collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]
@@ -94,7 +92,7 @@ mod tests {
             member(0xe, "attic"),
             member(0xf, ""),
         ];
-        let found = |text| choose(text, &members);
+        let found = |text| match_member(text, &members);
         for (text, id) in [
             ("shed", 0x8e9e_05c5_2164_694d),
             ("Shed", 0x8e9e_05c5_2164_694d),

@@ -1,7 +1,7 @@
 //! Commands that manage the cluster: members, users, backups and health.
 
 pub(crate) mod access;
-pub(crate) mod cluster;
+pub(crate) mod admin;
 pub(crate) mod discovery;
 pub(crate) mod endpoint;
 pub(crate) mod invite;

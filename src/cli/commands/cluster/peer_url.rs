@@ -4,24 +4,24 @@
 use crate::go;
 
 /// Errors have etcdctl's wording. Unix sockets pass, as in etcdctl, although the server rejects them.
-pub(crate) fn check(given: &str) -> Result<(), String> {
-    let url = given.trim();
+pub(crate) fn check(text: &str) -> Result<(), String> {
+    let url = text.trim();
     let (scheme, rest) = match url.split_once(':') {
         Some((scheme, rest)) if is_scheme(scheme) => (scheme.to_ascii_lowercase(), rest),
-        Some(("", _)) => return Err(not_parsed(url, "missing protocol scheme")),
+        Some(("", _)) => return Err(parse_error(url, "missing protocol scheme")),
         Some((before, _)) if !before.contains('/') => {
-            return Err(not_parsed(url, "first path segment in URL cannot contain colon"));
+            return Err(parse_error(url, "first path segment in URL cannot contain colon"));
         }
         _ => (String::new(), url),
     };
     match &*scheme {
-        "http" | "https" => check_place(url, rest.strip_prefix("//").unwrap_or_default()),
+        "http" | "https" => check_authority(url, rest.strip_prefix("//").unwrap_or_default()),
         "unix" | "unixs" => Ok(()),
         _ => Err(format!("URL scheme must be http, https, unix, or unixs: {url}")),
     }
 }
 
-fn not_parsed(url: &str, what: &str) -> String {
+fn parse_error(url: &str, what: &str) -> String {
     format!("parse {}: {what}", go::quote(url.as_bytes()))
 }
 
@@ -30,16 +30,16 @@ fn is_scheme(text: &str) -> bool {
         && text.chars().all(|char| char.is_ascii_alphanumeric() || "+-.".contains(char))
 }
 
-/// `place` is the part after the two slashes.
-fn check_place(url: &str, place: &str) -> Result<(), String> {
-    let (authority, path) = place.split_at(place.find(['/', '?', '#']).unwrap_or(place.len()));
+/// `rest` is the part after the two slashes.
+fn check_authority(url: &str, rest: &str) -> Result<(), String> {
+    let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
     if host.contains(' ') {
-        return Err(not_parsed(url, "invalid character \" \" in host name"));
+        return Err(parse_error(url, "invalid character \" \" in host name"));
     }
     let port = match host.strip_prefix('[') {
         Some(inner) => {
-            let (_, port) = inner.split_once(']').ok_or_else(|| not_parsed(url, "missing ']' in host"))?;
+            let (_, port) = inner.split_once(']').ok_or_else(|| parse_error(url, "missing ']' in host"))?;
             port.strip_prefix(':')
         }
         None => host.split_once(':').map(|(_, port)| port).filter(|port| !port.contains(':')),
@@ -48,7 +48,7 @@ fn check_place(url: &str, place: &str) -> Result<(), String> {
         None => Err(format!("URL address does not have the form \"host:port\": {url}")),
         Some(port) if !port.bytes().all(|byte| byte.is_ascii_digit()) => {
             let port = go::quote(format!(":{port}").as_bytes());
-            Err(not_parsed(url, &format!("invalid port {port} after host")))
+            Err(parse_error(url, &format!("invalid port {port} after host")))
         }
         Some(_) if path.starts_with('/') => Err(format!("URL must not contain a path: {url}")),
         Some(_) => Ok(()),
@@ -65,7 +65,7 @@ mod tests {
         for good in ["http://a:", "http://[::1]:1", "HTTP://a:1", "http://a:1?x", "http://u@a:1", "unix:/a"] {
             assert_eq!(check(good), Ok(()), "{good}");
         }
-        for (url, said) in [
+        for (url, message) in [
             ("127.0.0.1:2380", "parse \"127.0.0.1:2380\": first path segment in URL cannot contain colon"),
             ("localhost:2380", "URL scheme must be http, https, unix, or unixs: localhost:2380"),
             ("http://a:x", "parse \"http://a:x\": invalid port \":x\" after host"),
@@ -82,7 +82,7 @@ mod tests {
             ("ht tp://a:1", "parse \"ht tp://a:1\": first path segment in URL cannot contain colon"),
             ("http://", "URL address does not have the form \"host:port\": http://"),
         ] {
-            assert_eq!(check(url), Err(said.to_owned()), "{url}");
+            assert_eq!(check(url), Err(message.to_owned()), "{url}");
         }
     }
 }

@@ -3,21 +3,19 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use solder_client::{
-    client::ClientError,
-    rpc::{Condition, conditions},
-};
+use solder_client::client::ClientError;
+use solder_client::rpc::{Condition, conditions};
 use solder_server::api::summarize;
 
-use crate::{Failure, Format, Output, Session, Status, support::unit::server_down};
+use crate::{CliError, Format, Output, Session, Status, support::systemd::server_down};
 
 /// The parts of `/page/overview` that the text output shows. `--json` prints the whole response.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Overview {
+struct StatusOverview {
     summary: String,
     conditions: Vec<Condition>,
-    boards: Vec<Board>,
+    boards: Vec<BoardStatus>,
     devices: Option<Vec<Value>>,
     services: Option<Vec<Value>>,
 }
@@ -25,7 +23,7 @@ struct Overview {
 /// One board, as the server's `api/overview/boards.rs` encodes it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Board {
+struct BoardStatus {
     name: String,
     role: String,
     state: String,
@@ -33,7 +31,7 @@ struct Board {
     written: Option<String>,
 }
 
-impl Board {
+impl BoardStatus {
     fn row(&self) -> [String; 4] {
         let state = match &*self.state {
             "good" => "good",
@@ -46,16 +44,16 @@ impl Board {
     }
 }
 
-impl Overview {
+impl StatusOverview {
     fn count(&self, code: conditions::Code) -> usize {
         self.conditions.iter().filter(|condition| condition.is(code)).count()
     }
 
-    fn print(mut self, page: &str) {
+    fn print(mut self, hint: &str) {
         let mut output = Output::new();
         output.single_line(&self.summary);
         self.boards.sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
-        output.columns(&self.boards.iter().map(Board::row).collect::<Vec<_>>());
+        output.columns(&self.boards.iter().map(BoardStatus::row).collect::<Vec<_>>());
 
         let devices: Vec<&Value> =
             self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();
@@ -70,9 +68,9 @@ impl Overview {
             (self.count(conditions::DEVICE_THROTTLED), "throttled"),
             (offline, "on offline boards"),
         ];
-        totals(&mut output, devices.len(), "device", &states);
+        print_totals(&mut output, devices.len(), "device", &states);
         let services = self.services.as_ref().map_or(0, Vec::len);
-        totals(&mut output, services, "service", &[(self.count(conditions::SERVICE_DOWN), "down")]);
+        print_totals(&mut output, services, "service", &[(self.count(conditions::SERVICE_DOWN), "down")]);
 
         for Condition { code, severity, subject, details, fix, .. } in &self.conditions {
             output.line("");
@@ -82,12 +80,12 @@ impl Overview {
             }
         }
         output.line("");
-        output.single_line(page);
+        output.single_line(hint);
     }
 }
 
 /// Prints `3 devices: 1 failed`.
-fn totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
+fn print_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
     let states: Vec<String> = states
         .iter()
         .filter(|(count, _)| *count > 0)
@@ -99,10 +97,10 @@ fn totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)
     }
 }
 
-pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session) -> Result<(), CliError> {
     let is_json = session.style.format == Format::Json;
-    let failed = |error: ClientError| match &error {
-        ClientError::Refused { message, .. } if message.contains("answered 404") => Failure::error(
+    let to_cli_error = |error: ClientError| match &error {
+        ClientError::Refused { message, .. } if message.contains("answered 404") => CliError::other(
             "this server is too old for this command: use `solder endpoint health` and `solder member list`",
         ),
         ClientError::Unreachable(tried) if is_json => {
@@ -112,20 +110,20 @@ pub(crate) async fn run(session: &Session) -> Result<(), Failure> {
         _ => error.into(),
     };
     let text = session.client.page_of_led("GET", "/page/overview", session.client.options().command_timeout);
-    let invalid = |error| Failure::error(format_args!("the server's response is invalid: {error}"));
-    let mut json = Value::Object(serde_json::from_str(&text.await.map_err(failed)?).map_err(invalid)?);
+    let invalid = |error| CliError::other(format_args!("the server's response is invalid: {error}"));
+    let mut json = Value::Object(serde_json::from_str(&text.await.map_err(to_cli_error)?).map_err(invalid)?);
     // A server of version 0.2.0 sends no conditions.
     if json["conditions"].is_null() {
         summarize(&mut json);
     }
-    let overview = Overview::deserialize(&json).map_err(invalid)?;
+    let overview = StatusOverview::deserialize(&json).map_err(invalid)?;
     let needs_attention = overview.conditions.iter().any(Condition::needs_attention);
     if is_json {
         Output::new().line(json)
     } else {
         overview.print(&web_ui_hint(session))
     }
-    if needs_attention { Err(Failure::silent(Status::Error)) } else { Ok(()) }
+    if needs_attention { Err(CliError::silent(Status::Error)) } else { Ok(()) }
 }
 
 /// Returns the line that tells the user how to open the web UI.
@@ -133,8 +131,8 @@ fn web_ui_hint(session: &Session) -> String {
     let phone = "`solder access new phone` opens it on a phone";
     match session.endpoints() {
         [endpoint, ..] if !endpoint.is_tls() => {
-            let place = endpoint.to_string();
-            format!("web UI: http://{} here; {phone}", place.trim_start_matches("http://"))
+            let address = endpoint.to_string();
+            format!("web UI: http://{} here; {phone}", address.trim_start_matches("http://"))
         }
         _ => format!("web UI: {phone}, or in another browser"),
     }

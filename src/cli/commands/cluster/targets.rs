@@ -8,13 +8,11 @@
 use std::fmt::Display;
 
 use solder_base::input::Url;
-use solder_client::{
-    client::{Client, ClientError, Endpoint},
-    rpc::{Member, ResponseHeader},
-};
+use solder_client::client::{Client, ClientError, Endpoint};
+use solder_client::rpc::{Member, ResponseHeader};
 use solder_node::member;
 
-use crate::{Failure, Session, support::unit::server_down};
+use crate::{CliError, Session, support::systemd::server_down};
 
 /// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
@@ -25,20 +23,20 @@ pub(crate) struct Target {
     is_down: bool,
     /// Another member may respond at this endpoint, so an extra request checks the ID after an error. etcdctl does not
     /// do this.
-    is_to_be_identified: bool,
+    needs_id_check: bool,
 }
 
 /// Why a target gave no usable response.
-pub(crate) enum NoAnswer<E = ClientError> {
+pub(crate) enum TargetError<E = ClientError> {
     /// The member returned an error, or the request failed.
     Failed(E),
     /// The member's published URL does not lead to it from this machine. Holds the explanation.
-    NotAsked(String),
-    /// Like `NotAsked`, but the other members also report the member as unreachable.
+    Misrouted(String),
+    /// Like `Misrouted`, but the other members also report the member as unreachable.
     Down(String),
 }
 
-pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>, Failure> {
+pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>, CliError> {
     if !cluster {
         let given = session.endpoints().iter().cloned();
         return Ok(given.map(|endpoint| Target::new(endpoint, None)).collect());
@@ -49,22 +47,22 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>
     let published =
         list.members.iter().flat_map(|member| member.client_urls.iter().map(move |url| (member, url)));
     let endpoints = published.clone().map(|(_, url)| url.parse().map_err(|error: String| failed(&error)));
-    let endpoints = session.reachable(endpoints.collect::<Result<_, _>>()?).await;
+    let endpoints = session.with_security(endpoints.collect::<Result<_, _>>()?).await;
     let members = published.clone().map(|(member, _)| Some(member.clone()));
     let mut targets: Vec<Target> =
         endpoints.into_iter().zip(members).map(|(endpoint, member)| Target::new(endpoint, member)).collect();
     // A replacement board often has the address of the board that it replaced.
     let urls: Vec<&String> = published.map(|(_, url)| url).collect();
-    let leads_elsewhere = |target: &Target| {
+    let is_ambiguous = |target: &Target| {
         let url = target.endpoint.to_string();
         target.is_loopback() || urls.iter().filter(|other| ***other == url).count() > 1
     };
-    if !session.as_etcdctl && targets.iter().any(leads_elsewhere) {
-        let known = session.client.cluster_roles().await.unwrap_or_default();
+    if !session.as_etcdctl && targets.iter().any(is_ambiguous) {
+        let roles = session.client.cluster_roles().await.unwrap_or_default();
         for target in &mut targets {
             let id = target.member.as_ref().map(|member| member.id);
-            target.is_down = known.unreached.iter().any(|unreached| Some(unreached.id) == id);
-            target.is_to_be_identified = leads_elsewhere(target);
+            target.is_down = roles.unreached.iter().any(|unreached| Some(unreached.id) == id);
+            target.needs_id_check = is_ambiguous(target);
         }
     }
     Ok(targets)
@@ -72,70 +70,69 @@ pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>
 
 impl Target {
     fn new(endpoint: Endpoint, member: Option<Member>) -> Target {
-        Target { endpoint, member, is_down: false, is_to_be_identified: false }
+        Target { endpoint, member, is_down: false, needs_id_check: false }
     }
 
-    /// Returns `answer` unless the endpoint turns out not to lead to the expected member.
-    pub(crate) async fn answer<T>(
+    /// Returns `result` unless the endpoint turns out not to lead to the expected member.
+    pub(crate) async fn verify<T>(
         &self,
         client: &Client,
-        answer: Result<T, ClientError>,
+        result: Result<T, ClientError>,
         header: impl Fn(&T) -> &Option<ResponseHeader>,
-    ) -> Result<T, NoAnswer> {
-        let is_unreachable = matches!(answer, Err(ClientError::Unreachable(_)));
-        let answered = match &answer {
-            Ok(answer) => header(answer).clone(),
+    ) -> Result<T, TargetError> {
+        let is_unreachable = matches!(result, Err(ClientError::Unreachable(_)));
+        let responder = match &result {
+            Ok(result) => header(result).clone(),
             // An error response has no member ID. A status response has one, even if the member is unhealthy.
-            Err(_) if self.is_to_be_identified && !is_unreachable => {
+            Err(_) if self.needs_id_check && !is_unreachable => {
                 client.status().await.ok().and_then(|status| status.header)
             }
             Err(_) => None,
         };
-        let answered = answered.map(|header| header.member_id);
-        match self.not_asked(answered, is_unreachable) {
-            Some(why) if self.is_down => Err(NoAnswer::Down(why)),
-            Some(why) => Err(NoAnswer::NotAsked(why)),
-            None => answer.map_err(NoAnswer::Failed),
+        let responder = responder.map(|header| header.member_id);
+        match self.misrouting(responder, is_unreachable) {
+            Some(reason) if self.is_down => Err(TargetError::Down(reason)),
+            Some(reason) => Err(TargetError::Misrouted(reason)),
+            None => result.map_err(TargetError::Failed),
         }
     }
 
-    /// Explains why the endpoint does not lead to its member, if it does not. `answered` is the ID of the responder.
-    fn not_asked(&self, answered: Option<u64>, is_unreachable: bool) -> Option<String> {
+    /// Explains why the endpoint does not lead to its member, if it does not. `responder` is the ID of the responder.
+    fn misrouting(&self, responder: Option<u64>, is_unreachable: bool) -> Option<String> {
         let member = self.member.as_ref()?;
-        let (name, url) = (called(member), &self.endpoint);
-        let is_another = answered.is_some_and(|id| id != member.id);
+        let (name, url) = (name_and_id(member), &self.endpoint);
+        let is_another = responder.is_some_and(|id| id != member.id);
         // The URL is a loopback address without a server, and the member runs on another machine.
-        let is_elsewhere =
-            || is_unreachable && !member.peer_urls.iter().any(|url| member::is_of_this_machine(url));
+        let is_remote = || is_unreachable && !member.peer_urls.iter().any(|url| member::is_local_url(url));
         match self.is_loopback() {
-            true if self.is_down && (is_another || is_elsewhere()) => Some(format!(
+            true if self.is_down && (is_another || is_remote()) => Some(format!(
                 "{name} is not reached by the other members: check that it runs and that its network is up. (It serves only \
                  clients on the board itself, at {url})"
             )),
-            true if is_another || is_elsewhere() => Some(format!(
+            true if is_another || is_remote() => Some(format!(
                 "{name} was not asked: it serves only clients on the board itself, at {url}; `solder access new NAME` \
                  there opens https for other machines"
             )),
             false if is_another && self.is_down => Some(format!(
                 "{name} is not reached by the other members, and {url}, where it was, leads to member {:x}: if that board took its place, \
                  remove the old one: `solder member remove {:x}`",
-                answered.unwrap_or_default(),
+                responder.unwrap_or_default(),
                 member.id
             )),
             false if is_another => Some(format!(
                 "{name} was not asked: {url}, which it publishes, leads to member {:x}: start it with --advertise-client-urls and \
                  an address that leads to it",
-                answered.unwrap_or_default()
+                responder.unwrap_or_default()
             )),
             _ => None,
         }
     }
 
-    /// Prints why there is no response. `what` names the operation, for the "Failed to" message.
-    pub(crate) fn tell(&self, what: impl Display, why: &NoAnswer) {
-        match why {
-            NoAnswer::Failed(error) => errln!("Failed to {what} ({})", self.explain(error)),
-            NoAnswer::NotAsked(why) | NoAnswer::Down(why) => errln!("{why}"),
+    /// Prints why there is no response. `operation` names the operation, for the "Failed to" message.
+    pub(crate) fn print_error(&self, operation: impl Display, reason: &TargetError) {
+        match reason {
+            TargetError::Failed(error) => errln!("Failed to {operation} ({})", self.explain(error)),
+            TargetError::Misrouted(reason) | TargetError::Down(reason) => errln!("{reason}"),
         }
     }
 
@@ -144,7 +141,7 @@ impl Target {
         match (error, &self.member) {
             (ClientError::Unreachable(tried), Some(member)) => {
                 let why = Vec::from_iter(tried.iter().map(|(_, reason)| &**reason)).join(", ");
-                let (name, url) = (called(member), &self.endpoint);
+                let (name, url) = (name_and_id(member), &self.endpoint);
                 format!("cannot connect to {name} at {url}: {why}: does it run, and is its network up?")
             }
             (ClientError::Unreachable(_), None) => {
@@ -165,7 +162,7 @@ impl Target {
 }
 
 /// A member's name, then its id.
-pub(crate) fn called(member: &Member) -> String {
+pub(crate) fn name_and_id(member: &Member) -> String {
     match &*member.name {
         "" => format!("member {:x}", member.id),
         name => format!("{name} ({:x})", member.id),
@@ -185,35 +182,38 @@ mod tests {
     #[test]
     fn an_answer_of_another_member_does_not_count() {
         let away = "https://192.0.2.7:2380";
-        let only_itself = |why: Option<String>| {
-            why.is_some_and(|why| {
-                why.starts_with("shed (b) was not asked: it serves only clients on the board itself")
+        let only_itself = |reason: Option<String>| {
+            reason.is_some_and(|reason| {
+                reason.starts_with("shed (b) was not asked: it serves only clients on the board itself")
             })
         };
         for url in ["http://localhost:2379", "http://127.0.0.1:2379", "http://[::1]:2379"] {
-            assert_eq!(target(url, away).not_asked(Some(0xb), false), None, "{url}: its own answer");
-            assert!(only_itself(target(url, away).not_asked(Some(0xa), false)), "{url}");
-            assert!(only_itself(target(url, away).not_asked(None, true)), "{url}: nothing listens there");
+            assert_eq!(target(url, away).misrouting(Some(0xb), false), None, "{url}: its own answer");
+            assert!(only_itself(target(url, away).misrouting(Some(0xa), false)), "{url}");
+            assert!(only_itself(target(url, away).misrouting(None, true)), "{url}: nothing listens there");
             let here = target(url, "http://127.0.0.1:2380");
-            assert_eq!(here.not_asked(None, true), None, "{url}: that member is down");
+            assert_eq!(here.misrouting(None, true), None, "{url}: that member is down");
         }
         let down = Target { is_down: true, ..target("http://localhost:2379", away) };
-        let why = down.not_asked(Some(0xa), false).expect("another answered");
-        assert!(why.starts_with("shed (b) is not reached by the other members"), "{why}");
+        let reason = down.misrouting(Some(0xa), false).expect("another answered");
+        assert!(reason.starts_with("shed (b) is not reached by the other members"), "{reason}");
         let named = target("http://raspberrypi:2379", away);
-        assert_eq!((named.not_asked(Some(0xb), false), named.not_asked(None, true)), (None, None));
-        let why = named.not_asked(Some(0xa), false).expect("another answered");
-        assert!(why.contains("leads to member a: start it with --advertise-client-urls"), "{why}");
+        assert_eq!((named.misrouting(Some(0xb), false), named.misrouting(None, true)), (None, None));
+        let reason = named.misrouting(Some(0xa), false).expect("another answered");
+        assert!(reason.contains("leads to member a: start it with --advertise-client-urls"), "{reason}");
         let replaced = Target { is_down: true, ..target("http://10.0.0.2:2379", away) };
-        let why = replaced.not_asked(Some(0xa), false).expect("another answered");
-        assert!(why.contains("leads to member a: if that board took its place, remove the old one"), "{why}");
-        let refused = ClientError::Unreachable(vec![(String::new(), "connection refused".into())]);
-        let why = replaced.explain(&refused);
+        let reason = replaced.misrouting(Some(0xa), false).expect("another answered");
         assert!(
-            why.starts_with("cannot connect to shed (b) at http://10.0.0.2:2379: connection refused"),
-            "{why}"
+            reason.contains("leads to member a: if that board took its place, remove the old one"),
+            "{reason}"
+        );
+        let refused = ClientError::Unreachable(vec![(String::new(), "connection refused".into())]);
+        let reason = replaced.explain(&refused);
+        assert!(
+            reason.starts_with("cannot connect to shed (b) at http://10.0.0.2:2379: connection refused"),
+            "{reason}"
         );
         let given = Target { member: None, ..named };
-        assert_eq!(given.not_asked(Some(0xa), false), None, "any member is right");
+        assert_eq!(given.misrouting(Some(0xa), false), None, "any member is right");
     }
 }

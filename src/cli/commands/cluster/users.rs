@@ -4,25 +4,20 @@ use std::fmt::Display;
 
 use clap::{Args, Subcommand};
 use solder_base::types::{AuthError, KeyRange};
-use solder_client::{
-    client::{Client, ClientError, Options},
-    rpc::{
-        AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
-        AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
-        AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
-        AuthUserRevokeRoleRequest, Permission, PermissionType, UserAddOptions,
-    },
+use solder_client::client::{Client, ClientError, Options};
+use solder_client::rpc::{
+    AuthChangeResponse, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
+    AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
+    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
+    AuthUserRevokeRoleRequest, Permission, PermissionType, UserAddOptions,
 };
 use solder_node::member::{CONSOLE, prove_console, withdraw_console};
 
-use crate::{
-    Answer, Failure, Session,
-    support::{failure::lacks_login, prompt, unit},
-    values,
-};
+use crate::support::{error::needs_login, prompt, systemd};
+use crate::{CliError, Response, Session, values};
 
 #[derive(Subcommand)]
-pub(crate) enum Auth {
+pub(crate) enum AuthCommand {
     /// From now on, every client needs a user or an access, commands on the boards, too. The user root must have the role root.
     Enable,
     /// From now on, clients need no user. Users and roles stay.
@@ -32,7 +27,7 @@ pub(crate) enum Auth {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum User {
+pub(crate) enum UserCommand {
     /// Add a user. The password is asked for.
     Add {
         /// The user's name. A password behind it, as in NAME:PASSWORD, stays in the history of the shell.
@@ -44,7 +39,7 @@ pub(crate) enum User {
         #[arg(long, conflicts_with = "new_user_password")]
         no_password: bool,
         #[command(flatten)]
-        input: Input,
+        input: PasswordArgs,
     },
     /// Delete a user, and end its logins.
     Delete { name: String },
@@ -61,7 +56,7 @@ pub(crate) enum User {
     Passwd {
         name: String,
         #[command(flatten)]
-        input: Input,
+        input: PasswordArgs,
     },
     /// Give a user a role.
     GrantRole { user: String, role: String },
@@ -70,7 +65,7 @@ pub(crate) enum User {
 }
 
 #[derive(Args)]
-pub(crate) struct Input {
+pub(crate) struct PasswordArgs {
     /// 'false': read the password from standard input.
     #[arg(long, value_name = "BOOL", default_value = "true", hide_default_value = true)]
     #[arg(value_parser = values::boolean, action = clap::ArgAction::Set)]
@@ -78,7 +73,7 @@ pub(crate) struct Input {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Role {
+pub(crate) enum RoleCommand {
     /// Add a role, which permits nothing yet.
     Add { name: String },
     /// Delete a role, and take it from all users.
@@ -94,18 +89,18 @@ pub(crate) enum Role {
         #[arg(value_name = "TYPE")]
         kind: String,
         #[command(flatten)]
-        keys: Keys,
+        keys: KeyRangeArgs,
     },
     /// Take a permission back. The keys must be exactly those that were granted.
     RevokePermission {
         role: String,
         #[command(flatten)]
-        keys: Keys,
+        keys: KeyRangeArgs,
     },
 }
 
 #[derive(Args)]
-pub(crate) struct Keys {
+pub(crate) struct KeyRangeArgs {
     key: String,
     /// The end of the range, which is not part of it.
     end: Option<String>,
@@ -117,12 +112,11 @@ pub(crate) struct Keys {
     from_key: bool,
 }
 
-impl Keys {
-    fn range(&self) -> Result<KeyRange, Failure> {
+impl KeyRangeArgs {
+    fn range(&self) -> Result<KeyRange, CliError> {
         let key = self.key.as_bytes();
         let first = if key.is_empty() { b"\0" } else { key };
-        let unexpected_end =
-            |flag| Failure::bad_arguments(format!("unexpected endkey argument with {flag} flag"));
+        let unexpected_end = |flag| CliError::usage(format!("unexpected endkey argument with {flag} flag"));
         match (&self.end, self.prefix, self.from_key) {
             (Some(_), true, _) => Err(unexpected_end("--prefix")),
             (Some(_), _, true) => Err(unexpected_end("--from-key")),
@@ -134,12 +128,12 @@ impl Keys {
     }
 
     /// Returns a warning if the key looks like a glob pattern or a directory. etcd supports neither.
-    fn doubt(&self) -> Option<String> {
-        let (key, begin) = (&self.key, self.key.trim_end_matches('*'));
+    fn warning(&self) -> Option<String> {
+        let (key, start) = (&self.key, self.key.trim_end_matches('*'));
         match (self.end.is_some() || self.from_key, self.prefix) {
             (true, _) => None,
-            _ if begin != key => Some(format!(
-                "{key:?} is no pattern: the star is a part of the key. For all keys that begin with {begin:?}, write: '{begin}' --prefix"
+            _ if start != key => Some(format!(
+                "{key:?} is no pattern: the star is a part of the key. For all keys that begin with {start:?}, write: '{start}' --prefix"
             )),
             (_, false) if key.ends_with('/') => Some(format!(
                 "this permits the key {key:?} alone. For all keys that begin with it, add --prefix"
@@ -167,18 +161,18 @@ const ADVICE: [(AuthError, &str); 8] = [
     (AuthError::InvalidChange, "the user root and its role are needed while authentication is enabled"),
 ];
 
-pub(crate) fn advised(failure: Failure) -> Failure {
-    let line = failure.line.as_deref().unwrap_or_default();
+pub(crate) fn with_advice(failure: CliError) -> CliError {
+    let line = failure.message.as_deref().unwrap_or_default();
     match ADVICE.iter().find(|(error, _)| line.ends_with(&error.to_string())) {
-        Some((_, advice)) => failure.because(advice),
+        Some((_, advice)) => failure.with_cause(advice),
         None => failure,
     }
 }
 
-pub(crate) async fn auth(command: Auth, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn auth(command: AuthCommand, session: &Session) -> Result<(), CliError> {
     let client = &session.client;
     match command {
-        Auth::Enable => {
+        AuthCommand::Enable => {
             client.auth_enable().await?;
             outln!("Authentication Enabled");
             if !session.as_etcdctl {
@@ -188,22 +182,22 @@ pub(crate) async fn auth(command: Auth, session: &Session) -> Result<(), Failure
                 );
             }
         }
-        Auth::Disable => {
+        AuthCommand::Disable => {
             client.auth_disable().await?;
             outln!("Authentication Disabled");
         }
-        Auth::Status => return session.print(&Answer::AuthStatus(&client.auth_status().await?)),
+        AuthCommand::Status => return session.print(&Response::AuthStatus(&client.auth_status().await?)),
     }
     Ok(())
 }
 
 /// Changes a password without a login, which root on a board may do (see `prove_console`). Returns `None` if this
 /// user cannot write to the server's data directory.
-async fn by_console(
+async fn change_via_console(
     request: &AuthUserChangePasswordRequest,
     client: &Client,
 ) -> Option<Result<AuthChangeResponse, ClientError>> {
-    let data_dir = unit::settings::data_dir().ok()?;
+    let data_dir = systemd::settings::data_dir().ok()?;
     let authorization = Some(format!("{CONSOLE} {}", prove_console(&data_dir).ok()?));
     let client = Client::new(Options { authorization, ..client.options().clone() });
     let response = client.user_change_password(request).await;
@@ -211,10 +205,10 @@ async fn by_console(
     Some(response)
 }
 
-pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn user(command: UserCommand, session: &Session) -> Result<(), CliError> {
     let client = &session.client;
     match command {
-        User::Add { name, new_user_password, no_password, input } => {
+        UserCommand::Add { name, new_user_password, no_password, input } => {
             let (name, password) = match name.split_once(':') {
                 Some((name, password)) if new_user_password.is_none() && !no_password => {
                     (name.to_owned(), Some(password.to_owned()))
@@ -222,32 +216,32 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
                 _ => (name, new_user_password),
             };
             if name.is_empty() {
-                return Err(Failure::bad_arguments("empty user name is not allowed"));
+                return Err(CliError::usage("empty user name is not allowed"));
             }
             let password = match password {
                 _ if no_password => String::new(),
-                Some(password) => prompt::not_empty(password)?,
+                Some(password) => prompt::require_nonempty(password)?,
                 None => prompt::new_password(&name, input.interactive)?,
             };
             let options = Some(UserAddOptions { no_password });
             let request = AuthUserAddRequest { name: name.clone(), password, options };
-            changed(session, &client.user_add(&request).await?, format_args!("User {name} created"))?;
-            if let Some((begin, _)) = name.split_once(':').filter(|_| !no_password && !session.as_etcdctl) {
+            print_change(session, &client.user_add(&request).await?, format_args!("User {name} created"))?;
+            if let Some((start, _)) = name.split_once(':').filter(|_| !no_password && !session.as_etcdctl) {
                 errln!(
-                    "Warning: the user is called {name:?}, but --user and `curl -u` take what is before the first colon, {begin:?}, as \
+                    "Warning: the user is called {name:?}, but --user and `curl -u` take what is before the first colon, {start:?}, as \
                      the name: a name without a colon is better"
                 );
             }
             Ok(())
         }
-        User::Delete { name } => {
+        UserCommand::Delete { name } => {
             let response = client.user_delete(&AuthUserDeleteRequest { name: name.clone() }).await?;
-            changed(session, &response, format_args!("User {name} deleted"))
+            print_change(session, &response, format_args!("User {name} deleted"))
         }
-        User::Get { name, detail } => {
+        UserCommand::Get { name, detail } => {
             let response = client.user_get(&AuthUserGetRequest { name: name.clone() }).await?;
             if !detail {
-                return session.print(&Answer::User(&name, &response));
+                return session.print(&Response::User(&name, &response));
             }
             outln!("User: {name}");
             for role in response.roles {
@@ -256,45 +250,49 @@ pub(crate) async fn user(command: User, session: &Session) -> Result<(), Failure
             }
             Ok(())
         }
-        User::List => session.print(&Answer::Users(&client.users().await?)),
-        User::Passwd { name, input } => {
+        UserCommand::List => session.print(&Response::Users(&client.users().await?)),
+        UserCommand::Passwd { name, input } => {
             let password = prompt::new_password(&name, input.interactive)?;
             let request = AuthUserChangePasswordRequest { name, password };
             let is_anonymous = client.options().authorization.is_none();
             let response = match client.user_change_password(&request).await {
-                Err(error) if !session.as_etcdctl && is_anonymous && lacks_login(&error) => {
-                    by_console(&request, client).await.ok_or(error)??
+                Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {
+                    change_via_console(&request, client).await.ok_or(error)??
                 }
                 response => response?,
             };
-            changed(session, &response, "Password updated")
+            print_change(session, &response, "Password updated")
         }
-        User::GrantRole { user, role } => {
+        UserCommand::GrantRole { user, role } => {
             let line = format!("Role {role} is granted to user {user}");
-            changed(session, &client.user_grant_role(&AuthUserGrantRoleRequest { user, role }).await?, line)
+            print_change(
+                session,
+                &client.user_grant_role(&AuthUserGrantRoleRequest { user, role }).await?,
+                line,
+            )
         }
-        User::RevokeRole { user, role } => {
+        UserCommand::RevokeRole { user, role } => {
             let line = format!("Role {role} is revoked from user {user}");
             let request = AuthUserRevokeRoleRequest { name: user, role };
-            changed(session, &client.user_revoke_role(&request).await?, line)
+            print_change(session, &client.user_revoke_role(&request).await?, line)
         }
     }
 }
 
-pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn role(command: RoleCommand, session: &Session) -> Result<(), CliError> {
     let client = &session.client;
     match command {
-        Role::Add { name } => {
+        RoleCommand::Add { name } => {
             let response = client.role_add(&AuthRoleAddRequest { name: name.clone() }).await?;
-            changed(session, &response, format_args!("Role {name} created"))
+            print_change(session, &response, format_args!("Role {name} created"))
         }
-        Role::Delete { name } => {
+        RoleCommand::Delete { name } => {
             let response = client.role_delete(&AuthRoleDeleteRequest { role: name.clone() }).await?;
-            changed(session, &response, format_args!("Role {name} deleted"))
+            print_change(session, &response, format_args!("Role {name} deleted"))
         }
-        Role::Get { name } => show_role(session, name).await,
-        Role::List => session.print(&Answer::Roles(&client.roles().await?)),
-        Role::GrantPermission { role, kind, keys } => {
+        RoleCommand::Get { name } => show_role(session, name).await,
+        RoleCommand::List => session.print(&Response::Roles(&client.roles().await?)),
+        RoleCommand::GrantPermission { role, kind, keys } => {
             let perm_type = match kind.to_ascii_lowercase().as_str() {
                 "read" => PermissionType::Read,
                 "write" => PermissionType::Write,
@@ -302,13 +300,13 @@ pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure
                 _ => {
                     let hint = ": write read, write or readwrite, and behind it the key";
                     let hint = if session.as_etcdctl { "" } else { hint };
-                    return Err(Failure::bad_arguments(format!("invalid permission type: {kind}{hint}")));
+                    return Err(CliError::usage(format!("invalid permission type: {kind}{hint}")));
                 }
             };
             let range = keys.range()?;
             if !session.as_etcdctl && (range.key.is_empty() || range.is_empty()) {
                 let refused = AuthError::InvalidChange;
-                return Err(Failure::error(format!(
+                return Err(CliError::other(format!(
                     "{refused}: this range has no keys: END must sort behind KEY. For all keys, write: '' --prefix"
                 )));
             }
@@ -316,13 +314,13 @@ pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure
             let line = format!("Role {role} updated");
             let perm = Some(Permission { perm_type, key, range_end });
             let request = AuthRoleGrantPermissionRequest { name: role, perm };
-            changed(session, &client.role_grant_permission(&request).await?, line)?;
-            if let Some(doubt) = keys.doubt().filter(|_| !session.as_etcdctl) {
-                errln!("Warning: {doubt}");
+            print_change(session, &client.role_grant_permission(&request).await?, line)?;
+            if let Some(warning) = keys.warning().filter(|_| !session.as_etcdctl) {
+                errln!("Warning: {warning}");
             }
             Ok(())
         }
-        Role::RevokePermission { role, keys } => {
+        RoleCommand::RevokePermission { role, keys } => {
             let KeyRange { key, range_end } = keys.range()?;
             let (end, first) = (String::from_utf8_lossy(&range_end).into_owned(), &keys.key);
             let line = match end.as_str() {
@@ -331,29 +329,33 @@ pub(crate) async fn role(command: Role, session: &Session) -> Result<(), Failure
                 end => format!("Permission of range [{first}, {end}) is revoked from role {role}"),
             };
             let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-            changed(session, &client.role_revoke_permission(&request).await?, line)
+            print_change(session, &client.role_revoke_permission(&request).await?, line)
         }
     }
 }
 
-async fn show_role(session: &Session, name: String) -> Result<(), Failure> {
+async fn show_role(session: &Session, name: String) -> Result<(), CliError> {
     let response = session.client.role_get(&AuthRoleGetRequest { role: name.clone() }).await?;
-    session.print(&Answer::Role(&name, &response))
+    session.print(&Response::Role(&name, &response))
 }
 
 /// Prints the result of a change. The `simple` format prints `line`.
-fn changed(session: &Session, response: &AuthChangeResponse, line: impl Display) -> Result<(), Failure> {
-    session.print(&Answer::AuthChanged(&line.to_string(), response))
+fn print_change(
+    session: &Session,
+    response: &AuthChangeResponse,
+    line: impl Display,
+) -> Result<(), CliError> {
+    session.print(&Response::AuthChanged(&line.to_string(), response))
 }
 
 /// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for it.
-pub(crate) fn credential(user: &str, password: Option<&str>) -> Result<String, Failure> {
+pub(crate) fn credential(user: &str, password: Option<&str>) -> Result<String, CliError> {
     match (user.split_once(':'), password) {
         (Some(_), None) => Ok(user.to_owned()),
         (None, Some(password)) => Ok(format!("{user}:{password}")),
-        (None, None) => prompt::ask("Password: ").map(|password| format!("{user}:{password}")),
+        (None, None) => prompt::read_password("Password: ").map(|password| format!("{user}:{password}")),
         (Some(_), Some(_)) => {
-            Err(Failure::bad_arguments("the password is given twice: write --user NAME with --password"))
+            Err(CliError::usage("the password is given twice: write --user NAME with --password"))
         }
     }
 }

@@ -3,20 +3,17 @@
 use std::ffi::OsString;
 
 use solder_base::types::Bytes;
-use solder_client::{
-    client::equal,
-    rpc::{
-        Compare,
-        CompareOperand::{CreateRevision, ModRevision, Value},
-        CompareTarget, KeyValue, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
-    },
+use solder_client::client::equal;
+use solder_client::rpc::CompareOperand::{CreateRevision, ModRevision, Value};
+use solder_client::rpc::{
+    Compare, CompareTarget, KeyValue, RangeRequest, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 
-use super::lock::{KEY, REVISION};
-use crate::{Failure, Session, bytes, go};
+use super::lock::{KEY_VAR, REVISION_VAR};
+use crate::{CliError, Session, go, os_bytes};
 
 /// The `--if-*` flags of a write. All that are set must hold.
-pub(crate) struct Condition {
+pub(crate) struct WriteCondition {
     pub(crate) absent: bool,
     pub(crate) value: Option<OsString>,
     pub(crate) revision: Option<i64>,
@@ -33,13 +30,13 @@ pub(crate) struct HeldLock {
 
 impl HeldLock {
     /// Reads the lock from the environment variables that `solder lock` sets for its child command.
-    pub(crate) fn from_environment() -> Result<HeldLock, Failure> {
-        let key = std::env::var_os(KEY).map(|key| bytes(&key));
-        let revision = std::env::var(REVISION).ok().and_then(|text| text.parse().ok());
+    pub(crate) fn from_environment() -> Result<HeldLock, CliError> {
+        let key = std::env::var_os(KEY_VAR).map(|key| os_bytes(&key));
+        let revision = std::env::var(REVISION_VAR).ok().and_then(|text| text.parse().ok());
         let held = key.zip(revision).map(|(key, revision)| HeldLock { key, revision });
         held.ok_or_else(|| {
-            Failure::bad_arguments(format!(
-                "--if-locked is for commands that `solder lock` runs: {KEY} and {REVISION} are not set"
+            CliError::usage(format!(
+                "--if-locked is for commands that `solder lock` runs: {KEY_VAR} and {REVISION_VAR} are not set"
             ))
         })
     }
@@ -51,11 +48,11 @@ impl HeldLock {
     }
 }
 
-impl Condition {
+impl WriteCondition {
     /// The comparisons; none if there is no condition.
     pub(crate) fn compares(&self, key: &Bytes) -> Vec<Compare> {
         let absent = self.absent.then(|| equal(key, CompareTarget::Create, CreateRevision(0)));
-        let value = self.value.as_ref().map(|value| equal(key, CompareTarget::Value, Value(bytes(value))));
+        let value = self.value.as_ref().map(|value| equal(key, CompareTarget::Value, Value(os_bytes(value))));
         let revision = self.revision.map(|rev| equal(key, CompareTarget::Mod, ModRevision(rev)));
         let lock = self.lock.as_ref();
         let lock = lock.map(|lock| equal(&lock.key, CompareTarget::Create, CreateRevision(lock.revision)));
@@ -65,41 +62,45 @@ impl Condition {
 
 /// Runs `operation` if the condition holds. Otherwise returns an error that says why the condition failed.
 pub(crate) async fn txn(
-    condition: &Condition,
+    condition: &WriteCondition,
     operation: RequestOp,
     key: &Bytes,
     session: &Session,
-) -> Result<TxnResponse, Failure> {
+) -> Result<TxnResponse, CliError> {
     let get = |key: &Bytes| RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
     let lock = condition.lock.as_ref();
-    let there = [Some(key), lock.map(|lock| &lock.key)].into_iter().flatten().map(get).collect();
-    let request = TxnRequest { compare: condition.compares(key), success: vec![operation], failure: there };
+    let reads = [Some(key), lock.map(|lock| &lock.key)].into_iter().flatten().map(get).collect();
+    let request = TxnRequest { compare: condition.compares(key), success: vec![operation], failure: reads };
     let response = session.client.txn(&request).await?;
     match lock {
         _ if response.succeeded => Ok(response),
-        Some(lock) if lock.is_lost(response.responses.get(1)) => Err(Failure::error(format!(
+        Some(lock) if lock.is_lost(response.responses.get(1)) => Err(CliError::other(format!(
             "nothing was changed: the lock {} is lost: others may have it now",
             go::quote(&lock.key)
         ))),
-        _ => Err(refused(key, &response)),
+        _ => Err(condition_error(key, &response)),
     }
 }
 
-fn refused(key: &Bytes, response: &TxnResponse) -> Failure {
+fn condition_error(key: &Bytes, response: &TxnResponse) -> CliError {
     let found = match response.responses.first() {
         Some(ResponseOp::Range(range)) => range.kvs.first(),
         _ => None,
     };
     let key = go::quote(key);
-    Failure::error(match found {
+    CliError::other(match found {
         None => format!("nothing was changed: there is no key {key}"),
         Some(kv) => {
-            format!("nothing was changed: {key} has {} since revision {}", shown(kv), kv.mod_revision)
+            format!(
+                "nothing was changed: {key} has {} since revision {}",
+                describe_value(kv),
+                kv.mod_revision
+            )
         }
     })
 }
 
-fn shown(kv: &KeyValue) -> String {
+fn describe_value(kv: &KeyValue) -> String {
     match kv.value.len() {
         0..=100 => format!("the value {}", go::quote(&kv.value)),
         bytes => format!("a value of {bytes} bytes"),

@@ -1,23 +1,19 @@
 //! `del KEY [RANGE_END]`: deletes keys. Adds `--if-value` and `--if-rev`, which etcdctl does not have.
 
-use std::{
-    ffi::OsString,
-    io::{self, IsTerminal as _},
-};
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 
 use clap::Args;
 use solder_base::types::KeyRange;
 use solder_client::rpc::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RequestOp, ResponseOp};
 
-use super::{
-    condition::{self, Condition},
-    get::range,
-};
-use crate::{Answer, Failure, Session, support::prompt};
+use super::condition::{self, WriteCondition};
+use super::get::key_range;
+use crate::{CliError, Response, Session, support::prompt};
 
 /// The flags of etcdctl's `del`, which `txn` also accepts.
 #[derive(Args)]
-pub(crate) struct Basic {
+pub(crate) struct DelOpArgs {
     /// The key, or the first one of a range.
     key: Option<OsString>,
     /// The range ends before this key.
@@ -37,9 +33,9 @@ pub(crate) struct Basic {
 }
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct DelArgs {
     #[command(flatten)]
-    basic: Basic,
+    basic: DelOpArgs,
     /// Only if the key has that value.
     #[arg(long, value_name = "VALUE", conflicts_with_all = ["range_end", "prefix", "from_key"])]
     if_value: Option<OsString>,
@@ -48,13 +44,12 @@ pub(crate) struct Arguments {
     if_rev: Option<i64>,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let condition =
-        Condition { absent: false, value: arguments.if_value, revision: arguments.if_rev, lock: None };
-    let request = arguments.basic.request()?;
+pub(crate) async fn run(args: DelArgs, session: &Session) -> Result<(), CliError> {
+    let condition = WriteCondition { absent: false, value: args.if_value, revision: args.if_rev, lock: None };
+    let request = args.basic.request()?;
     if condition.compares(&request.key).is_empty() {
-        ask_about_all(&request, session).await?;
-        return session.print(&Answer::Delete(&session.client.delete_range(&request).await?));
+        confirm_delete_all(&request, session).await?;
+        return session.print(&Response::Delete(&session.client.delete_range(&request).await?));
     }
     let key = request.key.clone();
     let response = condition::txn(&condition, RequestOp::DeleteRange(request), &key, session).await?;
@@ -62,27 +57,27 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         Some(ResponseOp::DeleteRange(deleted)) => deleted,
         _ => DeleteRangeResponse::default(),
     };
-    session.print(&Answer::Delete(&DeleteRangeResponse { header: response.header, ..deleted }))
+    session.print(&Response::Delete(&DeleteRangeResponse { header: response.header, ..deleted }))
 }
 
 /// Asks for confirmation before deleting all keys, which `del "$PREFIX" --prefix` does if the variable is empty.
 /// Does not prompt unless standard input is a terminal.
-async fn ask_about_all(request: &DeleteRangeRequest, session: &Session) -> Result<(), Failure> {
+async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> Result<(), CliError> {
     let KeyRange { key, range_end } = KeyRange::all();
     if (&request.key, &request.range_end) != (&key, &range_end) || !io::stdin().is_terminal() {
         return Ok(());
     }
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     let count = session.client.range(&count).await?.count;
-    match prompt::confirms(&format!("This deletes all {count} keys of the store. Go on?")) {
-        Some(false) => Err(Failure::error("nothing was deleted")),
+    match prompt::confirm(&format!("This deletes all {count} keys of the store. Go on?")) {
+        Some(false) => Err(CliError::other("nothing was deleted")),
         _ => Ok(()),
     }
 }
 
-impl Basic {
-    pub(crate) fn request(self) -> Result<DeleteRangeRequest, Failure> {
-        let range = range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
+impl DelOpArgs {
+    pub(crate) fn request(self) -> Result<DeleteRangeRequest, CliError> {
+        let range = key_range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
         if self.range_end.is_some() && !self.range {
             errln!(
                 "Warning: all keys from the first up to the second are deleted; --range turns this warning off"

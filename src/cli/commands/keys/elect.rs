@@ -7,11 +7,11 @@ use futures_lite::future::or;
 use solder_base::types::Bytes;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
-use super::lock::{hold, with_turn};
-use crate::{Answer, Failure, Format, Output, Session, bytes, child, values};
+use super::lock::{hold, with_lock};
+use crate::{CliError, Format, Output, Response, Session, child, os_bytes, values};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct ElectArgs {
     /// The name of the election.
     name: Option<OsString>,
     /// The value that the others see while this candidate leads.
@@ -24,18 +24,18 @@ pub(crate) struct Arguments {
     ttl: Duration,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let Arguments { name, proposal, listen, ttl } = arguments;
+pub(crate) async fn run(args: ElectArgs, session: &Session) -> Result<(), CliError> {
+    let ElectArgs { name, proposal, listen, ttl } = args;
     let name = name.ok_or_else(|| {
-        Failure::bad_arguments("elect takes one election name argument and an optional proposal argument")
+        CliError::usage("elect takes one election name argument and an optional proposal argument")
     })?;
     match (proposal, listen) {
-        (None, false) => Err(Failure::bad_arguments("no proposal argument but -l not set")),
-        (Some(_), true) => Err(Failure::bad_arguments("proposal given but -l is set")),
-        (None, true) => observe(&bytes(&name), session).await,
+        (None, false) => Err(CliError::usage("no proposal argument but -l not set")),
+        (Some(_), true) => Err(CliError::usage("proposal given but -l is set")),
+        (None, true) => observe(&os_bytes(&name), session).await,
         (Some(value), false) => {
-            with_turn(session, &name, bytes(&value), (ttl, None), async |held, lost, signals| {
-                session.print(&Answer::Get(&held))?;
+            with_lock(session, &name, os_bytes(&value), (ttl, None), async |held, lost, signals| {
+                session.print(&Response::Get(&held))?;
                 // Print the fencing revision after the two lines that etcdctl prints.
                 if session.style.format == Format::Simple && !session.as_etcdctl {
                     Output::new().line(held.kvs.first().map_or(0, |kv| kv.create_revision));
@@ -47,15 +47,15 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
     }
 }
 
-async fn observe(name: &Bytes, session: &Session) -> Result<(), Failure> {
+async fn observe(name: &Bytes, session: &Session) -> Result<(), CliError> {
     let mut signals = child::stop_signals()?;
     let follow = async {
         let mut leaders = session.client.leaders(name);
         loop {
             let LeaderResponse { header, kv } = leaders.next().await?;
             let response = RangeResponse { header, kvs: kv.into_iter().collect(), ..Default::default() };
-            session.print(&Answer::Get(&response))?;
+            session.print(&Response::Get(&response))?;
         }
     };
-    or(follow, child::stopped(&mut signals)).await
+    or(follow, child::wait_for_stop(&mut signals)).await
 }

@@ -6,10 +6,10 @@ use clap::Args;
 use solder_base::{input, types::KeyRange};
 use solder_client::rpc::{RangeRequest, SortOrder, SortTarget};
 
-use crate::{Answer, Failure, Format, Output, Session, Status, bytes, go, output::print::Style};
+use crate::{CliError, Format, Output, Response, Session, Status, go, os_bytes, output::print::Style};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct GetArgs {
     /// The key, or the first one of a range.
     key: Option<OsString>,
     /// The range ends before this key.
@@ -58,42 +58,42 @@ pub(crate) struct Arguments {
     max_create_rev: i64,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: GetArgs, session: &Session) -> Result<(), CliError> {
     let format = session.style.format;
-    let (count_only, value_only) = (arguments.count_only, arguments.print_value_only);
-    let response = session.client.range(&arguments.request()?).await?;
+    let (count_only, value_only) = (args.count_only, args.print_value_only);
+    let response = session.client.range(&args.request()?).await?;
     if count_only && format != Format::Fields {
-        return Err(Failure::bad_arguments("--count-only is only for `--write-out=fields`"));
+        return Err(CliError::usage("--count-only is only for `--write-out=fields`"));
     }
     if value_only && format != Format::Simple {
-        return Err(Failure::bad_arguments("print-value-only is only for `--write-out=simple`"));
+        return Err(CliError::usage("print-value-only is only for `--write-out=simple`"));
     }
     let style = Style { value_only, ..session.style };
-    Output::new().bytes(&style.render(&Answer::Get(&response))?);
+    Output::new().bytes(&style.render(&Response::Get(&response))?);
     Ok(())
 }
 
-impl Arguments {
-    pub(crate) fn request(self) -> Result<RangeRequest, Failure> {
+impl GetArgs {
+    pub(crate) fn request(self) -> Result<RangeRequest, CliError> {
         if self.keys_only && self.count_only {
-            return Err(Failure::bad_arguments(
+            return Err(CliError::usage(
                 "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
             ));
         }
-        let (sort_order, sort_target) = sorting(&self.order, &self.sort_by)?;
-        let serializable = match input::bare(&self.consistency).to_ascii_lowercase().as_str() {
+        let (sort_order, sort_target) = parse_sort(&self.order, &self.sort_by)?;
+        let serializable = match input::unquote(&self.consistency).to_ascii_lowercase().as_str() {
             "l" | "linearizable" => false,
             "s" | "serializable" => true,
             other => {
                 let message =
                     format!("unknown consistency flag {}: write l or s", go::quote(other.as_bytes()));
-                return Err(Failure::new(Status::BadFeature, message));
+                return Err(CliError::new(Status::BadFeature, message));
             }
         };
-        let range = range("get", &self.key, &self.range_end, self.prefix, self.from_key)?;
+        let keys = key_range("get", &self.key, &self.range_end, self.prefix, self.from_key)?;
         Ok(RangeRequest {
-            key: range.key,
-            range_end: range.range_end,
+            key: keys.key,
+            range_end: keys.range_end,
             limit: self.limit,
             revision: self.rev.max(0),
             sort_order,
@@ -109,11 +109,11 @@ impl Arguments {
     }
 }
 
-fn sorting(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Failure> {
-    let bad = |what: &str, given: &str, words: &str| {
-        Failure::new(Status::BadFeature, format!("bad sort {what} {given}: write {words}"))
+fn parse_sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), CliError> {
+    let bad = |what: &str, given: &str, choices: &str| {
+        CliError::new(Status::BadFeature, format!("bad sort {what} {given}: write {choices}"))
     };
-    let sort_target = match input::bare(target).to_uppercase().as_str() {
+    let sort_target = match input::unquote(target).to_uppercase().as_str() {
         "" | "KEY" => SortTarget::Key,
         "CREATE" => SortTarget::Create,
         "MODIFY" => SortTarget::Mod,
@@ -121,7 +121,7 @@ fn sorting(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Failure
         "VERSION" => SortTarget::Version,
         _ => return Err(bad("target", target, "CREATE, KEY, MODIFY, VALUE or VERSION")),
     };
-    let sort_order = match input::bare(order).to_uppercase().as_str() {
+    let sort_order = match input::unquote(order).to_uppercase().as_str() {
         "" => SortOrder::None,
         // Keys are sorted anyway, so this needs no sorting in memory.
         "ASCEND" if sort_target == SortTarget::Key => SortOrder::None,
@@ -133,28 +133,28 @@ fn sorting(order: &str, target: &str) -> Result<(SortOrder, SortTarget), Failure
 }
 
 /// Builds the key range from the arguments of `get` or `del`.
-pub(crate) fn range(
+pub(crate) fn key_range(
     command: &str,
     key: &Option<OsString>,
     range_end: &Option<OsString>,
     prefix: bool,
     from_key: bool,
-) -> Result<KeyRange, Failure> {
+) -> Result<KeyRange, CliError> {
     if prefix && from_key {
-        return Err(Failure::bad_arguments(
+        return Err(CliError::usage(
             "`--prefix` and `--from-key` cannot be set at the same time, choose one",
         ));
     }
-    let Some(key) = key.as_ref().map(bytes) else {
-        return Err(Failure::bad_arguments(format!(
+    let Some(key) = key.as_ref().map(os_bytes) else {
+        return Err(CliError::usage(format!(
             "{command} command needs one argument as key and an optional argument as range_end"
         )));
     };
     match range_end {
-        Some(_) if prefix || from_key => Err(Failure::bad_arguments(
+        Some(_) if prefix || from_key => Err(CliError::usage(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set",
         )),
-        Some(end) => Ok(KeyRange::new(key, bytes(end))),
+        Some(end) => Ok(KeyRange::new(key, os_bytes(end))),
         None if prefix => Ok(KeyRange::prefix(&key)),
         None if from_key && key.is_empty() => Ok(KeyRange::all()),
         None if from_key => Ok(KeyRange::new(key, b"\0")),

@@ -2,15 +2,13 @@
 
 use clap::Subcommand;
 use solder_base::input;
-use solder_client::{
-    client::ClientError,
-    rpc::{LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest},
-};
+use solder_client::client::ClientError;
+use solder_client::rpc::{LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
-use crate::{Answer, Failure, Session, Status, go, say};
+use crate::{CliError, Response, Session, Status, go, print_line};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum LeaseCommand {
     /// Create a lease of so many seconds.
     Grant {
         /// Time after which the lease ends unless it is kept alive: a number of seconds, or 10min, 1d.
@@ -41,72 +39,72 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: LeaseCommand, session: &Session) -> Result<(), CliError> {
     match command {
-        Command::Grant { ttl } => {
-            let request = LeaseGrantRequest { ttl: ttl_s(ttl, session.as_etcdctl)?, id: 0 };
+        LeaseCommand::Grant { ttl } => {
+            let request = LeaseGrantRequest { ttl: parse_ttl(ttl, session.as_etcdctl)?, id: 0 };
             let response = session.client.lease_grant(&request).await;
-            session.print(&Answer::Grant(&response.map_err(|error| failed("grant", &error))?))
+            session.print(&Response::Grant(&response.map_err(|error| lease_error("grant", &error))?))
         }
-        Command::Revoke { id } => {
-            let id = lease(id, "lease revoke command needs 1 argument")?;
+        LeaseCommand::Revoke { id } => {
+            let id = parse_id(id, "lease revoke command needs 1 argument")?;
             let response = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
-            session.print(&Answer::Revoke(id, &response.map_err(|error| failed("revoke", &error))?))
+            session.print(&Response::Revoke(id, &response.map_err(|error| lease_error("revoke", &error))?))
         }
-        Command::Timetolive { id, keys } => {
-            let id = lease(id, "lease timetolive command needs lease ID as argument")?;
+        LeaseCommand::Timetolive { id, keys } => {
+            let id = parse_id(id, "lease timetolive command needs lease ID as argument")?;
             let response = session.client.lease_time_to_live(&LeaseTimeToLiveRequest { id, keys }).await;
             let response = response.map_err(bad_connection)?;
-            session.print(&Answer::TimeToLive { response: &response, keys })
+            session.print(&Response::TimeToLive { response: &response, keys })
         }
-        Command::List => session.print(&Answer::Leases(&session.client.leases().await?)),
-        Command::KeepAlive { id, once } => {
-            let id = lease(id, "lease keep-alive command needs lease ID as argument")?;
+        LeaseCommand::List => session.print(&Response::Leases(&session.client.leases().await?)),
+        LeaseCommand::KeepAlive { id, once } => {
+            let id = parse_id(id, "lease keep-alive command needs lease ID as argument")?;
             if once { keep_alive_once(id, session).await } else { keep_alive(id, session).await }
         }
     }
 }
 
 /// Parses a TTL into seconds. In etcdctl mode, negative numbers are passed on and errors have etcdctl's wording.
-fn ttl_s(ttl: Option<String>, as_etcdctl: bool) -> Result<i64, Failure> {
-    let ttl = ttl.ok_or_else(|| Failure::bad_arguments("lease grant command needs TTL argument"))?;
+fn parse_ttl(ttl: Option<String>, as_etcdctl: bool) -> Result<i64, CliError> {
+    let ttl = ttl.ok_or_else(|| CliError::usage("lease grant command needs TTL argument"))?;
     let number = go::parse_int(&ttl, 10);
     if let Some(seconds) = number.as_ref().ok().filter(|seconds| as_etcdctl || **seconds >= 0) {
         return Ok(*seconds);
     }
-    input::duration(&ttl, input::SECOND).map(input::whole_seconds).map_err(|error| {
-        let complaint = number.err().filter(|_| as_etcdctl).unwrap_or(error);
-        Failure::bad_arguments(format!("bad TTL ({complaint})"))
+    input::parse_duration(&ttl, input::SECOND).map(input::ceil_seconds).map_err(|error| {
+        let message = number.err().filter(|_| as_etcdctl).unwrap_or(error);
+        CliError::usage(format!("bad TTL ({message})"))
     })
 }
 
-fn failed(what: &str, error: &ClientError) -> Failure {
-    Failure::call(Status::Error, error, |error| format!("failed to {what} lease ({error})"))
+fn lease_error(verb: &str, error: &ClientError) -> CliError {
+    CliError::request(Status::Error, error, |error| format!("failed to {verb} lease ({error})"))
 }
 
-async fn keep_alive_once(id: i64, session: &Session) -> Result<(), Failure> {
+async fn keep_alive_once(id: i64, session: &Session) -> Result<(), CliError> {
     let response = session.client.keep_alive(id).once().await.map_err(bad_connection)?;
     match response.ttl {
-        ..=0 => Err(Failure::new(Status::BadConnection, "etcdserver: requested lease not found")),
-        _ => session.print(&Answer::KeepAlive(&response)),
+        ..=0 => Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found")),
+        _ => session.print(&Response::KeepAlive(&response)),
     }
 }
 
 /// etcdctl reports every error of this call as a bad connection.
-fn bad_connection(error: ClientError) -> Failure {
-    Failure::call(Status::BadConnection, &error, ToString::to_string)
+fn bad_connection(error: ClientError) -> CliError {
+    CliError::request(Status::BadConnection, &error, ToString::to_string)
 }
 
-async fn keep_alive(id: i64, session: &Session) -> Result<(), Failure> {
+async fn keep_alive(id: i64, session: &Session) -> Result<(), CliError> {
     let mut keep_alive = session.client.keep_alive(id);
     while let Some(response) = keep_alive.next().await.map_err(bad_connection)? {
-        session.print(&Answer::KeepAlive(&response))?;
+        session.print(&Response::KeepAlive(&response))?;
     }
-    say(format!("lease {id:016x} expired or revoked."))
+    print_line(format!("lease {id:016x} expired or revoked."))
 }
 
-fn lease(id: Option<String>, needs: &str) -> Result<i64, Failure> {
-    let id = id.ok_or_else(|| Failure::bad_arguments(needs))?;
-    go::parse_int(input::hexadecimal(&id), 16)
-        .map_err(|error| Failure::bad_arguments(format!("bad lease ID arg ({error}), expecting ID in Hex")))
+fn parse_id(id: Option<String>, missing: &str) -> Result<i64, CliError> {
+    let id = id.ok_or_else(|| CliError::usage(missing))?;
+    go::parse_int(input::strip_hex_prefix(&id), 16)
+        .map_err(|error| CliError::usage(format!("bad lease ID arg ({error}), expecting ID in Hex")))
 }

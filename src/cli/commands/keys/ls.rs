@@ -6,10 +6,10 @@ use clap::Args;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::RangeRequest;
 
-use crate::{Failure, Format, Output, Session, bytes, store};
+use crate::{CliError, Format, Output, Session, os_bytes, store};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct LsArgs {
     /// The directory; without it, the top.
     prefix: Option<OsString>,
     /// List all keys below, not only the children.
@@ -18,18 +18,19 @@ pub(crate) struct Arguments {
 }
 
 /// The number of keys that are requested at once.
-const PAGE: i64 = 500;
+const PAGE_KEYS: i64 = 500;
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(args: LsArgs, session: &Session) -> Result<(), CliError> {
     if session.style.format != Format::Simple {
         return Err(session.style.format.unsupported());
     }
-    let directory = store::directory(&arguments.prefix.as_ref().map(bytes).unwrap_or_default());
+    let directory = store::directory(&args.prefix.as_ref().map(os_bytes).unwrap_or_default());
     let mut output = Output::new();
     let mut range = KeyRange::prefix(&directory);
     let mut revision = 0;
     loop {
-        let request = RangeRequest { limit: PAGE, keys_only: true, ..store::at(range.clone(), revision) };
+        let request =
+            RangeRequest { limit: PAGE_KEYS, keys_only: true, ..store::range_at(range.clone(), revision) };
         let page = session.client.range(&request).await?;
         if revision == 0 {
             revision = store::revision_of(&page.header);
@@ -39,8 +40,8 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
             if next.as_ref().is_some_and(|next| kv.key < *next) {
                 continue;
             }
-            let folder = subdirectory(&kv.key, directory.len()).filter(|_| !arguments.recursive);
-            output.bytes(&session.text(folder.unwrap_or(&kv.key[..])));
+            let folder = subdirectory(&kv.key, directory.len()).filter(|_| !args.recursive);
+            output.bytes(&session.format_line(folder.unwrap_or(&kv.key[..])));
             // A subdirectory is listed once, so skip its contents.
             next = Some(match folder {
                 Some(folder) => KeyRange::prefix(folder).range_end,

@@ -3,24 +3,20 @@
 use std::{ffi::OsString, io::Read as _, time::Duration};
 
 use clap::Args;
-use solder_base::{
-    input,
-    types::{Bytes, limits::COMMAND_BYTES_MAX},
-};
-use solder_client::{
-    client::equal,
-    rpc::{
-        Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse, RangeRequest,
-        RequestOp, ResponseOp, TxnRequest, TxnResponse,
-    },
+use solder_base::input;
+use solder_base::types::{Bytes, limits::COMMAND_BYTES_MAX};
+use solder_client::client::equal;
+use solder_client::rpc::{
+    Compare, CompareOperand, CompareTarget, LeaseRevokeRequest, PutRequest, PutResponse, RangeRequest,
+    RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 
-use super::condition::{self, Condition, HeldLock};
-use crate::{Answer, Failure, Format, Output, Session, bytes, go, store, values};
+use super::condition::{self, HeldLock, WriteCondition};
+use crate::{CliError, Format, Output, Response, Session, go, os_bytes, store, values};
 
 /// The flags of etcdctl's `put`, which `txn` also accepts.
 #[derive(Args)]
-pub(crate) struct Basic {
+pub(crate) struct PutOpArgs {
     /// The key.
     key: Option<OsString>,
     /// The value; if it is not given it is read from standard input.
@@ -40,9 +36,9 @@ pub(crate) struct Basic {
 }
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct PutArgs {
     #[command(flatten)]
-    basic: Basic,
+    basic: PutOpArgs,
     /// Delete the key after this time (it gets a lease of its own).
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration, conflicts_with_all = ["lease", "ignore_lease"])]
     ttl: Option<Duration>,
@@ -63,67 +59,62 @@ pub(crate) struct Arguments {
     in_order: bool,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let condition = Condition {
-        absent: arguments.if_absent,
-        value: arguments.if_value,
-        revision: arguments.if_rev,
-        lock: arguments.if_locked.then(HeldLock::from_environment).transpose()?,
+pub(crate) async fn run(args: PutArgs, session: &Session) -> Result<(), CliError> {
+    let condition = WriteCondition {
+        absent: args.if_absent,
+        value: args.if_value,
+        revision: args.if_rev,
+        lock: args.if_locked.then(HeldLock::from_environment).transpose()?,
     };
-    let mut request = arguments.basic.request(Some(&mut std::io::stdin()))?;
-    let lease = match arguments.ttl {
-        Some(ttl) => Some(store::grant(&session.client, input::whole_seconds(ttl).max(1)).await?),
+    let mut request = args.basic.request(Some(&mut std::io::stdin()))?;
+    let lease = match args.ttl {
+        Some(ttl) => Some(store::grant(&session.client, input::ceil_seconds(ttl).max(1)).await?),
         None => None,
     };
     request.lease = lease.unwrap_or(request.lease);
     let bytes = request.value.len();
-    let done = if arguments.in_order {
-        in_order(request, session).await
-    } else {
-        put(request, condition, session).await
-    };
+    let done =
+        if args.in_order { in_order(request, session).await } else { put(request, condition, session).await };
     if let (Some(id), Err(_)) = (lease, &done) {
         // The put failed, so revoke the unused lease.
         let _ = session.client.lease_revoke(&LeaseRevokeRequest { id }).await;
     }
-    done.map_err(|failure| too_large(failure, bytes))
+    done.map_err(|error| explain_too_large(error, bytes))
 }
 
 /// Gives an oversized value a clear error. The server may close the connection before it reports the size limit.
-fn too_large(failure: Failure, bytes: usize) -> Failure {
-    let said = ["whether the request took effect", "received message larger than max"];
-    let is_it = failure.line.as_ref().is_some_and(|line| said.iter().any(|said| line.contains(said)));
-    if is_it && bytes > COMMAND_BYTES_MAX {
-        Failure::error(format!(
+fn explain_too_large(error: CliError, bytes: usize) -> CliError {
+    let symptoms = ["whether the request took effect", "received message larger than max"];
+    let is_match =
+        error.message.as_ref().is_some_and(|line| symptoms.iter().any(|symptoms| line.contains(symptoms)));
+    if is_match && bytes > COMMAND_BYTES_MAX {
+        CliError::other(format!(
             "the value has {}, and a request at most {}: keep it in a file, and put the file's place",
             go::size(bytes as u64),
             go::size(COMMAND_BYTES_MAX as u64)
         ))
     } else {
-        failure
+        error
     }
 }
 
-impl Basic {
+impl PutOpArgs {
     /// Without `input`, the value must be an argument.
-    pub(crate) fn request(self, input: Option<&mut dyn std::io::Read>) -> Result<PutRequest, Failure> {
-        let needs = "put command needs 1 argument and input from stdin or 2 arguments";
-        let Some(key) = self.key else { return Err(Failure::bad_arguments(needs)) };
+    pub(crate) fn request(self, input: Option<&mut dyn std::io::Read>) -> Result<PutRequest, CliError> {
+        let missing = "put command needs 1 argument and input from stdin or 2 arguments";
+        let Some(key) = self.key else { return Err(CliError::usage(missing)) };
         if self.ignore_value && self.value.is_some() {
-            return Err(Failure::bad_arguments(
-                "put command needs only 1 argument when 'ignore-value' is set",
-            ));
+            return Err(CliError::usage("put command needs only 1 argument when 'ignore-value' is set"));
         }
-        let lease = go::parse_int(input::hexadecimal(&self.lease), 16).map_err(|error| {
-            Failure::bad_arguments(format!("bad lease ID ({error}), expecting ID in Hex"))
-        })?;
+        let lease = go::parse_int(input::strip_hex_prefix(&self.lease), 16)
+            .map_err(|error| CliError::usage(format!("bad lease ID ({error}), expecting ID in Hex")))?;
         let value = match &self.value {
-            Some(value) => bytes(value),
+            Some(value) => os_bytes(value),
             None if self.ignore_value => Bytes::new(),
-            None => read_value(input.ok_or_else(|| Failure::bad_arguments(needs))?)?,
+            None => read_value(input.ok_or_else(|| CliError::usage(missing))?)?,
         };
         Ok(PutRequest {
-            key: bytes(&key),
+            key: os_bytes(&key),
             value,
             lease,
             prev_kv: self.prev_kv,
@@ -136,7 +127,7 @@ impl Basic {
 /// Larger than the request limit of any server.
 const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, Failure> {
+pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, CliError> {
     let mut value = Vec::new();
     let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
     read.map_err(|error| format!("cannot read the value from standard input: {error}"))?;
@@ -146,9 +137,9 @@ pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, Failure
     Ok(value.into())
 }
 
-async fn put(request: PutRequest, condition: Condition, session: &Session) -> Result<(), Failure> {
+async fn put(request: PutRequest, condition: WriteCondition, session: &Session) -> Result<(), CliError> {
     if condition.compares(&request.key).is_empty() {
-        return session.print(&Answer::Put(&session.client.put(&request).await?));
+        return session.print(&Response::Put(&session.client.put(&request).await?));
     }
     let key = request.key.clone();
     let response = condition::txn(&condition, RequestOp::Put(request), &key, session).await?;
@@ -156,18 +147,18 @@ async fn put(request: PutRequest, condition: Condition, session: &Session) -> Re
         Some(ResponseOp::Put(put)) => put.prev_kv,
         _ => None,
     };
-    session.print(&Answer::Put(&PutResponse { header: response.header, prev_kv }))
+    session.print(&Response::Put(&PutResponse { header: response.header, prev_kv }))
 }
 
 /// The attempt limit for `--in-order`. Other clients may compete, and one client succeeds in each round.
-const TURNS: usize = 100;
+const ATTEMPTS_MAX: usize = 100;
 
 /// Creates a key named after the next revision, provided that no later key exists. So the keys sort by creation order.
-async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure> {
+async fn in_order(request: PutRequest, session: &Session) -> Result<(), CliError> {
     let directory = store::directory(&request.key);
-    let now = RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
-    let mut revision = session.client.range(&now).await?.header.map_or(0, |header| header.revision);
-    for _ in 0..TURNS {
+    let probe = RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
+    let mut revision = session.client.range(&probe).await?.header.map_or(0, |header| header.revision);
+    for _ in 0..ATTEMPTS_MAX {
         let name = format!("{:020}", revision.saturating_add(1));
         let key = Bytes::from([&directory[..], name.as_bytes()].concat());
         let response = session.client.txn(&create_last(&directory, key.clone(), &request)).await?;
@@ -177,7 +168,7 @@ async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure>
         let seen = response.header.map_or(0, |header| header.revision);
         revision = seen.max(revision.saturating_add(1));
     }
-    Err(Failure::error(format!(
+    Err(CliError::other(format!(
         "other clients kept creating keys below {}: try again",
         go::quote(&directory)
     )))
@@ -187,26 +178,26 @@ async fn in_order(request: PutRequest, session: &Session) -> Result<(), Failure>
 fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest {
     let range_end = [directory, b"1"].concat().into();
     let absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
-    let none_behind = Compare { range_end, ..absent };
+    let none_later = Compare { range_end, ..absent };
     let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     TxnRequest {
-        compare: vec![none_behind],
+        compare: vec![none_later],
         success: vec![RequestOp::Put(PutRequest { key, ..request.clone() }), RequestOp::Range(range)],
         failure: Vec::new(),
     }
 }
 
 /// `simple` prints the key; the other formats print what a `get` of it returns.
-fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> Result<(), Failure> {
+fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> Result<(), CliError> {
     if session.style.format == Format::Simple {
-        Output::new().bytes(&session.text(key));
+        Output::new().bytes(&session.format_line(key));
         return Ok(());
     }
     match response.responses.into_iter().nth(1) {
         Some(ResponseOp::Range(mut range)) => {
             range.header = response.header;
-            session.print(&Answer::Get(&range))
+            session.print(&Response::Get(&range))
         }
-        _ => Err(Failure::error("the answer lacks what was created")),
+        _ => Err(CliError::other("the answer lacks what was created")),
     }
 }

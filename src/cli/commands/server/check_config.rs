@@ -4,12 +4,12 @@ use std::io::{self, Write as _};
 
 use solder_server::config::{self, Flags};
 
-use crate::support::unit;
+use crate::support::systemd;
 
 pub(crate) fn run(flags: &Flags) -> Result<(), String> {
-    let surroundings = unit::settings::surroundings(flags)?;
-    let text = config::check(flags, &surroundings)?;
+    let context = systemd::settings::config_context(flags)?;
+    let text = config::check(flags, &context)?;
     #[cfg(feature = "gpio")]
-    let text = text + &crate::commands::edge::gpio::hardware_warnings(flags, &surroundings)?;
+    let text = text + &crate::commands::edge::gpio::hardware_warnings(flags, &context)?;
     io::stdout().write_all(text.as_bytes()).map_err(|error| format!("cannot write the result: {error}"))
 }

@@ -4,11 +4,11 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use solder_server::{config, run};
 
 /// The environment variable that gives a demo member the PID of the demo process. The member exits with that process.
-pub(crate) const PARENT: &str = "SOLDER_DEMO_PROCESS";
+pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
 
 pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
-    if let Some(parent) = std::env::var_os(PARENT) {
-        end_with(&parent.to_string_lossy())?;
+    if let Some(parent) = std::env::var_os(PARENT_PID_VAR) {
+        exit_with_parent(&parent.to_string_lossy())?;
     }
     let served = config::load(flags).and_then(|settings| run::serve(&settings));
     // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
@@ -17,9 +17,9 @@ pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
 
 /// Makes the kernel kill this process when the thread that spawned it exits. No signal is sent if that has already
 /// happened, so this also checks that the parent PID is still `parent`.
-fn end_with(parent: &str) -> Result<(), String> {
+fn exit_with_parent(parent: &str) -> Result<(), String> {
     set_parent_process_death_signal(Some(Signal::KILL))
         .map_err(|error| format!("cannot be made to end with process {parent}: {error}"))?;
-    let is_there = getppid().is_some_and(|pid| pid.as_raw_nonzero().to_string() == parent);
-    if is_there { Ok(()) } else { Err(format!("process {parent}, which started this one, has ended")) }
+    let is_alive = getppid().is_some_and(|pid| pid.as_raw_nonzero().to_string() == parent);
+    if is_alive { Ok(()) } else { Err(format!("process {parent}, which started this one, has ended")) }
 }

@@ -2,28 +2,22 @@
 //!
 //! `dump` and `verify` only read, and are safe while the server runs. `salvage` needs exclusive access.
 
-use std::{
-    fs::{self, File},
-    io,
-    path::{Path, PathBuf},
-    thread,
-    time::Duration,
-};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::{io, thread, time::Duration};
 
 use clap::Subcommand;
 use solder_base::system::sync_directory;
-use solder_core::{
-    store::FileLock,
-    wal::{Directory, Found, Inspector, Plan, Slot, Summary, WalError},
-};
+use solder_core::store::FileLock;
+use solder_core::wal::{Inspector, SalvagePlan, Slot, WalDirectory, WalError, WalItem, WalSummary};
 
 use crate::Output;
 
 /// How long to wait for a running server to finish writing a batch.
-const MOMENT: Duration = Duration::from_millis(50);
+const WRITER_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum WalCommand {
     /// Print the log, one line a record.
     Dump {
         /// A data directory, or the `wal` in it.
@@ -44,32 +38,32 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) fn run(command: Command) -> Result<(), String> {
+pub(crate) fn run(command: WalCommand) -> Result<(), String> {
     match command {
-        Command::Dump { directory } => dump(&Place::of(&directory)),
-        Command::Verify { directory } => verify(&Place::of(&directory)),
-        Command::Salvage { directory, give_up } => salvage(&Place::of(&directory), give_up),
+        WalCommand::Dump { directory } => dump(&WalPaths::new(&directory)),
+        WalCommand::Verify { directory } => verify(&WalPaths::new(&directory)),
+        WalCommand::Salvage { directory, give_up } => salvage(&WalPaths::new(&directory), give_up),
     }
 }
 
 /// The paths of a WAL directory and of its data directory's lock file.
-struct Place {
+struct WalPaths {
     wal: PathBuf,
     lock: PathBuf,
 }
 
-impl Place {
-    fn of(directory: &Path) -> Place {
+impl WalPaths {
+    fn new(directory: &Path) -> WalPaths {
         let inner = directory.join("wal");
         if inner.is_dir() {
-            Place { wal: inner, lock: directory.join("LOCK") }
+            WalPaths { wal: inner, lock: directory.join("LOCK") }
         } else {
-            Place { wal: directory.into(), lock: directory.join("../LOCK") }
+            WalPaths { wal: directory.into(), lock: directory.join("../LOCK") }
         }
     }
 
-    fn read_only(&self) -> Result<Directory, String> {
-        Directory::open_read_only(&self.wal)
+    fn read_only(&self) -> Result<WalDirectory, String> {
+        WalDirectory::open_read_only(&self.wal)
             .map_err(|error| format!("cannot read {}: {error}", self.wal.display()))
     }
 
@@ -80,7 +74,7 @@ impl Place {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             lock => lock.map_err(|error| format!("cannot open {}: {error}", self.lock.display()))?,
         };
-        match FileLock::take(lock) {
+        match FileLock::try_lock(lock) {
             Ok(Ok(lock)) => Ok(Some(lock)),
             Ok(Err(_)) => Err(format!("{} is in use: stop the daemon first", self.wal.display())),
             Err(error) => Err(format!("cannot lock {}: {error}", self.lock.display())),
@@ -88,26 +82,26 @@ impl Place {
     }
 }
 
-fn inspect(place: &Place, found: &mut dyn FnMut(Found<'_>)) -> Result<Summary, String> {
-    let mut disk = place.read_only()?;
-    let mut inspector = Inspector { found, pause: &mut || thread::sleep(MOMENT) };
+fn inspect(paths: &WalPaths, item: &mut dyn FnMut(WalItem<'_>)) -> Result<WalSummary, String> {
+    let mut disk = paths.read_only()?;
+    let mut inspector = Inspector { on_item: item, pause: &mut || thread::sleep(WRITER_WAIT) };
     let summary = inspector.inspect(&mut disk).map_err(|error| error.to_string())?;
     match summary.segments {
-        0 => Err(format!("there is no log in {}", place.wal.display())),
+        0 => Err(format!("there is no log in {}", paths.wal.display())),
         _ => Ok(summary),
     }
 }
 
-fn dump(place: &Place) -> Result<(), String> {
+fn dump(paths: &WalPaths) -> Result<(), String> {
     let mut output = Output::new();
-    inspect(place, &mut |found| output.line(found)).map(drop)
+    inspect(paths, &mut |item| output.line(item)).map(drop)
 }
 
-fn verify(place: &Place) -> Result<(), String> {
+fn verify(paths: &WalPaths) -> Result<(), String> {
     let mut warnings = Vec::new();
-    let summary = inspect(place, &mut |found| {
-        if let Found::HeaderCopy { .. } | Found::Torn(_) = found {
-            warnings.push(found.to_string());
+    let summary = inspect(paths, &mut |item| {
+        if let WalItem::HeaderCopy { .. } | WalItem::Torn(_) = item {
+            warnings.push(item.to_string());
         }
     })?;
     let mut output = Output::new();
@@ -116,27 +110,27 @@ fn verify(place: &Place) -> Result<(), String> {
     Ok(())
 }
 
-fn salvage(place: &Place, give_up: bool) -> Result<(), String> {
-    let _lock = place.lock()?;
+fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
+    let _lock = paths.lock()?;
     let mut output = Output::new();
-    let mut any = false;
-    let plan = Plan::make(&mut place.read_only()?, &mut |found| {
-        if !std::mem::replace(&mut any, true) {
+    let mut has_printed = false;
+    let plan = SalvagePlan::build(&mut paths.read_only()?, &mut |item| {
+        if !std::mem::replace(&mut has_printed, true) {
             output.line("# behind the damage, and to be given up:");
         }
-        output.line(found);
+        output.line(item);
     });
-    let Some(plan) = plan.map_err(|error| beyond_help(&error))? else {
-        inspect(place, &mut |_| {})?;
+    let Some(plan) = plan.map_err(|error| explain_unsalvageable(&error))? else {
+        inspect(paths, &mut |_| {})?;
         output.line("the log is not damaged: there is nothing to give up");
         return Ok(());
     };
-    if !any {
+    if !has_printed {
         output.line("# nothing behind the damage can be read");
     }
     output.line("# what is kept:");
     output.line(&plan.kept);
-    check_alone(&plan)?;
+    require_single_voter(&plan)?;
     if !give_up {
         return Err(format!(
             "{}: nothing was changed: with --give-up all of the above that is not kept is given up",
@@ -145,18 +139,18 @@ fn salvage(place: &Place, give_up: bool) -> Result<(), String> {
     }
     output.flush();
     for slot in plan.slots() {
-        output.line(format_args!("# a copy is kept: {}", keep_copy(place, slot)?.display()));
+        output.line(format_args!("# a copy is kept: {}", back_up_segment(paths, slot)?.display()));
     }
-    let mut disk = Directory::open(&place.wal)
-        .map_err(|error| format!("cannot open {}: {error}", place.wal.display()))?;
-    plan.carry_out(&mut disk).map_err(|error| error.to_string())?;
+    let mut disk = WalDirectory::open(&paths.wal)
+        .map_err(|error| format!("cannot open {}: {error}", paths.wal.display()))?;
+    plan.execute(&mut disk).map_err(|error| error.to_string())?;
     output.line("# the log is now:");
-    output.line(inspect(place, &mut |_| {})?);
+    output.line(inspect(paths, &mut |_| {})?);
     Ok(())
 }
 
 /// Explains an error that salvage cannot repair. If the start of the WAL is damaged, nothing can be kept.
-fn beyond_help(error: &WalError) -> String {
+fn explain_unsalvageable(error: &WalError) -> String {
     match error {
         WalError::Damaged { file, offset, what } => {
             format!(
@@ -169,7 +163,7 @@ fn beyond_help(error: &WalError) -> String {
 
 /// Allows salvage only if the cluster has exactly one voter. With more voters, a voter that loses committed entries
 /// would contradict its earlier votes and acknowledgements.
-fn check_alone(plan: &Plan) -> Result<(), String> {
+fn require_single_voter(plan: &SalvagePlan) -> Result<(), String> {
     match plan.kept.members.voters.len() {
         1 => Ok(()),
         0 => Err(format!(
@@ -185,13 +179,13 @@ fn check_alone(plan: &Plan) -> Result<(), String> {
 }
 
 /// Copies a segment's file to an unused name beside it, durably.
-fn keep_copy(place: &Place, slot: Slot) -> Result<PathBuf, String> {
-    let file = place.read_only()?.path(slot);
-    let free = |number: &u32| !copy_name(&file, *number).exists();
+fn back_up_segment(paths: &WalPaths, slot: Slot) -> Result<PathBuf, String> {
+    let file = paths.read_only()?.path(slot);
+    let free = |number: &u32| !backup_path(&file, *number).exists();
     let number = (1..).find(free).expect("there are more numbers than files");
-    let copy = copy_name(&file, number);
+    let copy = backup_path(&file, number);
     let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
-    match copied.and_then(|()| sync_directory(&place.wal)) {
+    match copied.and_then(|()| sync_directory(&paths.wal)) {
         Ok(()) => Ok(copy),
         Err(error) => {
             // A partial copy is of no use, and the disk may be full.
@@ -201,6 +195,6 @@ fn keep_copy(place: &Place, slot: Slot) -> Result<PathBuf, String> {
     }
 }
 
-fn copy_name(file: &Path, number: u32) -> PathBuf {
+fn backup_path(file: &Path, number: u32) -> PathBuf {
     file.with_extension(format!("seg.before-salvage-{number}"))
 }

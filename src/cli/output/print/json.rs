@@ -7,60 +7,60 @@ use solder_client::rpc::{
     WatchResponse,
 };
 
-use super::{Answer, Health, Style, is_unreached, role_of};
+use super::{EndpointHealth, Response, Style, is_unreachable, role_of};
 use crate::go;
 
-pub(super) fn text(answer: &Answer<'_>, style: &Style) -> String {
-    match answer {
-        Answer::Get(response) => of(*response),
-        Answer::Put(response) => of(*response),
-        Answer::Delete(response) => of(*response),
-        Answer::Txn(response) => txn(response),
-        Answer::Watch(response) => watch(response),
-        Answer::Grant(response) => flat(&response.header)
+pub(super) fn text(printable: &Response<'_>, style: &Style) -> String {
+    match printable {
+        Response::Get(response) => encode(*response),
+        Response::Put(response) => encode(*response),
+        Response::Delete(response) => encode(*response),
+        Response::Txn(response) => txn(response),
+        Response::Watch(response) => watch(response),
+        Response::Grant(response) => flattened_header(&response.header)
             .raw("ID", response.id)
             .raw("TTL", response.ttl)
             .raw("Error", string(&response.error))
             .end(),
-        Answer::Revoke(_, response) => of(*response),
-        Answer::KeepAlive(response) => {
-            flat(&response.header).raw("ID", response.id).raw("TTL", response.ttl).end()
+        Response::Revoke(_, response) => encode(*response),
+        Response::KeepAlive(response) => {
+            flattened_header(&response.header).raw("ID", response.id).raw("TTL", response.ttl).end()
         }
-        Answer::TimeToLive { response, .. } => time_to_live(response),
-        Answer::Leases(response) => {
-            let leases = response.leases.iter().map(|lease| Object::new().raw("id", lease.id).end());
-            flat(&response.header).raw("leases", array(leases)).end()
+        Response::TimeToLive { response, .. } => time_to_live(response),
+        Response::Leases(response) => {
+            let leases = response.leases.iter().map(|lease| ObjectWriter::new().raw("id", lease.id).end());
+            flattened_header(&response.header).raw("leases", array(leases)).end()
         }
-        Answer::Alarms(response) => of(*response),
-        Answer::MemberChanged { added, header, members, .. } => {
+        Response::Alarms(response) => encode(*response),
+        Response::MemberChanged { added, header, members, .. } => {
             with_header(header).field("member", &added.cloned()).field("members", *members).end()
         }
-        Answer::ClusterSettings(settings) => of(*settings),
-        Answer::KeyRenewed(_, renewed) => of(*renewed),
-        Answer::Invited(invited) => with_header(&invited.header)
+        Response::ClusterSettings(settings) => encode(*settings),
+        Response::KeyRenewed(_, renewed) => encode(*renewed),
+        Response::Invited(invited) => with_header(&invited.header)
             .field("url", &invited.url)
             .field("id", &invited.id)
             .raw("TTL", invited.ttl)
             .end(),
-        Answer::AccessMade(made) => with_header(&made.header)
-            .field("url", &made.url)
-            .raw("TTL", made.ttl)
-            .field("page", &made.page)
+        Response::AccessCreated(created) => with_header(&created.header)
+            .field("url", &created.url)
+            .raw("TTL", created.ttl)
+            .field("page", &created.page)
             .end(),
-        Answer::Accesses(response) => {
-            let one = |access: &AccessStatus| {
-                Object::new()
+        Response::Accesses(response) => {
+            let encode_item = |access: &AccessStatus| {
+                ObjectWriter::new()
                     .field("name", &access.name)
                     .raw("readOnly", access.read_only)
                     .field("prefix", &access.prefix)
                     .raw("TTL", access.ttl)
                     .end()
             };
-            with_header(&response.header).list("accesses", response.accesses.iter().map(one)).end()
+            with_header(&response.header).list("accesses", response.accesses.iter().map(encode_item)).end()
         }
-        Answer::Invites(response) => {
-            let one = |invite: &InviteStatus| {
-                Object::new()
+        Response::Invites(response) => {
+            let encode_item = |invite: &InviteStatus| {
+                ObjectWriter::new()
                     .field("id", &invite.id)
                     .raw("replica", invite.replica)
                     .raw("uses", invite.uses)
@@ -68,34 +68,34 @@ pub(super) fn text(answer: &Answer<'_>, style: &Style) -> String {
                     .raw("TTL", invite.ttl)
                     .end()
             };
-            with_header(&response.header).list("invites", response.invites.iter().map(one)).end()
+            with_header(&response.header).list("invites", response.invites.iter().map(encode_item)).end()
         }
-        Answer::Members(response, known, positions) => members(response, known, positions, style.hex),
-        Answer::Health(all) => array(all.iter().map(health)),
-        Answer::Status(all) => array(all.iter().map(|(endpoint, response)| status(endpoint, response))),
-        Answer::Hashes(all) => {
-            array(all.iter().map(|(endpoint, response)| of_endpoint(endpoint, "HashKV", of(response))))
+        Response::Members(response, roles, positions) => members(response, roles, positions, style.hex),
+        Response::EndpointHealth(all) => array(all.iter().map(health)),
+        Response::Status(all) => array(all.iter().map(|(endpoint, response)| status(endpoint, response))),
+        Response::Hashes(all) => {
+            array(all.iter().map(|(endpoint, response)| with_endpoint(endpoint, "HashKV", encode(response))))
         }
-        Answer::Snapshot(found) => Object::new()
-            .raw("hash", found.hash)
-            .raw("revision", found.revision.0)
-            .raw("totalKey", found.total_keys)
-            .raw("totalSize", found.total_size)
+        Response::Snapshot(summary) => ObjectWriter::new()
+            .raw("hash", summary.hash)
+            .raw("revision", summary.revision.0)
+            .raw("totalKey", summary.total_keys)
+            .raw("totalSize", summary.total_size)
             .end(),
-        Answer::AuthStatus(response) => of(*response),
-        Answer::Users(response) => of(*response),
-        Answer::User(_, response) => of(*response),
-        Answer::Roles(response) => of(*response),
-        Answer::Role(_, response) => of(*response),
-        Answer::AuthChanged(_, response) => of(*response),
-        Answer::LeaderMoved { .. } => Object::new().end(),
+        Response::AuthStatus(response) => encode(*response),
+        Response::Users(response) => encode(*response),
+        Response::User(_, response) => encode(*response),
+        Response::Roles(response) => encode(*response),
+        Response::Role(_, response) => encode(*response),
+        Response::AuthChanged(_, response) => encode(*response),
+        Response::LeaderMoved { .. } => ObjectWriter::new().end(),
     }
 }
 
 /// Encodes messages as Go encodes protobuf structs: 64-bit integers and enums are JSON numbers.
-struct Go;
+struct GoFormat;
 
-impl Form for Go {
+impl Form for GoFormat {
     fn wide(out: &mut Vec<u8>, negative: bool, magnitude: u64) {
         rpc::integer(out, negative, magnitude);
     }
@@ -109,32 +109,32 @@ impl Form for Go {
     }
 }
 
-fn of(message: &impl Value) -> String {
-    String::from_utf8(rpc::encode_as::<Go>(message)).expect("JSON is text")
+fn encode(message: &impl Value) -> String {
+    String::from_utf8(rpc::encode_as::<GoFormat>(message)).expect("JSON is text")
 }
 
 /// An object that is being written.
-struct Object(String);
+struct ObjectWriter(String);
 
-impl Object {
-    fn new() -> Object {
-        Object("{".into())
+impl ObjectWriter {
+    fn new() -> ObjectWriter {
+        ObjectWriter("{".into())
     }
 
     /// Adds a field even if it is zero. `value` must already be JSON.
-    fn raw(mut self, name: &str, value: impl ToString) -> Object {
+    fn raw(mut self, name: &str, value: impl ToString) -> ObjectWriter {
         let comma = if self.0.len() > 1 { "," } else { "" };
         self.0 += &format!("{comma}\"{name}\":{}", value.to_string());
         self
     }
 
     /// Adds a field unless it is zero or empty.
-    fn field(self, name: &str, value: &impl Value) -> Object {
-        if value.is_absent() { self } else { self.raw(name, of(value)) }
+    fn field(self, name: &str, value: &impl Value) -> ObjectWriter {
+        if value.is_absent() { self } else { self.raw(name, encode(value)) }
     }
 
     /// Adds a list unless it is empty. The items must already be JSON.
-    fn list(self, name: &str, items: impl ExactSizeIterator<Item = String>) -> Object {
+    fn list(self, name: &str, items: impl ExactSizeIterator<Item = String>) -> ObjectWriter {
         if items.len() == 0 { self } else { self.raw(name, array(items)) }
     }
 
@@ -155,13 +155,13 @@ fn string(text: &str) -> String {
     ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json, escape)
 }
 
-fn with_header(header: &Option<ResponseHeader>) -> Object {
-    Object::new().field("header", header)
+fn with_header(header: &Option<ResponseHeader>) -> ObjectWriter {
+    ObjectWriter::new().field("header", header)
 }
 
 /// Starts an object with the fields of the header.
-fn flat(header: &Option<ResponseHeader>) -> Object {
-    Object(of(&header.clone().unwrap_or_default()).trim_end_matches('}').to_owned())
+fn flattened_header(header: &Option<ResponseHeader>) -> ObjectWriter {
+    ObjectWriter(encode(&header.clone().unwrap_or_default()).trim_end_matches('}').to_owned())
 }
 
 fn txn(response: &TxnResponse) -> String {
@@ -173,32 +173,34 @@ fn txn(response: &TxnResponse) -> String {
 
 fn operation(operation: &ResponseOp) -> String {
     let inner = match operation {
-        ResponseOp::Range(response) => Object::new().raw("response_range", of(response)),
-        ResponseOp::Put(response) => Object::new().raw("response_put", of(response)),
-        ResponseOp::DeleteRange(response) => Object::new().raw("response_delete_range", of(response)),
-        ResponseOp::Txn(response) => Object::new().raw("response_txn", txn(response)),
-        ResponseOp::None => return Object::new().raw("Response", "null").end(),
+        ResponseOp::Range(response) => ObjectWriter::new().raw("response_range", encode(response)),
+        ResponseOp::Put(response) => ObjectWriter::new().raw("response_put", encode(response)),
+        ResponseOp::DeleteRange(response) => {
+            ObjectWriter::new().raw("response_delete_range", encode(response))
+        }
+        ResponseOp::Txn(response) => ObjectWriter::new().raw("response_txn", txn(response)),
+        ResponseOp::None => return ObjectWriter::new().raw("Response", "null").end(),
     };
-    Object::new().raw("Response", inner.end()).end()
+    ObjectWriter::new().raw("Response", inner.end()).end()
 }
 
 fn watch(response: &WatchResponse) -> String {
     // For a rejected watch, etcd's client synthesizes the response.
-    let never = response.created && response.canceled;
-    let header = response.header.clone().filter(|_| !never).unwrap_or_default();
-    let events = if never { "null".into() } else { of(&response.events) };
-    Object::new()
-        .raw("Header", of(&header))
+    let is_rejected = response.created && response.canceled;
+    let header = response.header.clone().filter(|_| !is_rejected).unwrap_or_default();
+    let events = if is_rejected { "null".into() } else { encode(&response.events) };
+    ObjectWriter::new()
+        .raw("Header", encode(&header))
         .raw("Events", events)
         .raw("CompactRevision", response.compact_revision)
         .raw("Canceled", response.canceled)
-        .raw("Created", response.created && !never)
+        .raw("Created", response.created && !is_rejected)
         .end()
 }
 
 fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
-    let keys = if response.keys.is_empty() { "null".into() } else { of(&response.keys) };
-    flat(&response.header)
+    let keys = if response.keys.is_empty() { "null".into() } else { encode(&response.keys) };
+    flattened_header(&response.header)
         .raw("id", response.id)
         .raw("ttl", response.ttl)
         .raw("granted-ttl", response.granted_ttl)
@@ -210,24 +212,24 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
 /// in two more ways: the header IDs are hexadecimal, and `clientURLs` is spelled `clientURLS`.
 fn members(
     response: &MemberListResponse,
-    known: &ClusterRolesResponse,
+    roles: &ClusterRolesResponse,
     positions: &[MemberPosition],
     hex: bool,
 ) -> String {
-    let is_plain = known.roles.is_empty() && known.unreached.is_empty() && positions.is_empty();
+    let is_plain = roles.roles.is_empty() && roles.unreached.is_empty() && positions.is_empty();
     if is_plain && !hex {
-        return of(response);
+        return encode(response);
     }
     let id = |id: u64| if hex { string(&format!("{id:x}")) } else { id.to_string() };
     let member = |member: &Member| {
-        let role = role_of(&known.roles, member.id);
-        let object = Object::new()
+        let role = role_of(&roles.roles, member.id);
+        let object = ObjectWriter::new()
             .raw("ID", id(member.id))
             .field("name", &member.name)
             .field("peerURLs", &member.peer_urls)
             .field(if is_plain { "clientURLS" } else { "clientURLs" }, &member.client_urls)
             .field("isLearner", &member.is_learner)
-            .field("unreachable", &is_unreached(known, member.id))
+            .field("unreachable", &is_unreachable(roles, member.id))
             .field("since", &role.since)
             .field("why", &role.why);
         match positions.iter().find(|position| position.id == member.id) {
@@ -237,22 +239,22 @@ fn members(
     };
     let object = if is_plain {
         let given = response.header.clone().unwrap_or_default();
-        let header = Object::new()
+        let header = ObjectWriter::new()
             .raw("cluster_id", id(given.cluster_id))
             .raw("member_id", id(given.member_id))
             .field("revision", &given.revision)
             .field("raft_term", &given.raft_term);
-        Object::new().raw("header", header.end())
+        ObjectWriter::new().raw("header", header.end())
     } else {
         with_header(&response.header)
     };
     object.list("members", response.members.iter().map(member)).end()
 }
 
-fn health(health: &Health) -> String {
-    Object::new()
+fn health(health: &EndpointHealth) -> String {
+    ObjectWriter::new()
         .raw("endpoint", string(&health.endpoint))
-        .raw("health", health.trouble.is_none())
+        .raw("health", health.failure.is_none())
         .raw("took", string(&go::duration(health.took)))
         .field("error", &health.error())
         .end()
@@ -261,9 +263,9 @@ fn health(health: &Health) -> String {
 fn status(endpoint: &str, status: &StatusResponse) -> String {
     // Omit the fields that etcdctl does not print.
     let shown = StatusResponse { notes: Vec::new(), wear: None, ..status.clone() };
-    of_endpoint(endpoint, "Status", of(&shown))
+    with_endpoint(endpoint, "Status", encode(&shown))
 }
 
-fn of_endpoint(endpoint: &str, name: &str, inner: String) -> String {
-    Object::new().raw("Endpoint", string(endpoint)).raw(name, inner).end()
+fn with_endpoint(endpoint: &str, name: &str, inner: String) -> String {
+    ObjectWriter::new().raw("Endpoint", string(endpoint)).raw(name, inner).end()
 }

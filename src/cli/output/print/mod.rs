@@ -15,7 +15,7 @@ use solder_client::rpc;
 use solder_core::snapshot;
 
 pub(crate) use self::rows::Row;
-use crate::{Failure, Status, commands::cluster::targets::NoAnswer, go};
+use crate::{CliError, Status, commands::cluster::targets::TargetError, go};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -26,8 +26,8 @@ pub(crate) enum Format {
 }
 
 /// Was this member reported as unreachable?
-fn is_unreached(known: &rpc::ClusterRolesResponse, id: u64) -> bool {
-    known.unreached.iter().any(|unreached| unreached.id == id)
+fn is_unreachable(roles: &rpc::ClusterRolesResponse, id: u64) -> bool {
+    roles.unreached.iter().any(|unreached| unreached.id == id)
 }
 
 /// The role of one member.
@@ -45,7 +45,7 @@ pub(crate) struct Style {
 }
 
 /// A response that can be printed in more than one format.
-pub(crate) enum Answer<'a> {
+pub(crate) enum Response<'a> {
     Get(&'a rpc::RangeResponse),
     Put(&'a rpc::PutResponse),
     Delete(&'a rpc::DeleteRangeResponse),
@@ -76,7 +76,7 @@ pub(crate) enum Answer<'a> {
     ClusterSettings(&'a rpc::ClusterSettingsResponse),
     Invited(&'a rpc::InviteResponse),
     Invites(&'a rpc::InviteListResponse),
-    AccessMade(&'a rpc::AccessNewResponse),
+    AccessCreated(&'a rpc::AccessNewResponse),
     Accesses(&'a rpc::AccessListResponse),
     AuthStatus(&'a rpc::AuthStatusResponse),
     Users(&'a rpc::AuthUserListResponse),
@@ -87,24 +87,24 @@ pub(crate) enum Answer<'a> {
     Role(&'a str, &'a rpc::AuthRoleGetResponse),
     /// The confirmation message and the response for a change to users or roles.
     AuthChanged(&'a str, &'a rpc::AuthChangeResponse),
-    Health(&'a [Health]),
+    EndpointHealth(&'a [EndpointHealth]),
     Status(&'a [(String, rpc::StatusResponse)]),
     Hashes(&'a [(String, rpc::HashKVResponse)]),
-    Snapshot(&'a snapshot::Summary),
+    Snapshot(&'a snapshot::SnapshotSummary),
     LeaderMoved {
         from: u64,
         to: u64,
     },
 }
 
-impl Answer<'_> {
+impl Response<'_> {
     /// Wraps the response to one operation of a transaction, so that it prints like the standalone command.
-    fn of_operation(response: &rpc::ResponseOp) -> Option<Answer<'_>> {
+    fn from_operation(response: &rpc::ResponseOp) -> Option<Response<'_>> {
         match response {
-            rpc::ResponseOp::Range(response) => Some(Answer::Get(response)),
-            rpc::ResponseOp::Put(response) => Some(Answer::Put(response)),
-            rpc::ResponseOp::DeleteRange(response) => Some(Answer::Delete(response)),
-            rpc::ResponseOp::Txn(response) => Some(Answer::Txn(response)),
+            rpc::ResponseOp::Range(response) => Some(Response::Get(response)),
+            rpc::ResponseOp::Put(response) => Some(Response::Put(response)),
+            rpc::ResponseOp::DeleteRange(response) => Some(Response::Delete(response)),
+            rpc::ResponseOp::Txn(response) => Some(Response::Txn(response)),
             rpc::ResponseOp::None => None,
         }
     }
@@ -112,18 +112,20 @@ impl Answer<'_> {
 
 /// The health of an endpoint.
 #[derive(Default)]
-pub(crate) struct Health {
+pub(crate) struct EndpointHealth {
     pub(crate) endpoint: String,
     pub(crate) took: Duration,
     /// Why the endpoint is not known to be healthy: it returned an error, did not respond, or was not queried.
-    pub(crate) trouble: Option<NoAnswer<String>>,
+    pub(crate) failure: Option<TargetError<String>>,
 }
 
-impl Health {
+impl EndpointHealth {
     /// The error message, or an empty string for a healthy endpoint.
     fn error(&self) -> String {
-        match &self.trouble {
-            Some(NoAnswer::Failed(why) | NoAnswer::NotAsked(why) | NoAnswer::Down(why)) => why.clone(),
+        match &self.failure {
+            Some(
+                TargetError::Failed(reason) | TargetError::Misrouted(reason) | TargetError::Down(reason),
+            ) => reason.clone(),
             None => String::new(),
         }
     }
@@ -131,9 +133,9 @@ impl Health {
 
 impl Format {
     /// The error of a command that has no output in this format.
-    pub(crate) fn unsupported(self) -> Failure {
-        let known = self.to_possible_value().expect("no format is left out");
-        Failure::new(Status::BadFeature, format!("{} not supported as output format", known.get_name()))
+    pub(crate) fn unsupported(self) -> CliError {
+        let roles = self.to_possible_value().expect("no format is left out");
+        CliError::new(Status::BadFeature, format!("{} not supported as output format", roles.get_name()))
     }
 }
 
@@ -149,15 +151,15 @@ impl Style {
     }
 
     /// Formats a response. Fails if the format does not support this kind of response.
-    pub(crate) fn render(&self, answer: &Answer<'_>) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn render(&self, printable: &Response<'_>) -> Result<Vec<u8>, CliError> {
         let mut out = Vec::new();
-        let known = match self.format {
-            Format::Simple => simple::print(answer, self, &mut out),
-            Format::Json => return Ok((json::text(answer, self) + "\n").into_bytes()),
-            Format::Table => table::print(answer, &mut out),
-            Format::Fields => fields::print(answer, &mut out),
+        let roles = match self.format {
+            Format::Simple => simple::print(printable, self, &mut out),
+            Format::Json => return Ok((json::text(printable, self) + "\n").into_bytes()),
+            Format::Table => table::print(printable, &mut out),
+            Format::Fields => fields::print(printable, &mut out),
         };
-        if known { Ok(out) } else { Err(self.format.unsupported()) }
+        if roles { Ok(out) } else { Err(self.format.unsupported()) }
     }
 }
 

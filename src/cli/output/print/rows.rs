@@ -7,11 +7,9 @@ use solder_client::rpc::{
     ClusterRolesResponse, ClusterSettingsResponse, HashKVResponse, Member, MemberPosition, StatusResponse,
 };
 
-use super::{Answer, Health, is_unreached, role_of};
-use crate::{
-    commands::cluster::{access, invite},
-    go,
-};
+use super::{EndpointHealth, Response, is_unreachable, role_of};
+use crate::commands::cluster::{access, invite};
+use crate::go;
 
 /// The cells of a row, each with its column heading.
 pub(crate) type Row = Vec<(&'static str, String)>;
@@ -19,33 +17,33 @@ pub(crate) type Row = Vec<(&'static str, String)>;
 /// The column headings and the rows.
 type Table = (Vec<&'static str>, Vec<Vec<String>>);
 
-pub(super) fn rows(answer: &Answer<'_>) -> Option<Table> {
-    Some(match answer {
-        Answer::Members(response, known, positions) => table(&response.members, |one| {
-            [member(one, known), position(one, &response.members, positions)].concat()
+pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
+    Some(match printable {
+        Response::Members(response, roles, positions) => table(&response.members, |item| {
+            [member(item, roles), position(item, &response.members, positions)].concat()
         }),
-        Answer::Status(all) => table(all, status),
-        Answer::Hashes(all) => table(all, |(endpoint, response): &(String, HashKVResponse)| {
+        Response::Status(all) => table(all, status),
+        Response::Hashes(all) => table(all, |(endpoint, response): &(String, HashKVResponse)| {
             vec![("Endpoint", endpoint.clone()), ("Hash", response.hash.to_string())]
         }),
-        Answer::Health(all) => table(all, |health: &Health| {
+        Response::EndpointHealth(all) => table(all, |health: &EndpointHealth| {
             vec![
                 ("Endpoint", health.endpoint.clone()),
-                ("Health", health.trouble.is_none().to_string()),
+                ("Health", health.failure.is_none().to_string()),
                 ("Took", go::duration(health.took)),
                 ("Error", health.error()),
             ]
         }),
-        Answer::Snapshot(found) => table_of_one(vec![
-            ("Hash", format!("{:x}", found.hash)),
-            ("Revision", found.revision.0.to_string()),
-            ("Total Keys", found.total_keys.to_string()),
-            ("Total Size", go::size(found.total_size)),
+        Response::Snapshot(summary) => single_row(vec![
+            ("Hash", format!("{:x}", summary.hash)),
+            ("Revision", summary.revision.0.to_string()),
+            ("Total Keys", summary.total_keys.to_string()),
+            ("Total Size", go::size(summary.total_size)),
         ]),
-        Answer::Invites(response) => table(&response.invites, invite::row),
-        Answer::Accesses(response) => table(&response.accesses, access::row),
-        Answer::ClusterSettings(given) => {
-            table_of_one(settings(given).into_iter().map(|(name, _, shown)| (name, shown)).collect())
+        Response::Invites(response) => table(&response.invites, invite::row),
+        Response::Accesses(response) => table(&response.accesses, access::row),
+        Response::ClusterSettings(cluster) => {
+            single_row(settings(cluster).into_iter().map(|(name, _, shown)| (name, shown)).collect())
         }
         _ => return None,
     })
@@ -53,51 +51,51 @@ pub(super) fn rows(answer: &Answer<'_>) -> Option<Table> {
 
 /// Builds a table. It has headings even if `all` is empty.
 fn table<T: Default>(all: &[T], row: impl Fn(&T) -> Row) -> Table {
-    let (heads, _) = table_of_one(row(&T::default()));
-    (heads, all.iter().flat_map(|one| table_of_one(row(one)).1).collect())
+    let (headings, _) = single_row(row(&T::default()));
+    (headings, all.iter().flat_map(|item| single_row(row(item)).1).collect())
 }
 
-fn table_of_one(row: Row) -> Table {
-    let (heads, cells) = row.into_iter().unzip();
-    (heads, vec![cells])
+fn single_row(row: Row) -> Table {
+    let (headings, cells) = row.into_iter().unzip();
+    (headings, vec![cells])
 }
 
 /// The name, raw value and display text of each cluster setting. The last three settings are included only if the
 /// cluster chooses its voters automatically.
-pub(super) fn settings(given: &ClusterSettingsResponse) -> Vec<(&'static str, u32, String)> {
+pub(super) fn settings(cluster: &ClusterSettingsResponse) -> Vec<(&'static str, u32, String)> {
     let ms = |name, ms| (name, ms, format!("{ms} ms"));
     let number = |name, number: u32| (name, number, number.to_string());
-    let replace_after = go::duration(Duration::from_secs(given.replace_after.into()));
+    let replace_after = go::duration(Duration::from_secs(cluster.replace_after.into()));
     let mut all = vec![
-        ms("Heartbeat Interval", given.heartbeat_interval),
-        ms("Election Timeout", given.election_timeout),
-        number("Voters", given.voters),
-        ("Replace After", given.replace_after, replace_after),
-        number("Max Learners", given.max_learners),
+        ms("Heartbeat Interval", cluster.heartbeat_interval),
+        ms("Election Timeout", cluster.election_timeout),
+        number("Voters", cluster.voters),
+        ("Replace After", cluster.replace_after, replace_after),
+        number("Max Learners", cluster.max_learners),
     ];
-    if given.voters == 0 {
+    if cluster.voters == 0 {
         all.truncate(2);
     }
     all
 }
 
-fn member(member: &Member, known: &ClusterRolesResponse) -> Row {
-    let started = match () {
+fn member(member: &Member, roles: &ClusterRolesResponse) -> Row {
+    let state = match () {
         () if member.name.is_empty() => "unstarted",
-        () if is_unreached(known, member.id) => "unreachable",
+        () if is_unreachable(roles, member.id) => "unreachable",
         () => "started",
     };
     let mut row = vec![
         ("ID", format!("{:x}", member.id)),
-        ("Status", started.into()),
+        ("Status", state.into()),
         ("Name", member.name.clone()),
         ("Peer Addrs", member.peer_urls.join(",")),
         ("Client Addrs", member.client_urls.join(",")),
         ("Is Learner", member.is_learner.to_string()),
     ];
-    if !known.roles.is_empty() {
-        let role = role_of(&known.roles, member.id);
-        let since = if role.since == 0 { String::new() } else { logging::utc(role.since) };
+    if !roles.roles.is_empty() {
+        let role = role_of(&roles.roles, member.id);
+        let since = if role.since == 0 { String::new() } else { logging::format_utc(role.since) };
         row.extend([("Since", since), ("Why", role.why)]);
     }
     row
@@ -108,13 +106,13 @@ fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Ro
         _ if positions.is_empty() => return Row::new(),
         None => ("-".to_owned(), "-".to_owned()),
         Some(&MemberPosition { source, behind, age, .. }) => {
-            let named = all.iter().find(|one| one.id == source && !one.name.is_empty());
+            let named = all.iter().find(|item| item.id == source && !item.name.is_empty());
             let behind = match (behind, age) {
                 (..0, _) => "not known".to_owned(),
                 (_, 0) => format!("{behind} behind"),
                 _ => format!("{behind} behind {age} s ago"),
             };
-            (named.map_or_else(|| format!("from {source:x}"), |one| format!("from {}", one.name)), behind)
+            (named.map_or_else(|| format!("from {source:x}"), |item| format!("from {}", item.name)), behind)
         }
     };
     vec![("Source", source), ("Entries", behind)]

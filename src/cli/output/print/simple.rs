@@ -6,93 +6,93 @@ use solder_client::rpc::{
     Permission, PermissionType,
 };
 
-use super::{Answer, Style, line, rows};
+use super::{Response, Style, line, rows};
 use crate::go;
 
-pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
-    match answer {
-        Answer::Get(response) => response.kvs.iter().for_each(|kv| key_value(kv, style, out)),
-        Answer::Put(response) => {
+pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
+    match printable {
+        Response::Get(response) => response.kvs.iter().for_each(|kv| key_value(kv, style, out)),
+        Response::Put(response) => {
             line!(out, "OK");
             response.prev_kv.iter().for_each(|kv| key_value(kv, style, out));
         }
-        Answer::Delete(response) => {
+        Response::Delete(response) => {
             line!(out, "{}", response.deleted);
             response.prev_kvs.iter().for_each(|kv| key_value(kv, style, out));
         }
-        Answer::Txn(response) => {
+        Response::Txn(response) => {
             line!(out, "{}", if response.succeeded { "SUCCESS" } else { "FAILURE" });
             for operation in &response.responses {
                 line!(out, "");
-                if let Some(answer) = Answer::of_operation(operation) {
-                    print(&answer, style, out);
+                if let Some(printable) = Response::from_operation(operation) {
+                    print(&printable, style, out);
                 }
             }
         }
-        Answer::Watch(response) => {
+        Response::Watch(response) => {
             for event in &response.events {
                 line!(out, "{}", event_name(event.kind));
                 event.prev_kv.iter().for_each(|kv| key_value(kv, style, out));
                 event.kv.iter().for_each(|kv| key_value(kv, style, out));
             }
         }
-        Answer::Grant(response) => {
+        Response::Grant(response) => {
             line!(out, "lease {:016x} granted with TTL({}s)", response.id, response.ttl);
         }
-        Answer::Revoke(id, _) => line!(out, "lease {id:016x} revoked"),
-        Answer::KeepAlive(response) => {
+        Response::Revoke(id, _) => line!(out, "lease {id:016x} revoked"),
+        Response::KeepAlive(response) => {
             line!(out, "lease {:016x} keepalived with TTL({})", response.id, response.ttl);
         }
-        Answer::TimeToLive { response, keys } => time_to_live(response, *keys, out),
-        Answer::Leases(response) => {
+        Response::TimeToLive { response, keys } => time_to_live(response, *keys, out),
+        Response::Leases(response) => {
             line!(out, "found {} leases", response.leases.len());
             response.leases.iter().for_each(|lease| line!(out, "{:016x}", lease.id));
         }
-        Answer::Alarms(response) => {
+        Response::Alarms(response) => {
             response.alarms.iter().for_each(|alarm| line!(out, "{}", alarm_text(alarm)))
         }
-        Answer::LeaderMoved { from, to } => line!(out, "Leadership transferred from {from:x} to {to:x}"),
-        Answer::MemberChanged { id, done, header, .. } => {
+        Response::LeaderMoved { from, to } => line!(out, "Leadership transferred from {from:x} to {to:x}"),
+        Response::MemberChanged { id, done, header, .. } => {
             let cluster = header.as_ref().map_or(0, |header| header.cluster_id);
             line!(out, "Member {id:16x} {done} cluster {cluster:16x}");
         }
-        Answer::Health(all) => {
-            for health in all.iter().filter(|health| health.trouble.is_none()) {
+        Response::EndpointHealth(all) => {
+            for health in all.iter().filter(|health| health.failure.is_none()) {
                 let took = go::duration(health.took);
                 line!(out, "{} is healthy: successfully committed proposal: took = {took}", health.endpoint);
             }
         }
-        Answer::ClusterSettings(settings) => {
+        Response::ClusterSettings(settings) => {
             for (name, _, shown) in rows::settings(settings) {
                 line!(out, "{} {shown}", name.to_lowercase().replace(' ', "-"));
             }
         }
-        Answer::KeyRenewed(id, renewed) => {
+        Response::KeyRenewed(id, renewed) => {
             line!(out, "Member {id:16x} has a new key: SHA-256 {}", renewed.key);
         }
-        Answer::Invited(invited) => line!(out, "{}", invited.url),
-        Answer::AccessMade(made) => line!(out, "{}", made.url),
-        Answer::AuthStatus(response) => {
+        Response::Invited(invited) => line!(out, "{}", invited.url),
+        Response::AccessCreated(created) => line!(out, "{}", created.url),
+        Response::AuthStatus(response) => {
             line!(out, "Authentication Status: {}", response.enabled);
             line!(out, "AuthRevision: {}", response.auth_revision);
         }
-        Answer::Users(AuthUserListResponse { users: names, .. })
-        | Answer::Roles(AuthRoleListResponse { roles: names, .. }) => {
+        Response::Users(AuthUserListResponse { users: names, .. })
+        | Response::Roles(AuthRoleListResponse { roles: names, .. }) => {
             names.iter().for_each(|name| line!(out, "{name}"));
         }
-        Answer::User(name, response) => {
+        Response::User(name, response) => {
             line!(out, "User: {name}");
             line!(out, "Roles:{}", response.roles.iter().map(|role| format!(" {role}")).collect::<String>());
         }
-        Answer::Role(name, response) => role(name, &response.perm, out),
-        Answer::AuthChanged(line, _) => line!(out, "{line}"),
-        Answer::Accesses(_)
-        | Answer::Invites(_)
-        | Answer::Members(..)
-        | Answer::Status(_)
-        | Answer::Hashes(_)
-        | Answer::Snapshot(_) => {
-            let Some((_, rows)) = rows::rows(answer) else { return false };
+        Response::Role(name, response) => role(name, &response.perm, out),
+        Response::AuthChanged(line, _) => line!(out, "{line}"),
+        Response::Accesses(_)
+        | Response::Invites(_)
+        | Response::Members(..)
+        | Response::Status(_)
+        | Response::Hashes(_)
+        | Response::Snapshot(_) => {
+            let Some((_, rows)) = rows::rows(printable) else { return false };
             rows.iter().for_each(|row| line!(out, "{}", row.join(", ")));
         }
     }
@@ -100,11 +100,11 @@ pub(super) fn print(answer: &Answer<'_>, style: &Style, out: &mut Vec<u8>) -> bo
 }
 
 fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8>) {
-    let (id, granted, left) = (response.id, response.granted_ttl, response.ttl);
-    if granted == 0 && left == -1 {
+    let (id, granted, remaining) = (response.id, response.granted_ttl, response.ttl);
+    if granted == 0 && remaining == -1 {
         return line!(out, "lease {id:016x} already expired");
     }
-    out.extend(format!("lease {id:016x} granted with TTL({granted}s), remaining({left}s)").as_bytes());
+    out.extend(format!("lease {id:016x} granted with TTL({granted}s), remaining({remaining}s)").as_bytes());
     if keys {
         out.extend(b", attached keys([");
         out.extend(response.keys.iter().map(|key| &key[..]).collect::<Vec<_>>().join(&b" "[..]));

@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{
-    Controller, LATE,
-    driver::Driver,
-    output::{Cause, Output},
-    saved::Saved,
-    source::Origin,
-    timer::Timer,
-};
+use super::driver::DriverState;
+use super::output::{Cause, Output};
+use super::saved::SavedState;
+use super::timer::Deadlines;
+use super::wire::Origin;
+use super::{Controller, MAX_EVENT_AGE};
 use crate::device::{
-    Action, Automation, Calendar, DeviceName, IfUnknown, Level, Part, Progress, Rule, Threshold, Window,
+    Action, Automation, AutomationStatus, Calendar, DeviceName, IfUnknown, KeyPart, Level, Rule, Threshold,
+    Window,
 };
 
 /// How long an override of a threshold lasts. Without this limit, a heater that was switched on in a warm room would
@@ -21,10 +20,10 @@ const OVERRIDE_MAX: Duration = Duration::from_secs(3600);
 /// Smaller differences between two readings of the clock are noise, which could undo a change that has just happened.
 const CLOCK_STEP_MS: u64 = 1000;
 
-const NO_CLOCK: &str = "the board's clock is not synchronized";
-const NO_LOCATION: &str = "the board has no `location` for sunrise and sunset";
-const NEVER: &str = "no window opens within a year, because each would end before it starts";
-const NO_CATCH_UP: &str = "the output's safety settings keep it off until a command or the next change";
+const NOTE_NO_CLOCK: &str = "the board's clock is not synchronized";
+const NOTE_NO_LOCATION: &str = "the board has no `location` for sunrise and sunset";
+const NOTE_NEVER_OPENS: &str = "no window opens within a year, because each would end before it starts";
+const NOTE_NO_CATCH_UP: &str = "the output's safety settings keep it off until a command or the next change";
 
 /// The time of day.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +57,7 @@ impl Reading {
 
 /// What automations read. Devices that have not been read since the start are missing.
 #[derive(Default)]
-pub(super) struct Inputs {
+pub(super) struct AutomationInputs {
     pub(super) readings: BTreeMap<DeviceName, Reading>,
     /// A reading has changed at an unknown time.
     pub(super) is_late: bool,
@@ -67,37 +66,37 @@ pub(super) struct Inputs {
 
 /// The running state of one threshold or schedule of an output.
 #[derive(Clone, Debug)]
-pub(super) struct Runner {
+pub(super) struct AutomationRunner {
     pub(super) automation: Automation,
     /// The result of the rule alone, before `while` and the minimum times apply. A threshold keeps its hysteresis here.
-    demand: bool,
+    rule_result: bool,
     /// The Unix time of a schedule's next change.
-    until_s: Option<i64>,
-    /// `demand` and `until_s` were computed with the current clock.
+    next_change_s: Option<i64>,
+    /// `rule_result` and `next_change_s` were computed with the current clock.
     is_planned: bool,
     /// The level that the runner last acted on. With `None`, it acts on its next level even if that is not a change.
-    value: Option<bool>,
+    last_level: Option<bool>,
     /// The inputs were known at the last poll.
     was_known: bool,
     /// A client has just requested this automation, so its next change does not count as catching up.
     is_requested: bool,
     /// A command has succeeded since the last poll. It is newer than any change that the next poll finds.
     is_overridden: bool,
-    progress: Progress,
+    progress: AutomationStatus,
 }
 
-impl Runner {
-    fn new(automation: Automation, demand: bool, is_requested: bool) -> Runner {
-        Runner {
+impl AutomationRunner {
+    fn new(automation: Automation, rule_result: bool, is_requested: bool) -> AutomationRunner {
+        AutomationRunner {
             automation,
-            demand,
-            until_s: None,
+            rule_result,
+            next_change_s: None,
             is_planned: false,
-            value: None,
+            last_level: None,
             was_known: false,
             is_requested,
             is_overridden: false,
-            progress: Progress::default(),
+            progress: AutomationStatus::default(),
         }
     }
 
@@ -106,32 +105,32 @@ impl Runner {
     }
 
     /// A threshold always takes over after a restart, because the board cannot tell how old an override is.
-    pub(super) fn restore(&mut self, part: &Part, saved: &Saved, restores: bool) {
-        let value = saved.wires.get(&part.source()).copied();
-        *self = Runner::new(self.automation.clone(), value == Some(true), false);
+    pub(super) fn restore(&mut self, part: &KeyPart, saved: &SavedState, restores: bool) {
+        let value = saved.wires.get(&part.automation_id()).copied();
+        *self = AutomationRunner::new(self.automation.clone(), value == Some(true), false);
         if restores && !self.is_threshold() {
-            (self.value, self.until_s) = (value.map(|value| value && !saved.timed), saved.until);
+            (self.last_level, self.next_change_s) = (value.map(|value| value && !saved.timed), saved.until);
         }
     }
 
-    pub(super) fn save(&self, part: &Part, saved: &mut Saved) {
-        let value = if self.is_threshold() { Some(self.demand) } else { self.value };
-        saved.wires.extend(value.map(|value| (part.source(), value)));
-        saved.until = saved.until.or(self.until_s);
+    pub(super) fn save(&self, part: &KeyPart, saved: &mut SavedState) {
+        let value = if self.is_threshold() { Some(self.rule_result) } else { self.last_level };
+        saved.wires.extend(value.map(|value| (part.automation_id(), value)));
+        saved.until = saved.until.or(self.next_change_s);
     }
 
     /// The output goes off because Solder stops, so "on" is a change after the restart.
     pub(super) fn interrupt(&mut self) {
-        self.value = Some(false);
+        self.last_level = Some(false);
     }
 
     /// Returns the level to act on, if it has changed.
     fn poll(
         &mut self,
-        part: &Part,
-        inputs: &Inputs,
-        driver: &Driver,
-        timer: &mut Timer,
+        part: &KeyPart,
+        inputs: &AutomationInputs,
+        driver: &DriverState,
+        timer: &mut Deadlines,
     ) -> Option<(bool, Origin)> {
         let gate = match &self.automation.gate {
             None => Ok(true),
@@ -140,32 +139,32 @@ impl Runner {
                 _ => Err(format!("{} is unknown", gate.device)),
             },
         };
-        let (demand, threshold) = match (self.automation.rule.clone(), part.input()) {
+        let (rule_result, threshold) = match (self.automation.rule.clone(), part.input()) {
             (Rule::Threshold(threshold), Some(sensor)) => {
-                (self.compare(&threshold, sensor, *inputs.readings.get(sensor)?), Some(threshold))
+                (self.evaluate_threshold(&threshold, sensor, *inputs.readings.get(sensor)?), Some(threshold))
             }
-            (Rule::Schedule(windows), _) => (self.plan(&windows, &inputs.clock, timer)?, None),
+            (Rule::Schedule(windows), _) => (self.evaluate_schedule(&windows, &inputs.clock, timer)?, None),
             _ => return None,
         };
-        let (wanted, is_known, mut note) = match (&demand, &gate, &self.automation.gate) {
+        let (wanted, is_known, mut note) = match (&rule_result, &gate, &self.automation.gate) {
             (Ok(true) | Err(_), Ok(false), Some(gate)) => {
                 (false, true, format!("{} is {}", gate.device, Level::from(!gate.is_on)))
             }
             (Ok(false), ..) => (false, true, String::new()),
             (Err(note), ..) | (_, Err(note), _) => match threshold.map(|threshold| threshold.if_unknown) {
-                Some(IfUnknown::Hold) => (self.value.unwrap_or(self.demand), false, note.clone()),
+                Some(IfUnknown::Hold) => (self.last_level.unwrap_or(self.rule_result), false, note.clone()),
                 fallback => (fallback == Some(IfUnknown::On), false, note.clone()),
             },
             _ => (true, true, String::new()),
         };
         if std::mem::take(&mut self.is_overridden) {
-            self.value = Some(wanted);
+            self.last_level = Some(wanted);
         }
         // A failed sensor and `while` are limits, so they do not wait for `min-on`.
-        let is_limit = !wanted && (demand.is_err() || gate != Ok(true));
+        let is_limit = !wanted && (rule_result.is_err() || gate != Ok(true));
         let minimum = threshold.map(|threshold| if wanted { threshold.min_off } else { threshold.min_on });
         let (is_on, since) = driver.last_switch(timer.now);
-        let is_waiting = self.value != Some(wanted)
+        let is_waiting = self.last_level != Some(wanted)
             && is_on != wanted
             && !is_limit
             && minimum.is_some_and(|minimum| !timer.is_due(since + minimum));
@@ -183,11 +182,11 @@ impl Runner {
             (false, true, false) => Origin::CatchUp,
             _ => Origin::Fallback,
         };
-        (self.value.replace(wanted) != Some(wanted)).then_some((wanted, origin))
+        (self.last_level.replace(wanted) != Some(wanted)).then_some((wanted, origin))
     }
 
     /// Compares a reading with the threshold, and returns whether the output should be on.
-    fn compare(
+    fn evaluate_threshold(
         &mut self,
         threshold: &Threshold,
         sensor: &DeviceName,
@@ -195,48 +194,53 @@ impl Runner {
     ) -> Result<bool, String> {
         self.progress.until.clear();
         let Reading::Number(value) = reading else { return Err(format!("{sensor} is unknown")) };
-        self.demand = threshold.demands(value, self.demand);
-        self.progress.until = if self.demand { threshold.end } else { threshold.start }.to_string();
-        Ok(self.demand)
+        self.rule_result = threshold.wants_on(value, self.rule_result);
+        self.progress.until = if self.rule_result { threshold.end } else { threshold.start }.to_string();
+        Ok(self.rule_result)
     }
 
     /// Returns whether a window is open, or `None` until the clock has been checked.
-    fn plan(
+    fn evaluate_schedule(
         &mut self,
         windows: &[Window],
         clock: &WallClock,
-        timer: &mut Timer,
+        timer: &mut Deadlines,
     ) -> Option<Result<bool, String>> {
         let (zero_ms, calendar) = match clock {
             WallClock::Unchecked => return None,
-            WallClock::Untrusted => return Some(self.drop_plan(NO_CLOCK)),
+            WallClock::Untrusted => return Some(self.drop_plan(NOTE_NO_CLOCK)),
             WallClock::Trusted(_, Calendar { location: None, .. })
                 if windows.iter().any(Window::needs_location) =>
             {
-                return Some(self.drop_plan(NO_LOCATION));
+                return Some(self.drop_plan(NOTE_NO_LOCATION));
             }
             WallClock::Trusted(zero_ms, calendar) => (*zero_ms, calendar),
         };
         let now_s = (zero_ms + timer.now.as_millis() as i64) / 1000;
-        let overdue_s = self.until_s.map(|until_s| now_s - until_s).filter(|overdue_s| *overdue_s >= 0);
+        let overdue_s = self.next_change_s.map(|until_s| now_s - until_s).filter(|overdue_s| *overdue_s >= 0);
         if overdue_s.is_some() || !self.is_planned {
             // The change that was due ends an override, even if an outage has hidden a whole window.
-            self.value = self.value.filter(|_| overdue_s.is_none());
-            self.was_known &= overdue_s.is_some_and(|overdue_s| overdue_s <= LATE.as_secs() as i64);
-            (self.demand, self.until_s) = calendar.state_at(windows, now_s);
-            self.progress.until = self.until_s.map(|until_s| calendar.format(until_s)).unwrap_or_default();
+            self.last_level = self.last_level.filter(|_| overdue_s.is_none());
+            self.was_known &= overdue_s.is_some_and(|overdue_s| overdue_s <= MAX_EVENT_AGE.as_secs() as i64);
+            (self.rule_result, self.next_change_s) = calendar.state_at(windows, now_s);
+            self.progress.until =
+                self.next_change_s.map(|until_s| calendar.format(until_s)).unwrap_or_default();
             self.is_planned = true;
         }
-        let wakeup_ms = self.until_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
+        let wakeup_ms = self.next_change_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
         wakeup_ms.inspect(|wakeup_ms| _ = timer.is_due(Duration::from_millis(*wakeup_ms)));
-        Some(if self.demand || self.until_s.is_some() { Ok(self.demand) } else { Err(NEVER.to_owned()) })
+        Some(if self.rule_result || self.next_change_s.is_some() {
+            Ok(self.rule_result)
+        } else {
+            Err(NOTE_NEVER_OPENS.to_owned())
+        })
     }
 
     /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed, which ends an
     /// override.
     fn drop_plan(&mut self, reason: &str) -> Result<bool, String> {
-        self.value = self.value.filter(|_| self.until_s.take().is_none());
-        (self.until_s, self.is_planned, self.progress.until) = (None, false, String::new());
+        self.last_level = self.last_level.filter(|_| self.next_change_s.take().is_none());
+        (self.next_change_s, self.is_planned, self.progress.until) = (None, false, String::new());
         Err(reason.to_owned())
     }
 }
@@ -250,36 +254,37 @@ impl Output {
     pub(super) fn depends_on_automation(&self) -> bool {
         self.intent.action.level().is_on()
             && (matches!(self.intent.cause, Cause::Automation(_))
-                || self.runners.values().any(Runner::is_threshold))
+                || self.runners.values().any(AutomationRunner::is_threshold))
     }
 
     /// Replaces the thresholds and the schedule. Returns the devices that must be read for them.
     pub(super) fn set_automations(
         &mut self,
-        automations: BTreeMap<Part, Automation>,
-        saved: Option<&Saved>,
+        automations: BTreeMap<KeyPart, Automation>,
+        saved: Option<&SavedState>,
         is_requested: bool,
     ) -> Vec<DeviceName> {
-        let (mut before, mut inputs) = (std::mem::take(&mut self.runners), Vec::new());
+        let (mut previous, mut inputs) = (std::mem::take(&mut self.runners), Vec::new());
         for (part, automation) in &automations {
             // If an equal automation's key was deleted, its sensor was renamed.
-            let is_same = |(old, runner): &(&Part, &Runner)| {
+            let is_same = |(old, runner): &(&KeyPart, &AutomationRunner)| {
                 runner.automation == *automation && (*old == part || !automations.contains_key(old))
             };
-            let old = before.iter().find(is_same).map(|(old, _)| old.clone());
+            let old = previous.iter().find(is_same).map(|(old, _)| old.clone());
             if old.as_ref() != Some(part) {
                 inputs.extend(automation.inputs(part).cloned());
             }
             if old.clone().is_some_and(|old| self.intent.cause == Cause::Automation(old)) {
                 self.intent.cause = Cause::Automation(part.clone());
             }
-            let runner = old.and_then(|old| before.remove(&old)).unwrap_or_else(|| {
+            let runner = old.and_then(|old| previous.remove(&old)).unwrap_or_else(|| {
                 // An edit keeps the hysteresis, unless it reverses the threshold.
-                let kept = before
+                let kept = previous
                     .get(part)
-                    .is_some_and(|old| old.demand && is_below(&old.automation) == is_below(automation));
-                let was_saved = saved.is_some_and(|saved| saved.wires.get(&part.source()) == Some(&true));
-                Runner::new(automation.clone(), kept || was_saved, is_requested)
+                    .is_some_and(|old| old.rule_result && is_below(&old.automation) == is_below(automation));
+                let was_saved =
+                    saved.is_some_and(|saved| saved.wires.get(&part.automation_id()) == Some(&true));
+                AutomationRunner::new(automation.clone(), kept || was_saved, is_requested)
             });
             self.runners.insert(part.clone(), runner);
         }
@@ -288,14 +293,14 @@ impl Output {
 
     /// Tells whether a restored "on" must wait for the clock check. The schedule decides whether that level still
     /// applies.
-    pub(super) fn awaits_clock(&self, inputs: &Inputs) -> bool {
+    pub(super) fn awaits_clock(&self, inputs: &AutomationInputs) -> bool {
         let is_restored_on = !self.is_decided && !self.has_attempt() && self.wanted().is_on();
         is_restored_on
             && matches!(inputs.clock, WallClock::Unchecked)
-            && self.runners.contains_key(&Part::Schedule)
+            && self.runners.contains_key(&KeyPart::Schedule)
     }
 
-    pub(super) fn poll_automations(&mut self, inputs: &Inputs, timer: &mut Timer) {
+    pub(super) fn poll_automations(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
         let is_orphan =
             matches!(&self.intent.cause, Cause::Automation(part) if !self.runners.contains_key(part));
         if is_orphan && !self.has_attempt() {
@@ -305,7 +310,12 @@ impl Output {
         let mut runners = std::mem::take(&mut self.runners);
         for (part, runner) in &mut runners {
             if let Some((is_on, origin)) = runner.poll(part, inputs, &self.driver, timer) {
-                self.obey(timer.now, Action::Level(is_on.into()), Cause::Automation(part.clone()), origin);
+                self.apply_change(
+                    timer.now,
+                    Action::Level(is_on.into()),
+                    Cause::Automation(part.clone()),
+                    origin,
+                );
             }
         }
         self.runners = runners;
@@ -314,15 +324,15 @@ impl Output {
     }
 
     /// Lets automations act again when a timer ends, and thresholds also after [`OVERRIDE_MAX`].
-    fn end_override(&mut self, timer: &mut Timer) {
+    fn end_override(&mut self, timer: &mut Deadlines) {
         let is_new = std::mem::replace(&mut self.decisions_seen, self.decisions) != self.decisions;
         let has_ended = is_new && self.has_timer_ended();
         if is_new {
             let is_override = matches!(
                 self.intent.cause,
-                Cause::Command(..) | Cause::Wire(_) | Cause::Automation(Part::Schedule)
+                Cause::Command(..) | Cause::Wire(_) | Cause::Automation(KeyPart::Schedule)
             ) && matches!(self.intent.action, Action::Level(_))
-                && self.runners.values().any(Runner::is_threshold);
+                && self.runners.values().any(AutomationRunner::is_threshold);
             self.takeover_at = is_override.then(|| timer.now + OVERRIDE_MAX);
             let is_command = matches!(self.intent.cause, Cause::Command(..));
             self.runners.values_mut().for_each(|runner| runner.is_overridden = is_command);
@@ -332,29 +342,29 @@ impl Output {
         for runner in self.runners.values_mut().filter(|runner| has_ended || is_due && runner.is_threshold())
         {
             runner.is_overridden = false;
-            if is_on || runner.value == Some(true) {
+            if is_on || runner.last_level == Some(true) {
                 // After a timed "on", outputs with safety settings go off as promised.
-                (runner.value, runner.was_known, runner.is_requested) = (None, false, !was_on);
+                (runner.last_level, runner.was_known, runner.is_requested) = (None, false, !was_on);
             }
         }
     }
 
-    pub(super) fn progress(&self) -> BTreeMap<String, Progress> {
-        let progress = |(part, runner): (&Part, &Runner)| {
+    pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
+        let progress = |(part, runner): (&KeyPart, &AutomationRunner)| {
             let mut progress = runner.progress.clone();
             let level = Level::from(self.wanted().is_on());
-            let differs = runner.value == Some(!level.is_on())
+            let differs = runner.last_level == Some(!level.is_on())
                 && progress.wants != level.to_string()
                 && self.rules.pulse.is_none();
             match self.cause() {
                 _ if !differs => {}
-                Cause::Start(_) | Cause::Deadline if !self.rules.restores() => {
-                    progress.note = NO_CATCH_UP.into()
+                Cause::Start(_) | Cause::Deadline if !self.rules.resumes_level() => {
+                    progress.note = NOTE_NO_CATCH_UP.into()
                 }
-                Cause::Automation(own) if own == part => progress.note = NO_CATCH_UP.into(),
+                Cause::Automation(own) if own == part => progress.note = NOTE_NO_CATCH_UP.into(),
                 cause => progress.note = format!("overridden by {}", cause.name()),
             }
-            (part.source(), progress)
+            (part.automation_id(), progress)
         };
         self.runners.iter().filter(|(_, runner)| !runner.progress.wants.is_empty()).map(progress).collect()
     }
@@ -362,15 +372,15 @@ impl Output {
 
 impl Controller {
     pub fn has_schedules(&self) -> bool {
-        self.outputs().any(|output| output.runners.contains_key(&Part::Schedule))
+        self.outputs().any(|output| output.runners.contains_key(&KeyPart::Schedule))
     }
 
     /// Call this before each `poll`, so that a jump of the clock is noticed.
     pub fn set_wall_clock(&mut self, clock: WallClock) {
-        if let (WallClock::Trusted(before_ms, before), WallClock::Trusted(zero_ms, calendar)) =
+        if let (WallClock::Trusted(before_ms, previous), WallClock::Trusted(zero_ms, calendar)) =
             (&self.inputs.clock, &clock)
             && before_ms.abs_diff(*zero_ms) < CLOCK_STEP_MS
-            && before == calendar
+            && previous == calendar
         {
             return;
         }

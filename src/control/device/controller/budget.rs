@@ -12,17 +12,17 @@ const DAY_S: f64 = 86_400.0;
 const WAIT_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(super) struct WriteBudget {
     bytes_per_s: f64,
     burst_bytes: f64,
     debts: BTreeMap<String, f64>,
     repaid_at: Duration,
 }
 
-impl Budget {
-    pub(super) fn new(bytes_per_day: u64, burst_bytes: u64) -> Budget {
+impl WriteBudget {
+    pub(super) fn new(bytes_per_day: u64, burst_bytes: u64) -> WriteBudget {
         let (bytes_per_s, burst_bytes) = (bytes_per_day.max(1) as f64 / DAY_S, burst_bytes as f64);
-        Budget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
+        WriteBudget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
     }
 
     /// Returns `now` if the device may write. Otherwise returns when to check again.
@@ -43,14 +43,14 @@ impl Budget {
     }
 
     fn repay(&mut self, now: Duration) {
-        let mut left = now.saturating_sub(self.repaid_at).as_secs_f64() * self.bytes_per_s;
+        let mut remaining = now.saturating_sub(self.repaid_at).as_secs_f64() * self.bytes_per_s;
         self.repaid_at = now;
-        while left > 0.0 && !self.debts.is_empty() {
-            let share = left / self.debts.len() as f64;
-            left = 0.0;
+        while remaining > 0.0 && !self.debts.is_empty() {
+            let share = remaining / self.debts.len() as f64;
+            remaining = 0.0;
             self.debts.retain(|_, debt| {
                 *debt -= share;
-                left -= debt.min(0.0);
+                remaining -= debt.min(0.0);
                 *debt > 0.0
             });
         }
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn noisy_devices_stay_within_the_budget_and_leave_room_for_a_quiet_one() {
         let (per_day, burst, block) = (4 << 20, 1 << 20, 4096);
-        let mut budget = Budget::new(per_day, burst);
+        let mut budget = WriteBudget::new(per_day, burst);
         let mut written = 0;
         for now in (0..86_400).map(Duration::from_secs) {
             let rings = now.as_secs() % 3600 < 10;

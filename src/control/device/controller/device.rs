@@ -4,21 +4,17 @@ use std::{collections::BTreeMap, time::Duration};
 
 use solder_base::types::{Backoff, Bugs, Bytes, Revision};
 
-use super::{
-    automation::Reading,
-    driver::LINE_RETRY,
-    input::{Counter, CounterSpec, Gestures},
-    output::{Cause, Output, PULSING, REPLACED},
-    publish::Clock,
-    saved::Saved,
-    sensor::{Sensor, SensorSpec},
-};
+use super::input::{Counter, CounterSpec, GestureDetector};
+use super::output::{Cause, ERROR_PULSING, ERROR_REPLACED, Output};
+use super::sensor::{SensorSpec, SensorState};
+use super::{automation::Reading, driver::LINE_RETRY, publish::UtcClock, saved::SavedState};
 use crate::device::{
-    Action, Answer, Bias, DeviceName, Level, Listed, Progress, Report, Rules, UNKNOWN, direction,
+    Action, AutomationStatus, Bias, DeviceName, Level, ListedDevice, Outcome, OutputRules, Report, UNKNOWN,
+    direction,
 };
 
 /// The maximum number of unpublished command results. A client is waiting for each result.
-const ANSWERS_MAX: usize = 64;
+const OUTCOMES_MAX: usize = 64;
 
 /// How long the first report of an output waits for its program, instead of calling the state unknown.
 const FIRST_RUN_WAIT: Duration = Duration::from_secs(15);
@@ -29,17 +25,17 @@ const FIRST_READ_WAIT: Duration = Duration::from_secs(3);
 
 /// What the controller needs to know about a device.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Spec {
+pub struct DeviceSpec {
     pub line: String,
     pub role: Role,
-    pub levels: Levels,
-    /// See `Listed::class`.
+    pub dimming: Dimming,
+    /// See `ListedDevice::class`.
     pub class: String,
 }
 
-impl Spec {
-    pub fn new(line: &str, role: Role, levels: Levels) -> Spec {
-        Spec { line: line.to_owned(), role, levels, class: String::new() }
+impl DeviceSpec {
+    pub fn new(line: &str, role: Role, dimming: Dimming) -> DeviceSpec {
+        DeviceSpec { line: line.to_owned(), role, dimming, class: String::new() }
     }
 }
 
@@ -47,9 +43,9 @@ impl Spec {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Role {
     Input(Bias),
-    Output(Rules),
+    Output(OutputRules),
     /// An output that a program switches.
-    Program(Rules),
+    Program(OutputRules),
     Sensor(SensorSpec),
     /// An input whose pulses are counted.
     Counter(CounterSpec),
@@ -59,11 +55,11 @@ pub enum Role {
 
 /// The levels that an output accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Levels {
-    OnOff,
+pub enum Dimming {
+    Unsupported,
     /// Percentages are passed on, but user interfaces show no slider.
     Unknown,
-    Dimmable,
+    Supported,
 }
 
 /// How soon a change must reach the cluster.
@@ -80,18 +76,18 @@ pub(super) enum Urgency {
 /// The runtime state of one device.
 pub(super) struct Device {
     pub(super) name: DeviceName,
-    pub(super) spec: Spec,
-    pub(super) status: Status,
+    pub(super) spec: DeviceSpec,
+    pub(super) status: DeviceStatus,
     pub(super) input: InputState,
     /// Between attempts to open the line of an input.
     pub(super) backoff: Backoff,
     pub(super) output: Option<Output>,
-    pub(super) sensor: Option<Sensor>,
+    pub(super) sensor: Option<SensorState>,
     pub(super) counter: Option<Counter>,
     pub(super) mailbox: Mailbox,
     pub(super) outbox: Outbox,
     /// What must survive a restart.
-    pub(super) saved: Saved,
+    pub(super) saved: SavedState,
     /// `Output::decisions` when `saved` was last updated.
     pub(super) saved_decisions: u64,
     pub(super) is_changed: bool,
@@ -99,14 +95,14 @@ pub(super) struct Device {
 
 /// What the report says.
 #[derive(Default)]
-pub(super) struct Status {
+pub(super) struct DeviceStatus {
     pub(super) level: Option<Level>,
     pub(super) measurement: Option<String>,
     pub(super) since: Duration,
     by: String,
     pub(super) presses: u64,
     pub(super) gestures: [u64; 3],
-    pub(super) progress: BTreeMap<String, Progress>,
+    pub(super) progress: BTreeMap<String, AutomationStatus>,
     pub(super) changes: u64,
     /// Why the hardware cannot be used.
     pub(super) fault: Option<String>,
@@ -124,13 +120,13 @@ pub(super) struct Status {
 #[derive(Default)]
 pub(super) struct InputState {
     pub(super) open_at: Option<Duration>,
-    pub(super) gestures: Gestures,
+    pub(super) gestures: GestureDetector,
     /// The time of the oldest edge that the cluster does not have.
     pub(super) unpublished_since: Option<Duration>,
     /// See `Report::late`.
     pub(super) late_reports: u64,
     /// A client holds the simulated input down.
-    pub(super) is_played: bool,
+    pub(super) is_simulated: bool,
 }
 
 /// Tracks the commands that arrive in the key `set`.
@@ -139,20 +135,20 @@ pub(super) struct Mailbox {
     /// The last revision of `set` that the controller has started to process.
     pub(super) received: Revision,
     /// The last revision of `set` or `press` that has a result.
-    pub(super) answered: Revision,
-    pub(super) claim: Option<Claim>,
+    pub(super) completed: Revision,
+    pub(super) claim: Option<PendingClaim>,
     /// Outcomes that the cluster does not have yet.
-    pub(super) answers: BTreeMap<u64, Answer>,
+    pub(super) outcomes: BTreeMap<u64, Outcome>,
 }
 
 /// A command that starts once this board has rewritten `set`.
-pub(super) struct Claim {
+pub(super) struct PendingClaim {
     pub(super) revision: Revision,
     pub(super) action: Action,
     pub(super) cause: Cause,
     pub(super) received_at: Duration,
     /// Identical commands that this one has overwritten. They share its result.
-    pub(super) twins: Vec<Revision>,
+    pub(super) duplicates: Vec<Revision>,
 }
 
 /// Tracks the publishing of a device's report.
@@ -162,7 +158,7 @@ pub(super) struct Outbox {
     /// The urgency of a report that was sent, but has not come back through the watch.
     pub(super) in_flight: Option<Urgency>,
     /// The last report that was sent, and its bytes.
-    pub(super) sent: Option<(Report, Bytes)>,
+    pub(super) last_sent: Option<(Report, Bytes)>,
     /// The count of presses in the cluster.
     pub(super) published_presses: u64,
     /// Delays all reports except immediate ones.
@@ -172,7 +168,13 @@ pub(super) struct Outbox {
 }
 
 impl Device {
-    pub(super) fn new(now: Duration, name: DeviceName, spec: Spec, has_synced: bool, bugs: Bugs) -> Device {
+    pub(super) fn new(
+        now: Duration,
+        name: DeviceName,
+        spec: DeviceSpec,
+        has_synced: bool,
+        bugs: Bugs,
+    ) -> Device {
         let (mut output, mut sensor, mut counter, mut open_at, mut quiet_until) =
             (None, None, None, None, now);
         match &spec.role {
@@ -183,7 +185,7 @@ impl Device {
                 quiet_until += FIRST_RUN_WAIT * u32::from(rules.runs_at_startup);
             }
             Role::Sensor(spec) => {
-                (sensor, quiet_until) = (Some(Sensor::new(now, spec.clone())), now + FIRST_READ_WAIT)
+                (sensor, quiet_until) = (Some(SensorState::new(now, spec.clone())), now + FIRST_READ_WAIT)
             }
             Role::Counter(spec) => (counter, open_at) = (Some(Counter::new(spec.clone())), Some(now)),
             Role::Missing => {}
@@ -191,7 +193,7 @@ impl Device {
         Device {
             name,
             spec,
-            status: Status::default(),
+            status: DeviceStatus::default(),
             input: InputState { open_at, ..InputState::default() },
             backoff: LINE_RETRY,
             output,
@@ -199,14 +201,14 @@ impl Device {
             counter,
             mailbox: Mailbox::default(),
             outbox: Outbox { due: Some(Urgency::Immediate), quiet_until, ..Outbox::default() },
-            saved: Saved::default(),
+            saved: SavedState::default(),
             saved_decisions: 0,
             is_changed: true,
         }
     }
 
     /// Inherits the command state of the device that this one replaces, after a free line has changed its direction.
-    pub(super) fn take_over(&mut self, previous: Device) {
+    pub(super) fn inherit(&mut self, previous: Device) {
         self.mailbox = Mailbox { claim: None, ..previous.mailbox };
         self.input.late_reports = previous.input.late_reports + 1;
         self.saved.version = previous.saved.version;
@@ -234,7 +236,7 @@ impl Device {
         self.status.measurement.as_deref().map(Reading::parse).or_else(level).or(failed)
     }
 
-    pub(super) fn changed(&mut self, urgency: Urgency) {
+    pub(super) fn mark_changed(&mut self, urgency: Urgency) {
         self.outbox.due = self.outbox.due.max(Some(urgency));
         self.is_changed = true;
     }
@@ -247,7 +249,7 @@ impl Device {
             status.changes += u64::from(before.is_some());
         }
         if status.fault.take().is_some() || before != Some(level) {
-            self.changed(Urgency::Control);
+            self.mark_changed(Urgency::Control);
         }
     }
 
@@ -262,57 +264,58 @@ impl Device {
         if !matches!(self.spec.role, Role::Program(_)) {
             (self.status.level, self.status.measurement, self.status.by) = Default::default();
         }
-        self.changed(if is_first { Urgency::Control } else { Urgency::Telemetry });
+        self.mark_changed(if is_first { Urgency::Control } else { Urgency::Telemetry });
     }
 
     /// Shows why a command has failed, unless the reason was only its timing.
-    pub(super) fn set_error(&mut self, answer: &Answer) {
-        let is_shown = |error: &&str| *answer != Answer::Late && ![REPLACED, PULSING].contains(error);
-        self.status.error = answer.error().filter(is_shown).map(str::to_owned);
+    pub(super) fn set_error(&mut self, outcome: &Outcome) {
+        let is_shown =
+            |error: &&str| *outcome != Outcome::Late && ![ERROR_REPLACED, ERROR_PULSING].contains(error);
+        self.status.error = outcome.error().filter(is_shown).map(str::to_owned);
     }
 
     /// Records the result of the command or press in this revision.
-    pub(super) fn answer(&mut self, revision: Revision, answer: Answer) {
-        if revision >= self.mailbox.answered {
-            self.set_error(&answer);
-            self.mailbox.answered = revision;
+    pub(super) fn record_outcome(&mut self, revision: Revision, outcome: Outcome) {
+        if revision >= self.mailbox.completed {
+            self.set_error(&outcome);
+            self.mailbox.completed = revision;
         }
-        if self.mailbox.answers.len() >= ANSWERS_MAX {
-            self.mailbox.answers.pop_first();
+        if self.mailbox.outcomes.len() >= OUTCOMES_MAX {
+            self.mailbox.outcomes.pop_first();
         }
-        self.mailbox.answers.insert(revision.0.unsigned_abs(), answer);
+        self.mailbox.outcomes.insert(revision.0.unsigned_abs(), outcome);
         self.outbox.quiet_until = Duration::ZERO;
-        self.changed(Urgency::Immediate);
+        self.mark_changed(Urgency::Immediate);
     }
 
-    pub(super) fn listed(&self) -> Listed {
+    pub(super) fn to_listed(&self) -> ListedDevice {
         let (kind, unit) = match &self.spec.role {
             Role::Sensor(SensorSpec { unit, .. }) | Role::Counter(CounterSpec { unit, .. }) => {
                 ("sensor".to_owned(), unit.clone())
             }
             _ => Default::default(),
         };
-        let (line, dims) = (self.spec.line.clone(), self.spec.levels == Levels::Dimmable);
+        let (line, dims) = (self.spec.line.clone(), self.spec.dimming == Dimming::Supported);
         let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
         let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
         let direction = direction(self.output.is_some());
-        Listed { line, direction, kind, unit, dims, momentary, counter, class }
+        ListedDevice { line, direction, kind, unit, dims, momentary, counter, class }
     }
 
-    pub(super) fn report(&self, now: Duration, clock: Clock) -> Report {
+    pub(super) fn report(&self, now: Duration, clock: UtcClock) -> Report {
         let status = &self.status;
         let state = status.measurement.clone().or(status.level.map(|level| level.to_string()));
         Report {
             since: if state.is_some() { clock.utc(status.since) } else { String::new() },
             state: state.unwrap_or_else(|| UNKNOWN.to_owned()),
-            device: self.listed(),
+            device: self.to_listed(),
             presses: status.presses,
             late: self.input.late_reports,
             gestures: status.gestures,
             progress: status.progress.clone(),
             changes: status.changes,
-            set: self.mailbox.answered.0.unsigned_abs(),
-            answers: self.mailbox.answers.clone(),
+            set: self.mailbox.completed.0.unsigned_abs(),
+            answers: self.mailbox.outcomes.clone(),
             wanted: status.pending.map(|(level, _)| level.to_string()).unwrap_or_default(),
             why: status.pending.map_or("", |(_, why)| why).to_owned(),
             by: status.by.clone(),

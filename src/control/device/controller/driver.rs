@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use solder_base::types::Backoff;
 
-use super::timer::Timer;
+use super::timer::Deadlines;
 use crate::device::Level;
 
 /// Opening a line takes a millisecond, and an expander that is plugged back in should work again soon.
@@ -12,7 +12,7 @@ pub(super) const LINE_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Dura
 const PROGRAM_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 #[derive(Clone, Debug)]
-pub(super) struct Driver {
+pub(super) struct DriverState {
     pub(super) is_program: bool,
     /// The last level that was set successfully.
     pub(super) confirmed: Option<Level>,
@@ -27,15 +27,15 @@ pub(super) struct Driver {
     backoff: Backoff,
 }
 
-impl Driver {
-    pub(super) fn new(is_program: bool) -> Driver {
+impl DriverState {
+    pub(super) fn new(is_program: bool) -> DriverState {
         let backoff = if is_program { PROGRAM_RETRY } else { LINE_RETRY };
         let (confirmed, running, on_since, off_since, retry) = Default::default();
-        Driver { is_program, confirmed, is_certain: false, running, on_since, off_since, retry, backoff }
+        DriverState { is_program, confirmed, is_certain: false, running, on_since, off_since, retry, backoff }
     }
 
     /// Tells whether the hardware certainly has this level, and no operation is about to change it.
-    pub(super) fn has(&self, level: Level) -> bool {
+    pub(super) fn is_settled_at(&self, level: Level) -> bool {
         self.confirmed == Some(level) && self.is_certain && self.running.is_none()
     }
 
@@ -49,7 +49,7 @@ impl Driver {
         self.running.is_none() && self.retry.is_some_and(|(failed, _)| failed == level)
     }
 
-    pub(super) fn may_start(&self, level: Level, timer: &mut Timer) -> bool {
+    pub(super) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
         self.running.is_none() && self.retry.is_none_or(|(failed, at)| failed != level || timer.is_due(at))
     }
 
@@ -77,7 +77,7 @@ impl Driver {
     }
 
     /// Records that the line has disappeared, so the level must be set again.
-    pub(super) fn lose(&mut self, now: Duration) {
+    pub(super) fn line_lost(&mut self, now: Duration) {
         self.is_certain = false;
         if let Some(level) = self.confirmed.take() {
             self.retry = Some((level, now + self.backoff.next_pause()));

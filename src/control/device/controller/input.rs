@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Controller, device::Urgency, saved::Saved, sensor::rounded, timer::Timer};
+use super::{Controller, device::Urgency, saved::SavedState, sensor::rounded, timer::Deadlines};
 
 const LONG_PRESS: Duration = Duration::from_millis(800);
 
@@ -11,15 +11,15 @@ const DOUBLE_GAP: Duration = Duration::from_millis(400);
 
 /// Recognizes gestures. This runs on the input's own board, because reports merge edges and arrive with varying delays.
 #[derive(Default)]
-pub(super) struct Gestures {
+pub(super) struct GestureDetector {
     /// The start of a press that may still become short, long or double.
     pressed_at: Option<Duration>,
     released_at: Option<Duration>,
     is_double: bool,
 }
 
-impl Gestures {
-    pub(super) fn edge(&mut self, now: Duration, is_on: bool) {
+impl GestureDetector {
+    pub(super) fn record_edge(&mut self, now: Duration, is_on: bool) {
         if !is_on {
             self.released_at = self.pressed_at.take().map(|_| now);
         } else if self.released_at.take().is_some() {
@@ -30,7 +30,7 @@ impl Gestures {
     }
 
     /// Returns whether a short, a long or a double press has just been recognized.
-    fn poll(&mut self, timer: &mut Timer) -> [bool; 3] {
+    fn poll(&mut self, timer: &mut Deadlines) -> [bool; 3] {
         [
             self.released_at.take_if(|at| timer.is_due(*at + DOUBLE_GAP)).is_some(),
             self.pressed_at.take_if(|at| timer.is_due(*at + LONG_PRESS)).is_some(),
@@ -65,20 +65,20 @@ impl Counter {
     }
 
     /// Counts only grow, so the highest saved count is the newest.
-    pub(super) fn restore(&mut self, saved: Option<&Saved>) {
+    pub(super) fn restore(&mut self, saved: Option<&SavedState>) {
         if let Some(saved) = saved.filter(|saved| saved.count > self.restored) {
             (self.restored, self.written_at) = (saved.count, None);
         }
     }
 
-    pub(super) fn to_saved(&self) -> Saved {
+    pub(super) fn to_saved(&self) -> SavedState {
         let count = self.restored.saturating_add(self.pulses);
-        Saved { count, version: count, ..Saved::default() }
+        SavedState { count, version: count, ..SavedState::default() }
     }
 }
 
 impl Controller {
-    pub(super) fn poll_gestures(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_gestures(&mut self, timer: &mut Deadlines) {
         let mut recognized = Vec::new();
         for (name, device) in &mut self.devices {
             let gestures = device.input.gestures.poll(timer);
@@ -87,7 +87,7 @@ impl Controller {
                     *count += u64::from(is_new);
                 }
                 device.input.unpublished_since.get_or_insert(timer.now);
-                device.changed(Urgency::Control);
+                device.mark_changed(Urgency::Control);
                 recognized.push(name.clone());
             }
         }
@@ -95,7 +95,7 @@ impl Controller {
     }
 
     /// Publishes and saves counts, at most once per interval.
-    pub(super) fn poll_counters(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_counters(&mut self, timer: &mut Deadlines) {
         for (name, device) in &mut self.devices {
             let Some(counter) = &mut device.counter else { continue };
             let (saved, CounterSpec { scale, offset, interval, .. }) = (counter.to_saved(), &counter.spec);
@@ -111,8 +111,8 @@ impl Controller {
             // The first pulse after a start is shown immediately.
             counter.written_at = (counter.pulses > 0).then_some(timer.now);
             device.saved = saved;
-            device.changed(self.keys.urgency_of(name));
-            self.persistence.changed(timer.now);
+            device.mark_changed(self.keys.urgency_of(name));
+            self.persistence.mark_dirty(timer.now);
         }
     }
 }

@@ -1,36 +1,30 @@
 //! Follows the keys under `devices/`, and passes their changes on to commands, wires and reports.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use solder_base::types::{Bytes, Revision};
 use solder_core::store::RevRecord;
 
-use super::{
-    Controller, SyncState,
-    device::{Device, Urgency},
-    output::{Cause, Output},
-    saved::Saved,
-    source::Source,
-};
-use crate::device::{Action, Automation, BoardList, DeviceName, Level, Part, Rule, Wire, parse_level};
+use super::device::{Device, Urgency};
+use super::output::{Cause, Output};
+use super::{Controller, SyncState, saved::SavedState, wire::WireRunner};
+use crate::device::{Action, Automation, BoardList, DeviceName, KeyPart, Level, Rule, Wire, parse_level};
 
 /// The maximum number of unknown device names whose keys are tracked.
-const STRAY_NAMES_MAX: usize = 256;
+const UNKNOWN_NAMES_MAX: usize = 256;
 
 /// This board's keys, as the cluster has them.
 #[derive(Default)]
-pub(super) struct Keys {
+pub(super) struct KeyCache {
     pub(super) devices: BTreeMap<String, DeviceKeys>,
     pub(super) list: Option<Bytes>,
     /// The wires from this board's inputs, by the input's name and the output.
-    feeds: BTreeMap<(String, DeviceName), Feed>,
+    consumers: BTreeMap<(String, DeviceName), InputConsumer>,
 }
 
 /// A wire that reads an input of this board.
-struct Feed {
+struct InputConsumer {
     is_remote: bool,
     needs_gestures: bool,
 }
@@ -38,40 +32,41 @@ struct Feed {
 /// The keys of one device.
 #[derive(Default)]
 pub(super) struct DeviceKeys {
-    pub(super) rows: BTreeMap<Part, RevRecord>,
+    pub(super) rows: BTreeMap<KeyPart, RevRecord>,
     /// The parsed value of `saved`.
-    pub(super) saved: Option<Saved>,
+    pub(super) saved: Option<SavedState>,
 }
 
-impl Keys {
-    pub(super) fn of(&self, name: &str) -> &DeviceKeys {
-        static NONE: DeviceKeys = DeviceKeys { rows: BTreeMap::new(), saved: None };
-        self.devices.get(name).unwrap_or(&NONE)
+impl KeyCache {
+    pub(super) fn device(&self, name: &str) -> &DeviceKeys {
+        static EMPTY: DeviceKeys = DeviceKeys { rows: BTreeMap::new(), saved: None };
+        self.devices.get(name).unwrap_or(&EMPTY)
     }
 
     /// How urgent a change of an input or a sensor is.
     pub(super) fn urgency_of(&self, input: &str) -> Urgency {
-        let is_awaited = self.feeds.iter().any(|((name, _), feed)| name == input && feed.is_remote);
+        let is_awaited =
+            self.consumers.iter().any(|((name, _), consumer)| name == input && consumer.is_remote);
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
     }
 
     pub(super) fn needs_gestures(&self, input: &str) -> bool {
-        self.feeds.iter().any(|((name, _), feed)| name == input && feed.needs_gestures)
+        self.consumers.iter().any(|((name, _), consumer)| name == input && consumer.needs_gestures)
     }
 }
 
 impl DeviceKeys {
     /// The mod revision of a key, or 0 if it does not exist.
-    pub(super) fn revision(&self, part: Part) -> Revision {
+    pub(super) fn revision(&self, part: KeyPart) -> Revision {
         self.rows.get(&part).map_or(Revision(0), |row| row.rev.main)
     }
 
-    pub(super) fn text(&self, part: Part) -> Option<String> {
+    pub(super) fn text(&self, part: KeyPart) -> Option<String> {
         self.rows.get(&part).map(|row| String::from_utf8_lossy(&row.value).into_owned())
     }
 
     pub(super) fn action(&self) -> Option<Action> {
-        Action::parse(&self.text(Part::Set)?).ok()
+        Action::parse(&self.text(KeyPart::Set)?).ok()
     }
 
     pub(super) fn saved_version(&self) -> u64 {
@@ -81,34 +76,34 @@ impl DeviceKeys {
     /// Tells whether `set` holds a command that the board has not acknowledged. The board writes `reason` with or after
     /// `set`.
     pub(super) fn has_new_command(&self) -> bool {
-        self.revision(Part::Set) > self.revision(Part::Reason)
+        self.revision(KeyPart::Set) > self.revision(KeyPart::Reason)
     }
 
     /// Tells whether `set` is on a lease.
     pub(super) fn is_leased(&self) -> bool {
-        self.rows.get(&Part::Set).is_some_and(|row| !row.lease.is_none())
+        self.rows.get(&KeyPart::Set).is_some_and(|row| !row.lease.is_none())
     }
 
     /// The name of the client that wrote `set`.
     pub(super) fn client(&self) -> String {
-        let is_current = self.revision(Part::Asked) == self.revision(Part::Set);
-        self.text(Part::Asked).filter(|_| is_current).unwrap_or_else(|| "a client".to_owned())
+        let is_current = self.revision(KeyPart::Asked) == self.revision(KeyPart::Set);
+        self.text(KeyPart::Asked).filter(|_| is_current).unwrap_or_else(|| "a client".to_owned())
     }
 }
 
-/// Tells whether the controller of `board` needs this key. It also needs the `info` keys of [`wired_inputs`].
+/// Tells whether the controller of `board` needs this key. It also needs the `info` keys of [`remote_inputs_of`].
 pub fn is_relevant(board: &str, key: &[u8]) -> bool {
-    match DeviceName::of_key(key) {
-        Some((_, Part::Wire(input))) if input.board == board => true,
-        Some((device, part)) => device.board == board && part != Part::Label,
-        None => BoardList::board_of(key) == Some(board),
+    match DeviceName::from_key(key) {
+        Some((_, KeyPart::Wire(input))) if input.board == board => true,
+        Some((device, part)) => device.board == board && part != KeyPart::Label,
+        None => BoardList::board_from_key(key) == Some(board),
     }
 }
 
 /// The devices of other boards that the automations of `board` read, according to these rows.
-pub fn wired_inputs(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
+pub fn remote_inputs_of(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
     let inputs = |row: &RevRecord| {
-        let (_, part) = DeviceName::of_key(&row.key)
+        let (_, part) = DeviceName::from_key(&row.key)
             .filter(|(output, part)| output.board == board && part.is_automation())?;
         let automation = Automation::parse(&part, &String::from_utf8_lossy(&row.value)).ok()?;
         Some(Vec::from_iter(automation.inputs(&part).filter(|input| input.board != board).cloned()))
@@ -118,9 +113,9 @@ pub fn wired_inputs(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName> {
 
 impl Controller {
     /// Updates `keys`. Returns the device and part, unless the row needs no further attention.
-    fn store(&mut self, row: &RevRecord) -> Option<(DeviceName, Part)> {
+    fn cache_row(&mut self, row: &RevRecord) -> Option<(DeviceName, KeyPart)> {
         let (keys, board) = (&mut self.keys, &self.config.board);
-        let Some((device, part)) = DeviceName::of_key(&row.key) else {
+        let Some((device, part)) = DeviceName::from_key(&row.key) else {
             if is_relevant(board, &row.key) {
                 keys.list = (!row.tombstone).then(|| row.value.clone());
             }
@@ -128,26 +123,30 @@ impl Controller {
         };
         if let Some(input) = part.input().filter(|input| input.board == *board) {
             let needs_gestures = Wire::parse(&String::from_utf8_lossy(&row.value))
-                .is_ok_and(|wire| wire.gesture.slot().is_some());
-            let (ends, feed) = (
+                .is_ok_and(|wire| wire.gesture.counter_index().is_some());
+            let (endpoints, consumer) = (
                 (input.name.clone(), device.clone()),
-                Feed { is_remote: device.board != *board, needs_gestures },
+                InputConsumer { is_remote: device.board != *board, needs_gestures },
             );
-            _ = if row.tombstone { keys.feeds.remove(&ends) } else { keys.feeds.insert(ends, feed) };
+            _ = if row.tombstone {
+                keys.consumers.remove(&endpoints)
+            } else {
+                keys.consumers.insert(endpoints, consumer)
+            };
         }
         match &part {
-            _ if device.board != *board => return (part == Part::Info).then_some((device, part)),
-            Part::Label => return None,
+            _ if device.board != *board => return (part == KeyPart::Info).then_some((device, part)),
+            KeyPart::Label => return None,
             _ => {}
         }
         let is_known = keys.devices.contains_key(&device.name)
             || self.devices.contains_key(&device.name)
             || self.config.list.lines.iter().any(|line| line.name == device.name);
-        if !is_known && keys.devices.len() >= self.devices.len() + STRAY_NAMES_MAX {
+        if !is_known && keys.devices.len() >= self.devices.len() + UNKNOWN_NAMES_MAX {
             return None;
         }
         let DeviceKeys { rows, saved } = keys.devices.entry(device.name.clone()).or_default();
-        if part == Part::Saved {
+        if part == KeyPart::Saved {
             *saved = serde_json::from_slice(&row.value).ok().filter(|_| !row.tombstone);
         }
         _ = if row.tombstone { rows.remove(&part) } else { rows.insert(part.clone(), row.clone()) };
@@ -157,24 +156,24 @@ impl Controller {
         Some((device, part))
     }
 
-    pub(super) fn load(&mut self, now: Duration, rows: &[RevRecord]) {
-        self.keys = Keys::default();
-        rows.iter().for_each(|row| drop(self.store(row)));
-        self.names().iter().for_each(|name| self.connect_wires(now, name));
+    pub(super) fn load_keys(&mut self, now: Duration, rows: &[RevRecord]) {
+        self.keys = KeyCache::default();
+        rows.iter().for_each(|row| drop(self.cache_row(row)));
+        self.device_names().iter().for_each(|name| self.load_automations(now, name));
     }
 
     /// Loads a device's wires, thresholds and schedule from its keys.
-    pub(super) fn connect_wires(&mut self, now: Duration, name: &str) {
+    pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
         let (keys, mut wires, mut runners, mut notes) =
-            (self.keys.of(name), BTreeMap::new(), BTreeMap::new(), Vec::new());
+            (self.keys.device(name), BTreeMap::new(), BTreeMap::new(), Vec::new());
         for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
-            let what =
+            let subject =
                 part.input().map_or("the schedule".to_owned(), |input| format!("the wire from {input}"));
             match (Automation::parse(part, &String::from_utf8_lossy(&row.value)), part.input()) {
-                (Err(error), _) => notes.push(format!("{what} is ignored: {error}")),
+                (Err(error), _) => notes.push(format!("{subject} is ignored: {error}")),
                 _ if device.output.is_none() => {
-                    notes.push(format!("{what} is ignored: this is not an output"))
+                    notes.push(format!("{subject} is ignored: this is not an output"))
                 }
                 (Ok(Automation { is_paused: true, .. }), _) => {}
                 (Ok(Automation { rule: Rule::Wire(wire), .. }), Some(input)) => {
@@ -185,11 +184,11 @@ impl Controller {
         }
         if device.status.notes != notes {
             device.status.notes = notes;
-            device.changed(Urgency::Control);
+            device.mark_changed(Urgency::Control);
         }
         let Some(output) = &mut device.output else { return };
-        output.sources.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
-        wires.retain(|input, _| !output.sources.contains_key(*input));
+        output.wires.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
+        wires.retain(|input, _| !output.wires.contains_key(*input));
         let mut added: Vec<DeviceName> = wires.keys().copied().cloned().collect();
         // Just after a start, this board's own store may have lacked a threshold.
         let saved = Some(&device.saved).filter(|_| !self.link.has_synced);
@@ -200,14 +199,15 @@ impl Controller {
             let value = device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
             let own_reasons =
                 [Cause::Start(None), Cause::Wire(input.clone())].map(|cause| Some(cause.name()));
-            let is_command = keys.has_new_command() || !own_reasons.contains(&keys.text(Part::Reason));
-            let is_overridden = is_command && revision < keys.revision(Part::Set);
-            output.sources.insert(input.clone(), Source::new(wire, value, is_overridden));
+            let is_command = keys.has_new_command() || !own_reasons.contains(&keys.text(KeyPart::Reason));
+            let is_overridden = is_command && revision < keys.revision(KeyPart::Set);
+            output.wires.insert(input.clone(), WireRunner::new(wire, value, is_overridden));
         }
         for input in added {
-            let is_opening = self.devices.get(&input.name).is_some_and(|one| one.input.open_at == Some(now));
+            let is_opening =
+                self.devices.get(&input.name).is_some_and(|other| other.input.open_at == Some(now));
             if input.board == self.config.board && !is_opening {
-                self.observe_own(now, &input);
+                self.observe_local_input(now, &input);
             } else if input.board != self.config.board && self.link.sync == SyncState::Done {
                 // The report of the input has to be read first.
                 self.link.sync = SyncState::Needed;
@@ -216,7 +216,7 @@ impl Controller {
     }
 
     /// Passes the state of an input of this board to its wires. If the input does not exist, its state is unknown.
-    pub(super) fn observe_own(&mut self, now: Duration, input: &DeviceName) {
+    pub(super) fn observe_local_input(&mut self, now: Duration, input: &DeviceName) {
         match self.devices.get(&input.name).is_some_and(Device::is_input) {
             true => self.observe_local(now, &input.name, false),
             false if self.link.has_synced => self.observe(now, input, None, false),
@@ -232,7 +232,7 @@ impl Controller {
         }
         let is_late = std::mem::take(&mut self.link.is_late);
         let before = std::mem::take(&mut self.keys);
-        self.load(now, rows);
+        self.load_keys(now, rows);
         if !self.link.has_synced {
             self.finish_startup(now);
         }
@@ -241,25 +241,31 @@ impl Controller {
         changes.sort_by_key(|row| row.rev);
         let mut unknown = self.remote_inputs();
         for row in changes {
-            let Some((device, part)) = DeviceName::of_key(&row.key) else { continue };
-            let is_new_press = !is_late && before.of(&device.name).revision(Part::Press) != row.rev.main;
+            let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
+            let is_new_press =
+                !is_late && before.device(&device.name).revision(KeyPart::Press) != row.rev.main;
             match part {
-                Part::Info if unknown.remove(&device) => {
+                KeyPart::Info if unknown.remove(&device) => {
                     self.observe_remote(now, &device, Some(row), !is_late)
                 }
                 _ if device.board != self.config.board => {}
-                Part::Set => self.read_mailbox(now, &device.name, is_late),
-                Part::Press if is_new_press => self.read_press(now, &device.name),
+                KeyPart::Set => self.handle_set_key(now, &device.name, is_late),
+                KeyPart::Press if is_new_press => self.handle_press_key(now, &device.name),
                 _ => {}
             }
         }
         unknown.iter().for_each(|input| self.observe_remote(now, input, None, false));
         self.link.sync = SyncState::Done;
         self.retry_writes();
-        for name in self.names() {
-            self.read_mailbox(now, &name, is_late);
-            if self.keys.of(&name).text(Part::Press).is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
-                self.release(&name);
+        for name in self.device_names() {
+            self.handle_set_key(now, &name, is_late);
+            if self
+                .keys
+                .device(&name)
+                .text(KeyPart::Press)
+                .is_none_or(|text| parse_level(&text) == Ok(Level::OFF))
+            {
+                self.release_press(&name);
             }
             self.check_report(now, &name);
         }
@@ -268,16 +274,16 @@ impl Controller {
     /// Changes that the watch has delivered, in order. Rows that are not relevant are ignored.
     pub fn keys_changed(&mut self, now: Duration, rows: &[RevRecord]) {
         self.detect_stall(now);
-        for (at, row) in rows.iter().enumerate() {
+        for (index, row) in rows.iter().enumerate() {
             if self.link.sync != SyncState::Done {
                 return;
             }
-            let Some((device, part)) = self.store(row) else { continue };
-            let is_withdrawn = || rows[at..].iter().any(|later| later.tombstone && later.key == row.key);
+            let Some((device, part)) = self.cache_row(row) else { continue };
+            let is_withdrawn = || rows[index..].iter().any(|later| later.tombstone && later.key == row.key);
             let is_same_change = |later: &RevRecord| {
                 let is_sibling =
-                    |(output, part): (DeviceName, Part)| output == device && part.is_automation();
-                later.rev.main == row.rev.main && DeviceName::of_key(&later.key).is_some_and(is_sibling)
+                    |(output, part): (DeviceName, KeyPart)| output == device && part.is_automation();
+                later.rev.main == row.rev.main && DeviceName::from_key(&later.key).is_some_and(is_sibling)
             };
             let name = &device.name;
             match part {
@@ -287,14 +293,14 @@ impl Controller {
                     }
                     continue;
                 }
-                Part::Set => self.read_mailbox(now, name, false),
-                Part::Press if row.tombstone => self.release(name),
-                Part::Press if !is_withdrawn() => self.read_press(now, name),
+                KeyPart::Set => self.handle_set_key(now, name, false),
+                KeyPart::Press if row.tombstone => self.release_press(name),
+                KeyPart::Press if !is_withdrawn() => self.handle_press_key(now, name),
                 // A rename deletes a key and puts another, and both must apply together.
-                Part::Wire(_) | Part::Schedule if !rows[at + 1..].iter().any(is_same_change) => {
-                    self.connect_wires(now, name)
+                KeyPart::Wire(_) | KeyPart::Schedule if !rows[index + 1..].iter().any(is_same_change) => {
+                    self.load_automations(now, name)
                 }
-                Part::Info => self.report_arrived(name),
+                KeyPart::Info => self.report_arrived(name),
                 _ => {}
             }
             self.check_report(now, name);

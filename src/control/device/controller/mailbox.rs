@@ -4,97 +4,115 @@ use std::time::Duration;
 
 use solder_base::types::{Bug, Revision};
 
-use super::{
-    Config, Controller, Effect, LATE,
-    device::{Claim, Device, Levels, Role, Spec, Urgency},
-    output::{Cause, REPLACED, Waiter},
-};
-use crate::device::{Action, Answer, Bias, Level, Part, Rules, parse_level};
+use super::device::{Device, DeviceSpec, Dimming, PendingClaim, Role, Urgency};
+use super::output::{Cause, ERROR_REPLACED, Waiter};
+use super::{Config, Controller, Effect, MAX_EVENT_AGE};
+use crate::device::{Action, Bias, KeyPart, Level, Outcome, OutputRules, parse_level};
 
 /// Clients can invent any number of device names. At most this many unknown names get an error report.
 const MISSING_MAX: usize = 32;
 const MISSING_NAME_BYTES_MAX: usize = 128;
 
 /// The maximum number of identical commands that share one claim.
-const TWINS_MAX: usize = 15;
+const DUPLICATES_MAX: usize = 15;
 
 /// How long a simulated line may take to show a press. A line that debounces may not show it at all.
-const PLAY_TIME: Duration = Duration::from_millis(50);
+const PRESS_SETTLE_TIME: Duration = Duration::from_millis(50);
 
 impl Controller {
     /// Starts a command whose claim has succeeded, or processes a new command in `set`.
-    pub(super) fn read_mailbox(&mut self, now: Duration, name: &str, is_late: bool) {
-        let (revision, twins) =
-            (self.keys.of(name).revision(Part::Set), self.settle_claim(now, name, is_late));
+    pub(super) fn handle_set_key(&mut self, now: Duration, name: &str, is_late: bool) {
+        let (revision, duplicates) =
+            (self.keys.device(name).revision(KeyPart::Set), self.resolve_claim(now, name, is_late));
         let is_received = self.devices.get(name).is_some_and(|device| device.mailbox.received == revision);
-        if is_received || !self.keys.of(name).has_new_command() {
+        if is_received || !self.keys.device(name).has_new_command() {
             return;
         }
-        let twins = twins.unwrap_or_default();
-        let result = self.accept(now, name, is_late, &twins);
+        let duplicates = duplicates.unwrap_or_default();
+        let result = self.accept_command(now, name, is_late, &duplicates);
         let Some(device) = self.device_or_missing(now, name) else { return };
         device.mailbox.received = revision;
         device.outbox.quiet_until = Duration::ZERO;
-        let Some(answer) = result else { return };
-        if let Answer::Failed(error) = &answer {
+        let Some(outcome) = result else { return };
+        if let Outcome::Failed(error) = &outcome {
             log::warn!("device {name}: command rejected: {error}");
         }
-        twins.into_iter().chain([revision]).for_each(|revision| device.answer(revision, answer.clone()));
+        duplicates
+            .into_iter()
+            .chain([revision])
+            .for_each(|revision| device.record_outcome(revision, outcome.clone()));
     }
 
     /// Ends a claim if `set` has changed. Returns the commands that an identical new command has overwritten.
-    fn settle_claim(&mut self, now: Duration, name: &str, is_late: bool) -> Option<Vec<Revision>> {
-        let (keys, claim) = (self.keys.of(name), &mut self.devices.get_mut(name)?.mailbox.claim);
-        let claim = claim.take_if(|claim| claim.revision != keys.revision(Part::Set))?;
-        let Claim { revision, action, cause, received_at, mut twins } = claim;
-        twins.push(revision);
+    fn resolve_claim(&mut self, now: Duration, name: &str, is_late: bool) -> Option<Vec<Revision>> {
+        let (keys, claim) = (self.keys.device(name), &mut self.devices.get_mut(name)?.mailbox.claim);
+        let claim = claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
+        let PendingClaim { revision, action, cause, received_at, mut duplicates } = claim;
+        duplicates.push(revision);
         let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
         let is_repeated = keys.has_new_command() && keys.action() == Some(action);
-        if !is_claimed && is_repeated && matches!(action, Action::Level(_)) && twins.len() <= TWINS_MAX {
-            return Some(twins);
+        if !is_claimed
+            && is_repeated
+            && matches!(action, Action::Level(_))
+            && duplicates.len() <= DUPLICATES_MAX
+        {
+            return Some(duplicates);
         }
-        for revision in twins {
+        for revision in duplicates {
             let waiter = Some(Waiter::Remote(revision));
             let started = match is_claimed {
-                false => Err(Answer::Failed(REPLACED.to_owned())),
-                true if (is_late || now > received_at + LATE) && action.level().is_on() => Err(Answer::Late),
-                true => self.start(now, name, action, cause.clone(), waiter).map_err(Answer::Failed),
+                false => Err(Outcome::Failed(ERROR_REPLACED.to_owned())),
+                true if (is_late || now > received_at + MAX_EVENT_AGE) && action.level().is_on() => {
+                    Err(Outcome::Late)
+                }
+                true => self.start_command(now, name, action, cause.clone(), waiter).map_err(Outcome::Failed),
             };
-            if let Err(answer) = started {
-                self.devices.get_mut(name)?.answer(revision, answer);
+            if let Err(outcome) = started {
+                self.devices.get_mut(name)?.record_outcome(revision, outcome);
             }
         }
         None
     }
 
     /// Starts or claims the new command in `set`. Returns its outcome, if that is known already.
-    fn accept(&mut self, now: Duration, name: &str, is_late: bool, twins: &[Revision]) -> Option<Answer> {
-        let keys = self.keys.of(name);
-        let (text, revision, is_leased) = (keys.text(Part::Set)?, keys.revision(Part::Set), keys.is_leased());
+    fn accept_command(
+        &mut self,
+        now: Duration,
+        name: &str,
+        is_late: bool,
+        duplicates: &[Revision],
+    ) -> Option<Outcome> {
+        let keys = self.keys.device(name);
+        let (text, revision, is_leased) =
+            (keys.text(KeyPart::Set)?, keys.revision(KeyPart::Set), keys.is_leased());
         let cause = Cause::Command(keys.client(), Some(revision));
-        if let Some(bias) = Bias::of_command(&text) {
+        if let Some(bias) = Bias::from_command(&text) {
             return Some(self.use_free_line(now, name, Some(bias)).into());
         }
         // Leases do not expire while the cluster is down, so the client of such a command may have given up long ago.
         if is_late && is_leased {
-            return Some(Answer::Late);
+            return Some(Outcome::Late);
         }
         let parsed = Action::parse(&text).map_err(|error| format!("`set` is ignored: {error}"));
         let action = match parsed.and_then(|action| self.interpret(now, name, action)) {
-            Ok(Action::Pulse) if is_late => return Some(Answer::Late),
+            Ok(Action::Pulse) if is_late => return Some(Outcome::Late),
             Ok(action) => action,
-            Err(error) => return Some(Answer::Failed(error)),
+            Err(error) => return Some(Outcome::Failed(error)),
         };
         // Only a level that would be restored anyway can safely be executed twice.
-        let is_repeatable = matches!(action, Action::Level(level) if !level.is_on() || self.restores(name));
+        let is_repeatable =
+            matches!(action, Action::Level(level) if !level.is_on() || self.resumes_level(name));
         if is_repeatable && !is_leased || self.config.bugs.has(Bug::ActsWithoutClaim) {
-            let waiters = twins.iter().chain([&revision]).map(|revision| Some(Waiter::Remote(*revision)));
-            let mut started = waiters.map(|waiter| self.start(now, name, action, cause.clone(), waiter));
-            return started.find_map(Result::err).map(Answer::Failed);
+            let waiters =
+                duplicates.iter().chain([&revision]).map(|revision| Some(Waiter::Remote(*revision)));
+            let mut started =
+                waiters.map(|waiter| self.start_command(now, name, action, cause.clone(), waiter));
+            return started.find_map(Result::err).map(Outcome::Failed);
         }
         let device = self.devices.get_mut(name)?;
-        device.mailbox.claim = Some(Claim { revision, action, cause, received_at: now, twins: twins.into() });
-        device.changed(Urgency::Immediate);
+        device.mailbox.claim =
+            Some(PendingClaim { revision, action, cause, received_at: now, duplicates: duplicates.into() });
+        device.mark_changed(Urgency::Immediate);
         None
     }
 
@@ -109,35 +127,35 @@ impl Controller {
     fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
         if !self.devices.contains_key(name) && missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX {
-            self.add(now, name, Spec::new("", Role::Missing, Levels::Unknown));
+            self.add(now, name, DeviceSpec::new("", Role::Missing, Dimming::Unknown));
         }
         self.devices.get_mut(name)
     }
 
-    pub(super) fn read_press(&mut self, now: Duration, name: &str) {
-        let keys = self.keys.of(name);
+    pub(super) fn handle_press_key(&mut self, now: Duration, name: &str) {
+        let keys = self.keys.device(name);
         let (revision, level) =
-            (keys.revision(Part::Press), parse_level(&keys.text(Part::Press).unwrap_or_default()));
+            (keys.revision(KeyPart::Press), parse_level(&keys.text(KeyPart::Press).unwrap_or_default()));
         let level = self.check_press(name).and(level.map_err(|error| format!("`press` is ignored: {error}")));
         let Some(device) = self.device_or_missing(now, name) else { return };
-        device.answer(revision, level.clone().map(drop).into());
+        device.record_outcome(revision, level.clone().map(drop).into());
         if let Ok(level) = level {
-            (device.input.is_played, device.outbox.quiet_until) = (level.is_on(), now + PLAY_TIME);
-            self.effects.push(Effect::Play(name.to_owned(), level));
+            (device.input.is_simulated, device.outbox.quiet_until) = (level.is_on(), now + PRESS_SETTLE_TIME);
+            self.effects.push(Effect::SimulatePress(name.to_owned(), level));
         }
     }
 
     /// Ends a simulated press whose key was deleted.
-    pub(super) fn release(&mut self, name: &str) {
-        if self.devices.get_mut(name).is_some_and(|device| std::mem::take(&mut device.input.is_played)) {
-            self.effects.push(Effect::Play(name.to_owned(), Level::OFF));
+    pub(super) fn release_press(&mut self, name: &str) {
+        if self.devices.get_mut(name).is_some_and(|device| std::mem::take(&mut device.input.is_simulated)) {
+            self.effects.push(Effect::SimulatePress(name.to_owned(), Level::OFF));
         }
     }
 
-    /// The result of [`Effect::Play`].
-    pub fn played(&mut self, name: &str, result: Result<(), String>) {
+    /// The result of [`Effect::SimulatePress`].
+    pub fn press_simulated(&mut self, name: &str, result: Result<(), String>) {
         if let (Err(error), Some(device)) = (result, self.devices.get_mut(name)) {
-            device.answer(device.mailbox.answered, Answer::Failed(error));
+            device.record_outcome(device.mailbox.completed, Outcome::Failed(error));
         }
     }
 
@@ -177,13 +195,15 @@ impl Controller {
         }
         let line = list.lines.iter().find(|line| line.name == name);
         let line = line.ok_or("this board has no such device or line")?;
-        if let Some((owner, _)) = devices.iter().find(|(_, one)| one.line == name || one.line == line.place) {
+        if let Some((owner, _)) =
+            devices.iter().find(|(_, spec)| spec.line == name || spec.line == line.address)
+        {
             return Err(format!("it is the line of the device {owner}: command {board}/{owner}"));
         }
-        let role = bias.map_or(Role::Output(Rules::default()), Role::Input);
+        let role = bias.map_or(Role::Output(OutputRules::default()), Role::Input);
         if self.devices.get(name).is_none_or(|device| device.spec.role != role) {
             self.effects.push(Effect::Configure(name.to_owned(), bias));
-            self.add(now, name, Spec::new(name, role, Levels::OnOff));
+            self.add(now, name, DeviceSpec::new(name, role, Dimming::Unsupported));
         }
         Ok(())
     }

@@ -34,42 +34,36 @@ mod output;
 mod publish;
 mod saved;
 mod sensor;
-mod source;
 mod startup;
 mod switching;
 mod timer;
+mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use self::{
-    automation::WallClock,
-    device::{Levels, Role, Spec},
-    input::CounterSpec,
-    keys::{is_relevant, wired_inputs},
-    saved::{Saved, SavedOutputs},
-    sensor::SensorSpec,
-};
-use self::{
-    automation::{Inputs, Reading},
-    device::{Device, Urgency},
-    keys::Keys,
-    output::Output,
-    publish::Publisher,
-    saved::Persistence,
-    source::Observation,
-    switching::Unsaved,
-    timer::Timer,
-};
-use super::{Answer, Bias, BoardList, DeviceName, Level, ListedLine, Part, Report};
+use self::automation::{AutomationInputs, Reading};
+use self::device::{Device, Urgency};
+pub use self::device::{DeviceSpec, Dimming, Role};
+use self::keys::KeyCache;
+pub use self::keys::{is_relevant, remote_inputs_of};
+use self::output::Output;
+use self::publish::ReportPublisher;
+use self::saved::Persistence;
+pub use self::saved::{SavedOutputs, SavedState};
+use self::switching::PendingReply;
+use self::timer::Deadlines;
+use self::wire::Observation;
+pub use self::{automation::WallClock, input::CounterSpec, sensor::SensorSpec};
+use super::{Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report};
 use solder_base::types::{Bugs, LeaseId, TxnRequest};
 use solder_core::store::RevRecord;
 
 /// A press or a command that is older than this is dropped, because acting on it would surprise people.
-const LATE: Duration = Duration::from_secs(10);
+const MAX_EVENT_AGE: Duration = Duration::from_secs(10);
 
 /// The cause of an output's level before its first command.
-pub const START: &str = "the start of its board";
+pub const STARTUP_CAUSE: &str = "the start of its board";
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -78,7 +72,7 @@ pub struct Config {
     pub start_number: u64,
     /// The parts of `devices/<board>` that the controller does not derive from its devices.
     pub list: BoardList,
-    pub devices: BTreeMap<String, Spec>,
+    pub devices: BTreeMap<String, DeviceSpec>,
     /// A command may turn any unused line into a device.
     pub allows_free_lines: bool,
     pub report_bytes_per_day: u64,
@@ -92,11 +86,11 @@ pub enum Effect {
     /// Set an output, after opening its line if necessary: `driven`.
     Drive(String, Level),
     /// Open the line of an input: `opened`.
-    Open(String),
+    OpenInput(String),
     /// Read a sensor: `measured`.
     Measure(String),
     /// Press or release a simulated input: `played`.
-    Play(String, Level),
+    SimulatePress(String, Level),
     /// A free line is now an input with this bias, or else an output.
     Configure(String, Option<Bias>),
     /// Read the relevant keys linearizably, and watch them from that revision on: `synced`, then `keys_changed`.
@@ -108,20 +102,20 @@ pub enum Effect {
     /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a power cut: `saved`.
     Save { all: SavedOutputs, durable: Option<SavedOutputs> },
     /// Answer the local command with this ID.
-    Reply { id: u64, answer: Answer, state: String, is_shared: bool },
+    Reply { id: u64, outcome: Outcome, state: String, is_replicated: bool },
 }
 
 /// The state machine of all devices of one board. Its times count from its creation.
 pub struct Controller {
     config: Config,
     devices: BTreeMap<String, Device>,
-    keys: Keys,
-    link: Link,
-    inputs: Inputs,
-    publisher: Publisher,
+    keys: KeyCache,
+    link: ClusterLink,
+    inputs: AutomationInputs,
+    publisher: ReportPublisher,
     persistence: Persistence,
     /// Local commands that have succeeded, but would not survive a power cut yet.
-    unsaved: Vec<Unsaved>,
+    pending_replies: Vec<PendingReply>,
     is_stopping: bool,
     /// `reports` has changed since `take_changed`.
     is_changed: bool,
@@ -131,12 +125,12 @@ pub struct Controller {
 
 /// The state of the connection to the cluster.
 #[derive(Default)]
-struct Link {
+struct ClusterLink {
     has_quorum: bool,
     /// When `has_quorum` last changed.
     since: Duration,
     sync: SyncState,
-    /// The next snapshot may contain changes that are older than [`LATE`].
+    /// The next snapshot may contain changes that are older than [`MAX_EVENT_AGE`].
     is_late: bool,
     has_synced: bool,
     /// Since when the keys have been out of date.
@@ -157,12 +151,12 @@ impl Controller {
     pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
         let mut controller = Controller {
             devices: BTreeMap::new(),
-            keys: Keys::default(),
-            link: Link { is_late: true, ..Link::default() },
-            inputs: Inputs::default(),
-            publisher: Publisher::new(config.report_bytes_per_day),
+            keys: KeyCache::default(),
+            link: ClusterLink { is_late: true, ..ClusterLink::default() },
+            inputs: AutomationInputs::default(),
+            publisher: ReportPublisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(config.start_number, durable),
-            unsaved: Vec::new(),
+            pending_replies: Vec::new(),
             is_stopping: false,
             is_changed: true,
             wakeup: None,
@@ -172,18 +166,18 @@ impl Controller {
         for (name, spec) in controller.config.devices.clone() {
             controller.add(Duration::ZERO, &name, spec);
         }
-        controller.start_from(rows, local);
+        controller.restore_at_startup(rows, local);
         controller
     }
 
     /// Applies all rules and timers, and returns what the caller must do.
     pub fn poll(&mut self, now: Duration) -> Vec<Effect> {
         self.detect_stall(now);
-        let mut timer = Timer::new(now);
+        let mut timer = Deadlines::new(now);
         self.poll_link(&mut timer);
         for (name, device) in &mut self.devices {
             let is_due = device.input.open_at.take_if(|at| timer.is_due(*at)).is_some();
-            self.effects.extend(is_due.then(|| Effect::Open(name.clone())));
+            self.effects.extend(is_due.then(|| Effect::OpenInput(name.clone())));
         }
         self.poll_gestures(&mut timer);
         self.poll_counters(&mut timer);
@@ -220,22 +214,22 @@ impl Controller {
 
     /// If the process was suspended, the watch delivers old changes as if they were new.
     fn detect_stall(&mut self, now: Duration) {
-        if self.wakeup.take().is_some_and(|wakeup| now > wakeup + LATE) {
+        if self.wakeup.take().is_some_and(|wakeup| now > wakeup + MAX_EVENT_AGE) {
             self.watch_lost();
         }
     }
 
-    fn poll_link(&mut self, timer: &mut Timer) {
+    fn poll_link(&mut self, timer: &mut Deadlines) {
         let link = &mut self.link;
         link.unsynced_since =
             (link.sync != SyncState::Done).then(|| link.unsynced_since.unwrap_or(timer.now));
         // A board that cannot read the keys does not see other boards fail either.
-        let is_blind = link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
-        let is_cut_off = !link.has_quorum && timer.is_due(link.since + LATE);
+        let is_stale = link.unsynced_since.is_some_and(|since| timer.is_due(since + self.config.lease_ttl));
+        let is_cut_off = !link.has_quorum && timer.is_due(link.since + MAX_EVENT_AGE);
         if is_cut_off {
             self.watch_lost();
         }
-        if is_cut_off || is_blind {
+        if is_cut_off || is_stale {
             self.remote_inputs().iter().for_each(|input| self.observe_remote(timer.now, input, None, false));
         }
         if self.link.has_quorum && self.link.sync == SyncState::Needed {
@@ -245,18 +239,18 @@ impl Controller {
     }
 
     /// Adds a device, or replaces the device of this name.
-    pub fn add(&mut self, now: Duration, name: &str, spec: Spec) {
+    pub fn add(&mut self, now: Duration, name: &str, spec: DeviceSpec) {
         let full_name = DeviceName::new(&self.config.board, name);
         let mut device = Device::new(now, full_name, spec, self.link.has_synced, self.config.bugs);
         if let Some(previous) = self.devices.remove(name) {
-            device.take_over(previous);
+            device.inherit(previous);
         }
         // A device that is added later continues the versions that the cluster has for its name.
-        device.saved.version = device.saved.version.max(self.keys.of(name).saved_version());
+        device.saved.version = device.saved.version.max(self.keys.device(name).saved_version());
         self.devices.insert(name.to_owned(), device);
         self.is_changed = true;
         self.publisher.list_changed();
-        self.connect_wires(now, name);
+        self.load_automations(now, name);
     }
 
     /// Removes a device whose free line could not be opened, or the error about an unknown name.
@@ -264,7 +258,7 @@ impl Controller {
         if self.devices.remove(name).is_some() {
             self.is_changed = true;
             self.publisher.list_changed();
-            self.delete_keys(name, &[Part::State, Part::Info]);
+            self.delete_keys(name, &[KeyPart::State, KeyPart::Info]);
         }
     }
 
@@ -275,10 +269,10 @@ impl Controller {
         }
     }
 
-    pub fn set_levels(&mut self, name: &str, levels: Levels) {
-        if let Some(device) = self.devices.get_mut(name).filter(|device| device.spec.levels != levels) {
-            device.spec.levels = levels;
-            device.changed(Urgency::Control);
+    pub fn set_dimming(&mut self, name: &str, dimming: Dimming) {
+        if let Some(device) = self.devices.get_mut(name).filter(|device| device.spec.dimming != dimming) {
+            device.spec.dimming = dimming;
+            device.mark_changed(Urgency::Control);
             self.publisher.list_changed();
         }
     }
@@ -287,13 +281,13 @@ impl Controller {
     pub fn opened(&mut self, now: Duration, name: &str, result: Result<bool, String>) {
         let is_on = match result {
             Ok(is_on) => is_on,
-            Err(error) => return self.lost(now, name, error),
+            Err(error) => return self.line_lost(now, name, error),
         };
         let Some(device) = self.devices.get_mut(name) else { return };
         device.backoff.reset();
         device.status.presses += u64::from(is_on && device.status.presses == 0);
         device.set_level(now, is_on.into(), "");
-        device.changed(Urgency::Control);
+        device.mark_changed(Urgency::Control);
         self.observe_local(now, name, false);
     }
 
@@ -309,7 +303,7 @@ impl Controller {
         }
         // Of edges that arrive together, only the last ones can still make a gesture.
         for age in (0..edges.min(4)).rev().filter(|_| needs_gestures) {
-            device.input.gestures.edge(now, is_on == (age % 2 == 0));
+            device.input.gestures.record_edge(now, is_on == (age % 2 == 0));
         }
         let status = &mut device.status;
         (status.level, status.since) = (Some(is_on.into()), now);
@@ -317,18 +311,18 @@ impl Controller {
         status.changes += u64::from(edges);
         device.input.unpublished_since.get_or_insert(now);
         device.outbox.quiet_until = now;
-        device.changed(urgency);
+        device.mark_changed(urgency);
         self.observe_local(now, name, true);
     }
 
     /// Records that a device has lost its line, for example because a USB adapter was unplugged. The controller tries
     /// to reopen it.
-    pub fn lost(&mut self, now: Duration, name: &str, error: String) {
+    pub fn line_lost(&mut self, now: Duration, name: &str, error: String) {
         let Some(device) = self.devices.get_mut(name) else { return };
         device.fail(error);
         device.input.gestures = Default::default();
         match &mut device.output {
-            Some(output) => output.driver.lose(now),
+            Some(output) => output.driver.line_lost(now),
             None => device.input.open_at = Some(now + device.backoff.next_pause()),
         }
         self.observe_local(now, name, false);
@@ -337,9 +331,10 @@ impl Controller {
     fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
         let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
         let (name, status) = (device.name.clone(), &device.status);
-        let (presses, gestures, series) = (status.presses, status.gestures, (0, 0));
-        let seen = status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, series });
-        self.observe(now, &name, seen, is_live);
+        let (presses, gestures, epoch) = (status.presses, status.gestures, (0, 0));
+        let observation =
+            status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, epoch });
+        self.observe(now, &name, observation, is_live);
     }
 
     /// Passes the report of another board's device to the automations that read it.
@@ -349,22 +344,29 @@ impl Controller {
         let reading = report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
         self.inputs.is_late |=
             self.inputs.readings.insert(input.clone(), reading) != Some(reading) && !is_live;
-        let seen = report.and_then(|(Report { presses, gestures, late, .. }, lease)| {
+        let observation = report.and_then(|(Report { presses, gestures, late, .. }, lease)| {
             let Reading::Level(is_on) = reading else { return None };
-            Some(Observation { is_on, presses, gestures, series: (lease.0, late) })
+            Some(Observation { is_on, presses, gestures, epoch: (lease.0, late) })
         });
-        self.observe(now, input, seen, is_live);
+        self.observe(now, input, observation, is_live);
     }
 
     /// Passes the state of an input to its wires. `None`: the state is unknown.
-    fn observe(&mut self, now: Duration, input: &DeviceName, seen: Option<Observation>, is_live: bool) {
+    fn observe(
+        &mut self,
+        now: Duration,
+        input: &DeviceName,
+        observation: Option<Observation>,
+        is_live: bool,
+    ) {
         for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
-            let change = output.sources.get_mut(input).and_then(|source| source.observe(now, seen, is_live));
-            change.into_iter().for_each(|change| output.obey_wire(now, input, change));
+            let change =
+                output.wires.get_mut(input).and_then(|source| source.observe(now, observation, is_live));
+            change.into_iter().for_each(|change| output.apply_wire_change(now, input, change));
         }
     }
 
-    fn names(&self) -> Vec<String> {
+    fn device_names(&self) -> Vec<String> {
         self.devices.keys().cloned().collect()
     }
 
@@ -391,6 +393,6 @@ impl Controller {
     /// Tells whether `reports` has changed since the last call.
     pub fn take_changed(&mut self) -> bool {
         let devices = self.devices.values_mut().map(|device| std::mem::take(&mut device.is_changed));
-        devices.fold(std::mem::take(&mut self.is_changed), |any, one| any | one)
+        devices.fold(std::mem::take(&mut self.is_changed), |any, changed| any | changed)
     }
 }

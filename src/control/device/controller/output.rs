@@ -9,14 +9,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use solder_base::types::{Bug, Bugs, Revision};
 
-use super::{
-    automation::Runner,
-    driver::Driver,
-    saved::Saved,
-    source::{Change, Origin, Source},
-    timer::Timer,
-};
-use crate::device::{Action, Answer, DeviceName, Level, Part, Rules, Trigger, remote::EXECUTION_TIMEOUT};
+use super::wire::{Origin, WireRequest, WireRunner};
+use super::{automation::AutomationRunner, driver::DriverState, saved::SavedState, timer::Deadlines};
+use crate::device::remote::EXECUTION_TIMEOUT;
+use crate::device::{Action, DeviceName, KeyPart, Level, Outcome, OutputRules, Trigger};
 
 /// Wires may switch an output away from its safe level this often in a row. After that, they are limited to one such
 /// change per interval. This protects relays from a loop or a chattering contact.
@@ -30,11 +26,11 @@ const AWAITED_PULSE_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of identical commands that wait for one attempt.
 const WAITERS_MAX: usize = 16;
 
-pub(super) const REPLACED: &str = "another command replaced it";
-pub(super) const PULSING: &str = "a pulse is already running";
-const NOT_MOMENTARY: &str =
+pub(super) const ERROR_REPLACED: &str = "another command replaced it";
+pub(super) const ERROR_PULSING: &str = "a pulse is already running";
+const ERROR_NOT_MOMENTARY: &str =
     "it has no `pulse` in its config. Use `solder gpio set ... on --for 500ms` instead";
-const MOMENTARY: &str = "it is a momentary output. Use `solder gpio pulse` instead";
+const ERROR_MOMENTARY: &str = "it is a momentary output. Use `solder gpio pulse` instead";
 
 /// The reason why an output should have its level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +41,7 @@ pub(super) enum Cause {
     Command(String, Option<Revision>),
     Wire(DeviceName),
     /// The threshold or schedule in this key.
-    Automation(Part),
+    Automation(KeyPart),
     /// The automation that had switched the output on was paused or removed.
     AutomationEnded,
     Deadline,
@@ -59,10 +55,10 @@ impl Cause {
     /// The field `by` of reports, and the value of the key `reason`.
     pub(super) fn name(&self) -> String {
         match self {
-            Cause::Start(None) => super::START.to_owned(),
+            Cause::Start(None) => super::STARTUP_CAUSE.to_owned(),
             Cause::Start(Some(name)) | Cause::Command(name, _) => name.clone(),
             Cause::Wire(input) => format!("wire from {input}"),
-            Cause::Automation(Part::Wire(sensor)) => format!("threshold on {sensor}"),
+            Cause::Automation(KeyPart::Wire(sensor)) => format!("threshold on {sensor}"),
             Cause::Automation(_) => "schedule".to_owned(),
             Cause::AutomationEnded => "the end of an automation".to_owned(),
             Cause::Deadline => "timer".to_owned(),
@@ -128,10 +124,10 @@ enum FailsafeState {
 
 #[derive(Clone, Debug)]
 pub(super) struct Output {
-    pub(super) rules: Rules,
-    pub(super) driver: Driver,
-    pub(super) sources: BTreeMap<DeviceName, Source>,
-    pub(super) runners: BTreeMap<Part, Runner>,
+    pub(super) rules: OutputRules,
+    pub(super) driver: DriverState,
+    pub(super) wires: BTreeMap<DeviceName, WireRunner>,
+    pub(super) runners: BTreeMap<KeyPart, AutomationRunner>,
     /// When thresholds take over from an override.
     pub(super) takeover_at: Option<Duration>,
     /// `decisions` when `takeover_at` was last updated.
@@ -141,7 +137,7 @@ pub(super) struct Output {
     /// The clients that wait for the end of a pulse.
     pub(super) pulse_waiters: Vec<Waiter>,
     /// Results that the controller has not delivered yet.
-    pub(super) results: Vec<(Waiter, Answer)>,
+    pub(super) results: Vec<(Waiter, Outcome)>,
     failsafe: FailsafeState,
     /// The time of the last command or live change of a wire.
     commanded_at: Duration,
@@ -154,18 +150,24 @@ pub(super) struct Output {
     /// `longest-on` has expired, and the hardware has not confirmed "off" yet.
     is_overdue: bool,
     /// When the rate limit for wires will allow a full burst again.
-    rested_at: Duration,
+    burst_refilled_at: Duration,
     /// Counts the decisions that must be saved.
     pub(super) decisions: u64,
     bugs: Bugs,
 }
 
 impl Output {
-    pub(super) fn new(now: Duration, rules: Rules, is_program: bool, has_synced: bool, bugs: Bugs) -> Output {
+    pub(super) fn new(
+        now: Duration,
+        rules: OutputRules,
+        is_program: bool,
+        has_synced: bool,
+        bugs: Bugs,
+    ) -> Output {
         let is_safe = rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
         Output {
-            driver: Driver::new(is_program),
-            sources: BTreeMap::new(),
+            driver: DriverState::new(is_program),
+            wires: BTreeMap::new(),
             runners: BTreeMap::new(),
             takeover_at: None,
             decisions_seen: 0,
@@ -179,7 +181,7 @@ impl Output {
             is_decided: false,
             is_idle: false,
             is_overdue: false,
-            rested_at: Duration::ZERO,
+            burst_refilled_at: Duration::ZERO,
             decisions: 0,
             rules,
             bugs,
@@ -188,13 +190,13 @@ impl Output {
 
     /// Continues from the state before a restart. Its deadlines have expired, because the board cannot tell how long it
     /// was off.
-    pub(super) fn restore(&mut self, saved: &Saved, by: Option<String>) {
-        let restores = self.rules.restores();
+    pub(super) fn restore(&mut self, saved: &SavedState, by: Option<String>) {
+        let restores = self.rules.resumes_level();
         if restores {
             self.intent = Intent::level(saved.level(), Cause::Start(by.filter(|_| !saved.timed)));
         }
         self.runners.iter_mut().for_each(|(part, runner)| runner.restore(part, saved, restores));
-        for (input, source) in &mut self.sources {
+        for (input, source) in &mut self.wires {
             let value = match source.wire.trigger {
                 Trigger::Toggle => None,
                 // Catching up may only switch this output off.
@@ -203,25 +205,30 @@ impl Output {
                 _ => saved.wires.get(&input.to_string()).copied(),
             };
             source.is_overridden |= self.bugs.has(Bug::WireForgets);
-            source.value = value.filter(|_| !self.bugs.has(Bug::WireForgets));
+            source.last_level = value.filter(|_| !self.bugs.has(Bug::WireForgets));
         }
     }
 
     /// The intent and the values of the wires. `seen` and `version` are left for the caller.
-    pub(super) fn to_saved(&self) -> Saved {
+    pub(super) fn to_saved(&self) -> SavedState {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
-        let values = self.sources.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.value?)));
+        let values =
+            self.wires.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.last_level?)));
         let level = if timed { Level::OFF } else { self.intent.action.level() };
-        let mut saved =
-            Saved { millionths: level.as_millionths(), timed, wires: values.collect(), ..Saved::default() };
+        let mut saved = SavedState {
+            millionths: level.as_millionths(),
+            timed,
+            wires: values.collect(),
+            ..SavedState::default()
+        };
         self.runners.iter().for_each(|(part, runner)| runner.save(part, &mut saved));
         saved
     }
 
     /// The devices that its automations read.
     pub(super) fn inputs(&self) -> impl Iterator<Item = &DeviceName> {
-        let of_runners = self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part));
-        self.sources.keys().chain(of_runners)
+        let runner_inputs = self.runners.iter().flat_map(|(part, runner)| runner.automation.inputs(part));
+        self.wires.keys().chain(runner_inputs)
     }
 
     pub(super) fn has_deadline(&self) -> bool {
@@ -233,8 +240,9 @@ impl Output {
 
     /// Tells whether the intent is only the "off" at the end of a timer, a hold time or an automation.
     pub(super) fn has_timer_ended(&self) -> bool {
-        let is_hold =
-            |input| self.sources.get(input).is_some_and(|one| matches!(one.wire.trigger, Trigger::Hold(_)));
+        let is_hold = |input| {
+            self.wires.get(input).is_some_and(|runner| matches!(runner.wire.trigger, Trigger::Hold(_)))
+        };
         match &self.intent.cause {
             Cause::Wire(input) => is_hold(input) && !self.intent.action.level().is_on(),
             cause => matches!(cause, Cause::Deadline | Cause::AutomationEnded),
@@ -273,7 +281,7 @@ impl Output {
 
     /// Replaces the intent, and ends an attempt.
     pub(super) fn decide(&mut self, action: Action, cause: Cause) {
-        self.abandon(&format!("it was overridden by {}", cause.name()));
+        self.abort_attempt(&format!("it was overridden by {}", cause.name()));
         self.intent = Intent { action, deadline: None, cause };
         self.is_decided = true;
         self.is_idle &= self.driver.confirmed == Some(action.level());
@@ -281,11 +289,11 @@ impl Output {
     }
 
     /// Ends the attempt without success.
-    pub(super) fn abandon(&mut self, reason: &str) {
+    pub(super) fn abort_attempt(&mut self, reason: &str) {
         let Some(attempt) = self.attempt.take() else { return };
         let may_act = self.driver.running.is_some() || self.is_safe(attempt.action);
-        let answer = if may_act { Answer::Unknown } else { Answer::Failed };
-        self.results.extend(attempt.waiters.iter().map(|waiter| (*waiter, answer(reason.to_owned()))));
+        let outcome = if may_act { Outcome::Unknown } else { Outcome::Failed };
+        self.results.extend(attempt.waiters.iter().map(|waiter| (*waiter, outcome(reason.to_owned()))));
         if self.bugs.has(Bug::FailedCommandStays) {
             self.intent = Intent::level(attempt.action.level(), attempt.cause);
         }
@@ -299,17 +307,23 @@ impl Output {
     /// Checks a command against the rules, and returns what it means for this output.
     pub(super) fn interpret(&self, action: Action) -> Result<Action, &'static str> {
         match (action, self.rules.pulse) {
-            (Action::Pulse, None) => Err(NOT_MOMENTARY),
+            (Action::Pulse, None) => Err(ERROR_NOT_MOMENTARY),
             (Action::Pulse | Action::Level(Level::ON), Some(_)) => Ok(Action::Pulse),
-            (action, Some(_)) if action.level().is_on() => Err(MOMENTARY),
+            (action, Some(_)) if action.level().is_on() => Err(ERROR_MOMENTARY),
             (action, _) => Ok(action),
         }
     }
 
     /// Starts a command that `interpret` has accepted.
-    pub(super) fn command(&mut self, now: Duration, action: Action, cause: Cause, waiter: Option<Waiter>) {
+    pub(super) fn start_command(
+        &mut self,
+        now: Duration,
+        action: Action,
+        cause: Cause,
+        waiter: Option<Waiter>,
+    ) {
         if action == Action::Pulse && self.is_pulsing() {
-            return self.results.extend(waiter.map(|waiter| (waiter, Answer::Failed(PULSING.into()))));
+            return self.results.extend(waiter.map(|waiter| (waiter, Outcome::Failed(ERROR_PULSING.into()))));
         }
         if let Some(attempt) = &mut self.attempt
             && attempt.action == action
@@ -320,10 +334,10 @@ impl Output {
         if self.is_safe(action) {
             self.decide(Action::Level(action.level()), cause.clone());
         }
-        self.abandon(REPLACED);
+        self.abort_attempt(ERROR_REPLACED);
         self.attempt = Some(Attempt { action, cause, waiters: waiter.into_iter().collect() });
         (self.commanded_at, self.switched_at, self.is_idle) = (now, now, false);
-        self.sources.values_mut().for_each(|source| source.is_overridden = true);
+        self.wires.values_mut().for_each(|source| source.is_overridden = true);
         self.driver.retry_now();
     }
 
@@ -331,30 +345,30 @@ impl Output {
         self.wanted().is_on() || self.driver.running.map_or(self.driver.on_since.is_some(), Level::is_on)
     }
 
-    pub(super) fn obey_wire(&mut self, now: Duration, input: &DeviceName, change: Change) {
+    pub(super) fn apply_wire_change(&mut self, now: Duration, input: &DeviceName, change: WireRequest) {
         let (is_on, origin) = match change {
-            Change::Toggle => (!self.wanted().is_on(), Origin::Live),
-            Change::Level(is_on, origin) => (is_on, origin),
+            WireRequest::Toggle => (!self.wanted().is_on(), Origin::Live),
+            WireRequest::Level(is_on, origin) => (is_on, origin),
         };
-        let action = match self.sources[input].wire.trigger {
+        let action = match self.wires[input].wire.trigger {
             Trigger::Hold(time) if is_on => Action::Timed(Level::ON, time),
-            Trigger::Hold(_) if self.sources.values().any(Source::is_holding) => return,
+            Trigger::Hold(_) if self.wires.values().any(WireRunner::is_holding) => return,
             _ => Action::Level(is_on.into()),
         };
-        self.obey(now, action, Cause::Wire(input.clone()), origin);
+        self.apply_change(now, action, Cause::Wire(input.clone()), origin);
     }
 
     /// Acts on a change of a wire, a threshold or a schedule.
-    pub(super) fn obey(&mut self, now: Duration, action: Action, cause: Cause, origin: Origin) {
+    pub(super) fn apply_change(&mut self, now: Duration, action: Action, cause: Cause, origin: Origin) {
         let is_on = action.level().is_on();
         let is_fresh = origin == Origin::Live || origin != Origin::CatchUp && !self.is_in_failsafe();
         if self.rules.pulse.is_some() {
             if is_on && is_fresh && origin != Origin::Fallback && self.wire_ready_at() <= now {
-                self.command(now, Action::Pulse, cause, None);
+                self.start_command(now, Action::Pulse, cause, None);
             }
             return;
         }
-        if is_on && !is_fresh && !self.rules.restores() {
+        if is_on && !is_fresh && !self.rules.resumes_level() {
             return;
         }
         if origin == Origin::Live || matches!(cause, Cause::Automation(_)) {
@@ -367,18 +381,18 @@ impl Output {
     }
 
     /// Applies the rules that depend on time. The quorum was gained or lost at `since`.
-    pub(super) fn poll(&mut self, timer: &mut Timer, has_quorum: bool, since: Duration) {
+    pub(super) fn poll(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
         let now = timer.now;
         let mut poll_wire =
-            |(input, wire): (&DeviceName, &mut Source)| Some((wire.poll(timer)?, input.clone()));
-        while let Some((change, input)) = self.sources.iter_mut().find_map(&mut poll_wire) {
-            self.obey_wire(now, &input, change);
+            |(input, wire): (&DeviceName, &mut WireRunner)| Some((wire.poll(timer)?, input.clone()));
+        while let Some((change, input)) = self.wires.iter_mut().find_map(&mut poll_wire) {
+            self.apply_wire_change(now, &input, change);
         }
-        self.complete(timer);
+        self.confirm_attempt(timer);
         let has_expired = match (self.intent.action, self.intent.deadline) {
             (Action::Level(_), _) => false,
             (_, Some(deadline)) => timer.is_due(deadline),
-            (_, None) => !self.sources.values().any(Source::is_holding),
+            (_, None) => !self.wires.values().any(WireRunner::is_holding),
         };
         if has_expired {
             // An attempt is newer than the timed level, so it continues.
@@ -386,7 +400,7 @@ impl Output {
             self.decide(Action::Level(Level::OFF), Cause::Deadline);
             self.attempt = attempt;
         }
-        let limit = self.driver.on_since.zip(self.rules.on_max).map(|(since, longest)| since + longest);
+        let limit = self.driver.on_since.zip(self.rules.longest_on).map(|(since, longest)| since + longest);
         let is_overdue = limit.is_some_and(|limit| timer.is_due(limit));
         if is_overdue && !self.is_overdue && self.requested().is_on() {
             self.decide(Action::Level(Level::OFF), Cause::LongestOn);
@@ -395,15 +409,15 @@ impl Output {
         self.poll_failsafe(timer, has_quorum, since);
     }
 
-    fn poll_failsafe(&mut self, timer: &mut Timer, has_quorum: bool, since: Duration) {
+    fn poll_failsafe(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
         let Some(failsafe) = self.rules.failsafe else { return };
         if self.failsafe == FailsafeState::Active && has_quorum && timer.is_due(since + failsafe.after) {
             self.failsafe = FailsafeState::Inactive;
         }
         let is_pending = !has_quorum && !self.is_in_failsafe();
         if is_pending && timer.is_due(since.max(self.commanded_at) + failsafe.after) {
-            self.abandon("the failsafe took over");
-            if !self.rules.restores() && self.requested().is_on() {
+            self.abort_attempt("the failsafe took over");
+            if !self.rules.resumes_level() && self.requested().is_on() {
                 self.decide(Action::Level(Level::OFF), Cause::Failsafe);
             }
             self.failsafe = FailsafeState::Active;
@@ -419,12 +433,12 @@ impl Output {
     }
 
     /// Turns a confirmed attempt into the intent, and answers its waiters.
-    fn complete(&mut self, timer: &mut Timer) {
-        if self.driver.has(Level::OFF) {
-            self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Answer::Done)));
+    fn confirm_attempt(&mut self, timer: &mut Deadlines) {
+        if self.driver.is_settled_at(Level::OFF) {
+            self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Outcome::Done)));
         }
         let is_blocked = self.is_overdue && self.requested().is_on();
-        let is_confirmed = !is_blocked && self.driver.has(self.requested());
+        let is_confirmed = !is_blocked && self.driver.is_settled_at(self.requested());
         if let Some(attempt) = self.attempt.take_if(|_| is_confirmed) {
             let action = match (attempt.action, self.rules.pulse) {
                 (Action::Pulse, Some(length)) => Action::Timed(Level::ON, length),
@@ -438,19 +452,20 @@ impl Output {
             if attempt.action == Action::Pulse && self.rules.pulse <= Some(AWAITED_PULSE_MAX) {
                 self.pulse_waiters = attempt.waiters;
             } else {
-                self.results.extend(attempt.waiters.into_iter().map(|waiter| (waiter, Answer::Done)));
+                self.results.extend(attempt.waiters.into_iter().map(|waiter| (waiter, Outcome::Done)));
             }
         }
         if let Some(attempt) = &mut self.attempt
             && timer.is_due(self.commanded_at + EXECUTION_TIMEOUT)
         {
-            let answer = Answer::Unknown("the command is still waiting for a program or an interlock".into());
-            self.results.extend(attempt.waiters.drain(..).map(|waiter| (waiter, answer.clone())));
+            let outcome =
+                Outcome::Unknown("the command is still waiting for a program or an interlock".into());
+            self.results.extend(attempt.waiters.drain(..).map(|waiter| (waiter, outcome.clone())));
         }
     }
 
     fn wire_ready_at(&self) -> Duration {
-        self.rested_at.saturating_sub(WIRE_INTERVAL * (WIRE_BURST - 1))
+        self.burst_refilled_at.saturating_sub(WIRE_INTERVAL * (WIRE_BURST - 1))
     }
 
     /// Tells whether the rate limit delays what a wire wants. It never delays the safe level.
@@ -463,10 +478,10 @@ impl Output {
     }
 
     /// Returns the level to drive now, if any. `may_switch_on` is the verdict of the interlock.
-    pub(super) fn next_drive(&mut self, timer: &mut Timer, may_switch_on: bool) -> Option<Level> {
+    pub(super) fn next_drive(&mut self, timer: &mut Deadlines, may_switch_on: bool) -> Option<Level> {
         let has_latched = self.bugs.has(Bug::ThrottleLatches) && self.wire_ready_at() > timer.now;
         if has_latched {
-            self.rested_at = Duration::from_secs(u32::MAX.into());
+            self.burst_refilled_at = Duration::from_secs(u32::MAX.into());
         }
         if self.is_idle || has_latched || self.is_throttled(timer.now) && !timer.is_due(self.wire_ready_at())
         {
@@ -478,7 +493,7 @@ impl Output {
         let is_safe = target == self.rules.safe_level();
         let needs_certainty = is_safe
             || !target.is_on()
-            || !self.sources.is_empty()
+            || !self.wires.is_empty()
             || !self.runners.is_empty()
             || self.has_attempt();
         let is_settled =
@@ -487,7 +502,7 @@ impl Output {
             return None;
         }
         if !is_safe && matches!(self.cause(), Cause::Wire(_) | Cause::Automation(_)) {
-            self.rested_at = self.rested_at.max(timer.now) + WIRE_INTERVAL;
+            self.burst_refilled_at = self.burst_refilled_at.max(timer.now) + WIRE_INTERVAL;
         }
         self.driver.running = Some(target);
         Some(target)
@@ -496,33 +511,37 @@ impl Output {
     /// The driver could not set `level`.
     pub(super) fn drive_failed(&mut self, level: Level, error: &str) {
         let retrying = format!("{error}. Solder keeps trying to switch it {}", self.rules.safe_level());
-        let unknown = |waiter| (waiter, Answer::Unknown(retrying.clone()));
+        let unknown = |waiter| (waiter, Outcome::Unknown(retrying.clone()));
         self.results.extend(self.pulse_waiters.drain(..).map(unknown));
         let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
         if action.level() == level || action == Action::Pulse || self.is_overdue {
-            self.abandon(if action.level() == level && self.is_safe(action) { &retrying } else { error });
+            self.abort_attempt(if action.level() == level && self.is_safe(action) {
+                &retrying
+            } else {
+                error
+            });
         }
     }
 
     /// Ends all activity before the process exits. Outputs whose safety depends on this process go to their safe level.
     pub(super) fn shut_down(&mut self) {
-        self.abandon("Solder is shutting down");
+        self.abort_attempt("Solder is shutting down");
         let is_timed = self.has_deadline();
         if self.bugs.has(Bug::StopLeavesOn) {
             return;
         }
-        if is_timed || !self.rules.restores() && self.rules.is_guarded() {
+        if is_timed || !self.rules.resumes_level() && self.rules.needs_supervision() {
             self.decide(Action::Level(Level::OFF), Cause::Shutdown);
         }
         if self.rules.failsafe.is_some() {
             self.failsafe = FailsafeState::Active;
         }
-        self.runners.values_mut().filter(|_| is_timed).for_each(Runner::interrupt);
+        self.runners.values_mut().filter(|_| is_timed).for_each(AutomationRunner::interrupt);
         // The wires keep their values, so after the restart they act on inputs that changed during the downtime.
-        for source in self.sources.values_mut() {
+        for source in self.wires.values_mut() {
             source.is_frozen = true;
             if is_timed && source.is_holding() {
-                source.value = Some(false);
+                source.last_level = Some(false);
             }
         }
         if self.wanted() == self.rules.safe_level() {
@@ -531,9 +550,9 @@ impl Output {
     }
 
     /// Tells whether the driver has nothing more to do before the process exits.
-    pub(super) fn is_at_rest(&self) -> bool {
+    pub(super) fn is_ready_to_exit(&self) -> bool {
         let safe = self.rules.safe_level();
-        let has_tried = self.driver.has(safe) || self.driver.has_failed(safe);
+        let has_tried = self.driver.is_settled_at(safe) || self.driver.has_failed(safe);
         self.driver.running.is_none() && (self.is_idle || self.wanted() != safe || has_tried)
     }
 }

@@ -18,15 +18,13 @@ use std::time::Duration;
 
 use solder_base::types::{Backoff, Bug, Bytes, Error, KeyRange, LeaseId, TxnOp, TxnRequest};
 
-use super::{
-    Controller, Effect, LATE, SyncState,
-    budget::Budget,
-    device::{Device, Urgency},
-    keys::DeviceKeys,
-    saved::Saved,
-    timer::Timer,
-};
-use crate::device::{Action, BoardList, DeviceName, Part, Report, txn};
+use super::budget::WriteBudget;
+use super::device::{Device, Urgency};
+use super::keys::DeviceKeys;
+use super::saved::SavedState;
+use super::timer::Deadlines;
+use super::{Controller, Effect, MAX_EVENT_AGE, SyncState};
+use crate::device::{Action, BoardList, DeviceName, KeyPart, Report, txn};
 
 /// The WAL is written in blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -51,30 +49,30 @@ const THROTTLED_TIME: Duration = Duration::from_secs(30);
 const THROTTLED_ADVICE: &str = "devices that report too often wear out SD cards. See --device-report-bytes";
 
 /// These limits keep a transaction below `limits::TXN_OPS_MAX`.
-const DEVICES_MAX: usize = 20;
-const DELETES_MAX: usize = 60;
+const TXN_DEVICES_MAX: usize = 20;
+const TXN_DELETES_MAX: usize = 60;
 
 /// A clock that moves by more than this has been set.
 const CLOCK_JUMP_S: u64 = 60;
 
 /// Converts the controller's time to UTC.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Clock {
+pub(super) struct UtcClock {
     /// Unix time at the controller's time zero. `None`: the system clock has not been set.
     zero_s: Option<i64>,
 }
 
-impl Clock {
+impl UtcClock {
     pub(super) fn utc(self, at: Duration) -> String {
         let seconds = self.zero_s.and_then(|zero| u64::try_from(zero + at.as_secs() as i64).ok());
-        seconds.map_or(String::new(), solder_base::logging::utc)
+        seconds.map_or(String::new(), solder_base::logging::format_utc)
     }
 }
 
-pub(super) struct Publisher {
-    pub(super) clock: Clock,
-    reports: Budget,
-    control: Budget,
+pub(super) struct ReportPublisher {
+    pub(super) clock: UtcClock,
+    report_budget: WriteBudget,
+    control_budget: WriteBudget,
     written_bytes: u64,
     lease: Option<LeaseId>,
     /// When to grant or renew the lease. `None`: a request is running.
@@ -84,24 +82,24 @@ pub(super) struct Publisher {
     list_not_before: Duration,
     list_backoff: Backoff,
     /// Keys to delete.
-    leftovers: Vec<Bytes>,
+    stale_keys: Vec<Bytes>,
     retry_at: Duration,
     backoff: Backoff,
 }
 
-impl Publisher {
-    pub(super) fn new(bytes_per_day: u64) -> Publisher {
-        Publisher {
-            clock: Clock::default(),
-            reports: Budget::new(bytes_per_day, bytes_per_day / BURST_DIVISOR),
-            control: Budget::new(CONTROL_BYTES_PER_DAY, CONTROL_BURST_BYTES),
+impl ReportPublisher {
+    pub(super) fn new(bytes_per_day: u64) -> ReportPublisher {
+        ReportPublisher {
+            clock: UtcClock::default(),
+            report_budget: WriteBudget::new(bytes_per_day, bytes_per_day / BURST_DIVISOR),
+            control_budget: WriteBudget::new(CONTROL_BYTES_PER_DAY, CONTROL_BURST_BYTES),
             written_bytes: 0,
             lease: None,
             lease_due: Some(Duration::ZERO),
             list: None,
             list_not_before: Duration::ZERO,
             list_backoff: Backoff::new(Duration::from_secs(2), Duration::from_secs(3600)),
-            leftovers: Vec::new(),
+            stale_keys: Vec::new(),
             retry_at: Duration::ZERO,
             backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(2)),
         }
@@ -112,10 +110,10 @@ impl Publisher {
     }
 
     /// Charges a write of the durable file to the allowance for control traffic, unless that is used up.
-    pub(super) fn may_write_file(&mut self, timer: &mut Timer) -> bool {
-        let is_allowed = timer.is_due(self.control.available_at(timer.now, ""));
+    pub(super) fn may_write_file(&mut self, timer: &mut Deadlines) -> bool {
+        let is_allowed = timer.is_due(self.control_budget.available_at(timer.now, ""));
         if is_allowed {
-            self.control.spend(timer.now, "", BLOCK_BYTES);
+            self.control_budget.spend(timer.now, "", BLOCK_BYTES);
         }
         is_allowed
     }
@@ -126,7 +124,7 @@ impl Device {
     pub(super) fn mark_throttled(&mut self, now: Duration) -> bool {
         let is_new = self.status.throttled_at.replace(now).is_none();
         if is_new {
-            self.changed(Urgency::Control);
+            self.mark_changed(Urgency::Control);
         }
         is_new
     }
@@ -138,7 +136,7 @@ impl Device {
             return Some(claim.action.to_string());
         }
         let action = output.intent.action;
-        let is_outdated = match keys.rows.get(&Part::Set) {
+        let is_outdated = match keys.rows.get(&KeyPart::Set) {
             Some(_) => keys.is_leased() || keys.action() != Some(action),
             None => output.is_decided || action != Action::Level(output.rules.initial),
         };
@@ -147,7 +145,7 @@ impl Device {
 
     /// Tells whether `reason` must be written to show that the command in `set` has a result.
     fn must_acknowledge(&self, keys: &DeviceKeys) -> bool {
-        let is_answered = self.mailbox.answered >= keys.revision(Part::Set);
+        let is_answered = self.mailbox.completed >= keys.revision(KeyPart::Set);
         keys.has_new_command() && is_answered && !keys.is_leased() && self.exists()
     }
 
@@ -157,13 +155,18 @@ impl Device {
     }
 
     /// Like `report`, but adjusted for publishing: it counts late reports and preserves short presses.
-    fn outgoing_report(&mut self, now: Duration, clock: Clock, published: Option<&[u8]>) -> Report {
-        let is_late = self.input.unpublished_since.is_some_and(|since| now > since + LATE);
+    fn outgoing_report(&mut self, now: Duration, clock: UtcClock, published: Option<&[u8]>) -> Report {
+        let is_late = self.input.unpublished_since.is_some_and(|since| now > since + MAX_EVENT_AGE);
         self.input.late_reports += u64::from(is_late);
         let mut report = self.report(now, clock);
         // Watchers must see a short press, even if it ended while the previous report was in transit.
         let is_missed = self.status.presses > self.outbox.published_presses && published == Some(b"off");
-        if is_missed && report.state == "off" && !is_late && !report.throttled && self.outbox.sent.is_some() {
+        if is_missed
+            && report.state == "off"
+            && !is_late
+            && !report.throttled
+            && self.outbox.last_sent.is_some()
+        {
             report.state = "on".to_owned();
             self.outbox.due = self.outbox.in_flight;
         }
@@ -184,8 +187,8 @@ impl Controller {
             (before, now) => before == now,
         };
         if !is_same {
-            self.publisher.clock = Clock { zero_s };
-            self.devices.values_mut().for_each(|device| device.changed(Urgency::Telemetry));
+            self.publisher.clock = UtcClock { zero_s };
+            self.devices.values_mut().for_each(|device| device.mark_changed(Urgency::Telemetry));
         }
     }
 
@@ -196,7 +199,7 @@ impl Controller {
             Ok(lease) => {
                 publisher.lease_due = Some(now + self.config.lease_ttl / 3);
                 if publisher.lease.replace(lease) != Some(lease) {
-                    self.devices.values_mut().for_each(|device| device.changed(Urgency::Immediate));
+                    self.devices.values_mut().for_each(|device| device.mark_changed(Urgency::Immediate));
                 }
             }
             Err(Error::LeaseNotFound) => (publisher.lease, publisher.lease_due) = (None, Some(now)),
@@ -214,7 +217,9 @@ impl Controller {
         if error == Error::LeaseNotFound {
             publisher.lease_due = publisher.lease_due.map(|_| now);
         }
-        for Device { outbox, .. } in self.devices.values_mut().filter(|one| names.contains(&one.name.name)) {
+        for Device { outbox, .. } in
+            self.devices.values_mut().filter(|entry| names.contains(&entry.name.name))
+        {
             outbox.due = outbox.due.max(outbox.in_flight.take());
         }
     }
@@ -224,19 +229,19 @@ impl Controller {
         let publisher = &mut self.publisher;
         (publisher.retry_at, publisher.list_not_before) = Default::default();
         publisher.lease_due = publisher.lease_due.map(|_| Duration::ZERO);
-        self.names().iter().for_each(|name| self.report_arrived(name));
+        self.device_names().iter().for_each(|name| self.report_arrived(name));
     }
 
     /// The key `info` has changed, so the write in flight has either succeeded or can no longer succeed.
     pub(super) fn report_arrived(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
-        let (outbox, stored) = (&mut device.outbox, self.keys.of(name).rows.get(&Part::Info));
+        let (outbox, stored) = (&mut device.outbox, self.keys.device(name).rows.get(&KeyPart::Info));
         let (urgency, stored) = (outbox.in_flight.take(), stored.map(|row| &row.value));
-        let Some((report, _)) = outbox.sent.as_ref().filter(|(_, sent)| stored == Some(sent)) else {
+        let Some((report, _)) = outbox.last_sent.as_ref().filter(|(_, sent)| stored == Some(sent)) else {
             outbox.due = outbox.due.max(urgency);
             return;
         };
-        device.mailbox.answers.retain(|revision, _| !report.answers.contains_key(revision));
+        device.mailbox.outcomes.retain(|revision, _| !report.answers.contains_key(revision));
         outbox.published_presses = report.presses;
         let differs = (report.changes, report.gestures) != (device.status.changes, device.status.gestures);
         let has_more = differs && device.input.unpublished_since.is_some();
@@ -245,15 +250,15 @@ impl Controller {
 
     /// Schedules a report if the keys of a device are not as they should be.
     pub(super) fn check_report(&mut self, now: Duration, name: &str) {
-        let (keys, device) = (self.keys.of(name), self.devices.get_mut(name));
+        let (keys, device) = (self.keys.device(name), self.devices.get_mut(name));
         let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else { return };
-        let has_command = keys.rows.contains_key(&Part::Set) || keys.rows.contains_key(&Part::Press);
+        let has_command = keys.rows.contains_key(&KeyPart::Set) || keys.rows.contains_key(&KeyPart::Press);
         if !device.exists() && !has_command && device.outbox.due.is_none() {
             return self.remove(name);
         }
-        let Some((report, sent)) = &device.outbox.sent else { return };
+        let Some((report, sent)) = &device.outbox.last_sent else { return };
         let has = |part, value: &[u8]| keys.rows.get(&part).is_some_and(|row| row.value[..] == *value);
-        let is_intact = has(Part::Info, sent) && has(Part::State, report.state.as_bytes());
+        let is_intact = has(KeyPart::Info, sent) && has(KeyPart::State, report.state.as_bytes());
         let is_unsaved = device.is_persistent() && keys.saved_version() != device.saved.version;
         if device.mailbox.claim.is_some() {
             device.outbox.due = Some(Urgency::Immediate);
@@ -269,18 +274,21 @@ impl Controller {
         let list = self.keys.list.as_deref().and_then(BoardList::parse);
         for name in list.and_then(|list| list.devices).unwrap_or_default().into_keys() {
             if !self.devices.contains_key(&name) {
-                self.delete_keys(&name, &[Part::State, Part::Info]);
-                self.delete_keys(&name, &[Part::Set, Part::Asked, Part::Reason, Part::Press, Part::Saved]);
+                self.delete_keys(&name, &[KeyPart::State, KeyPart::Info]);
+                self.delete_keys(
+                    &name,
+                    &[KeyPart::Set, KeyPart::Asked, KeyPart::Reason, KeyPart::Press, KeyPart::Saved],
+                );
             }
         }
     }
 
-    pub(super) fn delete_keys(&mut self, name: &str, parts: &[Part]) {
-        let keys = parts.iter().filter_map(|part| Some(self.keys.of(name).rows.get(part)?.key.clone()));
-        self.publisher.leftovers.extend(keys);
+    pub(super) fn delete_keys(&mut self, name: &str, parts: &[KeyPart]) {
+        let keys = parts.iter().filter_map(|part| Some(self.keys.device(name).rows.get(part)?.key.clone()));
+        self.publisher.stale_keys.extend(keys);
     }
 
-    pub(super) fn poll_publisher(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_publisher(&mut self, timer: &mut Deadlines) {
         let (publisher, has_devices) = (&mut self.publisher, !self.devices.is_empty());
         if self.link.has_quorum
             && has_devices
@@ -299,22 +307,25 @@ impl Controller {
         if ops.is_empty() {
             // Deletes get a separate transaction, because a new device may have the same name.
             let exists = |name: DeviceName| self.devices.get(&name.name).is_some_and(Device::exists);
-            let keys = self.publisher.leftovers.drain(..self.publisher.leftovers.len().min(DELETES_MAX));
-            let unused = keys.filter(|key| DeviceName::of_key(key).is_some_and(|(name, _)| !exists(name)));
+            let keys =
+                self.publisher.stale_keys.drain(..self.publisher.stale_keys.len().min(TXN_DELETES_MAX));
+            let unused = keys.filter(|key| DeviceName::from_key(key).is_some_and(|(name, _)| !exists(name)));
             ops.extend(unused.map(KeyRange::single).map(txn::delete));
         }
         if ops.is_empty() {
             return;
         }
-        let bytes = (ops.iter().map(size).sum::<usize>() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
+        let bytes = (ops.iter().map(wal_bytes).sum::<usize>() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
         let publisher = &mut self.publisher;
         publisher.written_bytes += bytes;
         for (name, urgency) in &due {
             let share = bytes.div_ceil(due.len() as u64);
             match urgency {
-                _ if self.config.bugs.has(Bug::SharedBudget) => publisher.reports.spend(timer.now, "", share),
-                Urgency::Telemetry => publisher.reports.spend(timer.now, name, share),
-                Urgency::Control => publisher.control.spend(timer.now, name, share),
+                _ if self.config.bugs.has(Bug::SharedBudget) => {
+                    publisher.report_budget.spend(timer.now, "", share)
+                }
+                Urgency::Telemetry => publisher.report_budget.spend(timer.now, name, share),
+                Urgency::Control => publisher.control_budget.spend(timer.now, name, share),
                 Urgency::Immediate => {}
             }
         }
@@ -323,25 +334,26 @@ impl Controller {
     }
 
     /// The devices to report now, each with the class of traffic that pays for it.
-    fn due_reports(&mut self, timer: &mut Timer) -> Vec<(String, Urgency)> {
+    fn due_reports(&mut self, timer: &mut Deadlines) -> Vec<(String, Urgency)> {
         let (publisher, now, mut due) = (&mut self.publisher, timer.now, Vec::new());
-        for (name, device) in self.devices.iter_mut().filter(|(_, one)| one.outbox.in_flight.is_none()) {
-            let is_calm = |at: &mut Duration| {
-                timer.is_due(*at + THROTTLED_TIME) && timer.is_due(publisher.reports.available_at(now, name))
+        for (name, device) in self.devices.iter_mut().filter(|(_, entry)| entry.outbox.in_flight.is_none()) {
+            let has_recovered = |at: &mut Duration| {
+                timer.is_due(*at + THROTTLED_TIME)
+                    && timer.is_due(publisher.report_budget.available_at(now, name))
             };
-            if device.outbox.due.is_none() && device.status.throttled_at.take_if(is_calm).is_some() {
-                device.changed(Urgency::Telemetry);
+            if device.outbox.due.is_none() && device.status.throttled_at.take_if(has_recovered).is_some() {
+                device.mark_changed(Urgency::Telemetry);
             }
             let outbox = &device.outbox;
-            let is_ready = |_: &Urgency| due.len() < DEVICES_MAX && timer.is_due(outbox.quiet_until);
+            let is_ready = |_: &Urgency| due.len() < TXN_DEVICES_MAX && timer.is_due(outbox.quiet_until);
             let Some(urgency) = outbox.due.filter(is_ready) else { continue };
             let is_shared = self.config.bugs.has(Bug::SharedBudget);
-            let payer = match urgency {
-                _ if is_shared && !timer.is_due(publisher.reports.available_at(now, "")) => continue,
+            let traffic_class = match urgency {
+                _ if is_shared && !timer.is_due(publisher.report_budget.available_at(now, "")) => continue,
                 Urgency::Immediate => Urgency::Immediate,
                 _ if !timer.is_due(outbox.not_before) => continue,
-                _ if timer.is_due(publisher.reports.available_at(now, name)) => Urgency::Telemetry,
-                Urgency::Control if timer.is_due(publisher.control.available_at(now, name)) => urgency,
+                _ if timer.is_due(publisher.report_budget.available_at(now, name)) => Urgency::Telemetry,
+                Urgency::Control if timer.is_due(publisher.control_budget.available_at(now, name)) => urgency,
                 // One more report shows that the device is throttled.
                 _ if device.mark_throttled(now) => {
                     log::warn!("device {} is throttled: {THROTTLED_ADVICE}", device.name);
@@ -349,13 +361,14 @@ impl Controller {
                 }
                 _ => continue,
             };
-            due.push((name.clone(), payer));
+            due.push((name.clone(), traffic_class));
         }
         due
     }
 
     fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
-        let (device, keys, lease) = (self.devices.get_mut(name)?, self.keys.of(name), self.publisher.lease?);
+        let (device, keys, lease) =
+            (self.devices.get_mut(name)?, self.keys.device(name), self.publisher.lease?);
         let full_name = device.name.clone();
         let write = |part, value: Vec<u8>, lease| txn::put(full_name.key(&part), value, lease);
         let if_same = |part, success, failure| {
@@ -366,41 +379,42 @@ impl Controller {
             (device.mailbox.claim.as_ref(), keys.saved_version() != device.saved.version);
         let saved = |claimed: Option<i64>| {
             let is_new = device.is_persistent() && (claimed.is_some() || is_unsaved);
-            let value = is_new.then(|| json(&Saved { claimed, ..device.saved.clone() }));
-            Vec::from_iter(value.map(|value| write(Part::Saved, value, LeaseId::NONE)))
+            let value = is_new.then(|| to_json(&SavedState { claimed, ..device.saved.clone() }));
+            Vec::from_iter(value.map(|value| write(KeyPart::Saved, value, LeaseId::NONE)))
         };
         let mut ops = saved(None);
         if device.must_write_command(keys) {
             let cause =
-                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|one| &one.intent.cause));
+                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|entry| &entry.intent.cause));
             let reason = cause.map_or_else(|| keys.client(), |cause| cause.name());
             let mut success = saved(claim.map(|claim| claim.revision.0));
-            success.push(write(Part::Reason, reason.into_bytes(), LeaseId::NONE));
-            success.extend(device.next_set(keys).map(|text| write(Part::Set, text.into(), LeaseId::NONE)));
-            ops = vec![if_same(Part::Set, success, ops)];
+            success.push(write(KeyPart::Reason, reason.into_bytes(), LeaseId::NONE));
+            success.extend(device.next_set(keys).map(|text| write(KeyPart::Set, text.into(), LeaseId::NONE)));
+            ops = vec![if_same(KeyPart::Set, success, ops)];
         }
-        let published = keys.rows.get(&Part::State).filter(|row| row.lease == lease).map(|row| &*row.value);
+        let published =
+            keys.rows.get(&KeyPart::State).filter(|row| row.lease == lease).map(|row| &*row.value);
         (device.outbox.in_flight, device.outbox.not_before) =
             (device.outbox.due.take(), now + REPORT_INTERVAL);
         let report = device.outgoing_report(now, self.publisher.clock, published);
         if published != Some(report.state.as_bytes()) || self.config.bugs.has(Bug::StateWrittenTwice) {
-            ops.push(write(Part::State, report.state.clone().into_bytes(), lease));
+            ops.push(write(KeyPart::State, report.state.clone().into_bytes(), lease));
         }
-        let info = json(&report);
-        ops.push(write(Part::Info, info.clone(), lease));
-        device.outbox.sent = Some((report, info.into()));
-        Some(if_same(Part::Info, ops, Vec::new()))
+        let info = to_json(&report);
+        ops.push(write(KeyPart::Info, info.clone(), lease));
+        device.outbox.last_sent = Some((report, info.into()));
+        Some(if_same(KeyPart::Info, ops, Vec::new()))
     }
 
     /// Writes `devices/<board>` if the stored value differs.
-    fn list_op(&mut self, timer: &mut Timer) -> Option<TxnOp> {
+    fn list_op(&mut self, timer: &mut Deadlines) -> Option<TxnOp> {
         let publisher = &mut self.publisher;
         let list = publisher.list.get_or_insert_with(|| {
             publisher.list_not_before = Duration::ZERO;
             publisher.list_backoff.reset();
             let devices = self.devices.iter().filter(|(_, device)| device.exists());
-            let devices = Some(devices.map(|(name, device)| (name.clone(), device.listed())).collect());
-            json(&BoardList { devices, protocol: BoardList::PROTOCOL, ..self.config.list.clone() }).into()
+            let devices = Some(devices.map(|(name, device)| (name.clone(), device.to_listed())).collect());
+            to_json(&BoardList { devices, protocol: BoardList::PROTOCOL, ..self.config.list.clone() }).into()
         });
         if self.keys.list.as_ref() == Some(list) || !timer.is_due(publisher.list_not_before) {
             return None;
@@ -410,17 +424,17 @@ impl Controller {
     }
 }
 
-fn json(value: &impl serde::Serialize) -> Vec<u8> {
+fn to_json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("texts and numbers")
 }
 
 /// The bytes that an operation adds to the WAL, including a few for its encoding.
-fn size(op: &TxnOp) -> usize {
+fn wal_bytes(op: &TxnOp) -> usize {
     16 + match op {
         TxnOp::Put(put) => put.key.len() + put.value.len(),
         TxnOp::Txn(txn) => {
             let compares = txn.compare.iter().map(|compare| compare.range.key.len());
-            txn.success.iter().chain(&txn.failure).map(size).chain(compares).sum()
+            txn.success.iter().chain(&txn.failure).map(wal_bytes).chain(compares).sum()
         }
         TxnOp::DeleteRange(delete) => delete.range.key.len(),
         TxnOp::Range(_) => 0,

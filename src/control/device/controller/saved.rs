@@ -13,27 +13,23 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Controller, Effect,
-    device::{Device, Urgency},
-    input::Counter,
-    timer::Timer,
-};
+use super::device::{Device, Urgency};
+use super::{Controller, Effect, input::Counter, timer::Deadlines};
 use crate::device::{Level, report::is_zero};
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
 const EPOCH_BITS: u32 = 32;
 
 /// Changes that no client waits for are written to the durable file once the cluster has lacked them for this long.
-const UNSHARED_TIMEOUT: Duration = Duration::from_secs(2);
+const UNREPLICATED_TIMEOUT: Duration = Duration::from_secs(2);
 
 const SAVE_INTERVAL: Duration = Duration::from_millis(50);
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state of one output or counter that survives a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
-pub struct Saved {
+pub struct SavedState {
     /// The level to restore. It is "off" while a deadline is running.
     pub millionths: u32,
     /// A deadline is running, or the output is on until an automation switches it off.
@@ -52,17 +48,17 @@ pub struct Saved {
     /// The pulses of a counter.
     #[serde(skip_serializing_if = "is_zero")]
     pub count: u64,
-    /// What each automation wanted last, by `Part::source`.
+    /// What each automation wanted last, by `Part::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, bool>,
 }
 
 /// By device name.
-pub type SavedOutputs = BTreeMap<String, Saved>;
+pub type SavedOutputs = BTreeMap<String, SavedState>;
 
-impl Saved {
+impl SavedState {
     pub fn level(&self) -> Level {
-        Level::millionths(self.millionths)
+        Level::from_millionths(self.millionths)
     }
 }
 
@@ -106,8 +102,8 @@ impl Persistence {
         let is_first_decision = device.saved_decisions == 0 && output.decisions > 0;
         let is_decision = device.saved_decisions != output.decisions;
         device.saved_decisions = output.decisions;
-        let (seen, version) = (device.mailbox.answered.0, device.saved.version);
-        let mut saved = Saved { seen, version, ..output.to_saved() };
+        let (seen, version) = (device.mailbox.completed.0, device.saved.version);
+        let mut saved = SavedState { seen, version, ..output.to_saved() };
         if !has_synced {
             // This board's own store may lack a wire.
             saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();
@@ -124,21 +120,21 @@ impl Persistence {
                 self.not_before = now;
             }
             device.saved = saved;
-            device.changed(Urgency::Control);
-            self.changed(now);
+            device.mark_changed(Urgency::Control);
+            self.mark_dirty(now);
         }
     }
 
-    pub(super) fn changed(&mut self, now: Duration) {
+    pub(super) fn mark_dirty(&mut self, now: Duration) {
         self.is_dirty = true;
         self.changed_at.get_or_insert(now);
     }
 
     /// Tells whether the durable file has this version, and requests it otherwise.
-    pub(super) fn require(&mut self, name: &str, version: u64) -> bool {
-        let is_there = |versions: &Versions| versions.get(name) >= Some(&version);
-        self.is_required |= !is_there(&self.durable) && !self.running.iter().flatten().any(is_there);
-        is_there(&self.durable)
+    pub(super) fn require_durable(&mut self, name: &str, version: u64) -> bool {
+        let has_version = |versions: &Versions| versions.get(name) >= Some(&version);
+        self.is_required |= !has_version(&self.durable) && !self.running.iter().flatten().any(has_version);
+        has_version(&self.durable)
     }
 }
 
@@ -147,7 +143,7 @@ fn versions(outputs: &SavedOutputs) -> Versions {
 }
 
 impl Controller {
-    pub(super) fn poll_persistence(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_persistence(&mut self, timer: &mut Deadlines) {
         if self.persistence.is_busy() {
             return;
         }
@@ -167,37 +163,38 @@ impl Controller {
     }
 
     /// Returns the new content of the durable file, if it must be written now.
-    fn next_durable(&mut self, timer: &mut Timer) -> Option<SavedOutputs> {
+    fn next_durable(&mut self, timer: &mut Deadlines) -> Option<SavedOutputs> {
         if self.persistence.changed_at.is_none() && self.persistence.durable.is_empty() {
             return None;
         }
-        let is_unshared = |(name, device): &(&String, &Device)| {
-            let was_unshared = !self.link.has_synced && self.persistence.durable.contains_key(*name);
-            (self.restores(name) || device.counter.is_some())
-                && (device.saved.version > self.keys.of(name).saved_version() || was_unshared)
+        let is_unreplicated = |(name, device): &(&String, &Device)| {
+            let was_unreplicated = !self.link.has_synced && self.persistence.durable.contains_key(*name);
+            (self.resumes_level(name) || device.counter.is_some())
+                && (device.saved.version > self.keys.device(name).saved_version() || was_unreplicated)
         };
-        let unshared = self.devices.iter().filter(is_unshared);
-        let is_blinking = unshared.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
-        let unshared: SavedOutputs = unshared.map(|(name, one)| (name.clone(), one.saved.clone())).collect();
+        let unreplicated = self.devices.iter().filter(is_unreplicated);
+        let is_blinking = unreplicated.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
+        let unreplicated: SavedOutputs =
+            unreplicated.map(|(name, entry)| (name.clone(), entry.saved.clone())).collect();
         let persistence = &mut self.persistence;
         let is_required = std::mem::take(&mut persistence.is_required);
-        if versions(&unshared) == persistence.durable {
+        if versions(&unreplicated) == persistence.durable {
             persistence.changed_at = None;
             return None;
         }
-        if !is_required && persistence.failed_at.is_some_and(|at| !timer.is_due(at + RETRY)) {
+        if !is_required && persistence.failed_at.is_some_and(|at| !timer.is_due(at + RETRY_INTERVAL)) {
             return None;
         }
         // With a quorum, only the write budget holds changes back. Writing them to the file instead would defeat the
         // budget.
-        let is_awaited = is_required || self.is_stopping || unshared.is_empty();
+        let is_awaited = is_required || self.is_stopping || unreplicated.is_empty();
         let since = *persistence.changed_at.get_or_insert(timer.now);
-        let is_overdue = !self.link.has_quorum && !is_blinking && timer.is_due(since + UNSHARED_TIMEOUT);
+        let is_overdue = !self.link.has_quorum && !is_blinking && timer.is_due(since + UNREPLICATED_TIMEOUT);
         if !(is_awaited || is_overdue && self.publisher.may_write_file(timer)) {
             return None;
         }
         persistence.changed_at = None;
-        Some(unshared)
+        Some(unreplicated)
     }
 
     /// [`Effect::Save`] has finished. An error refers to the durable file.

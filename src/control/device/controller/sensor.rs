@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::{Controller, Effect, timer::Timer};
+use super::{Controller, Effect, timer::Deadlines};
 
 /// A value expires after this many intervals without a successful read, unless one read may take longer than that.
 const STALE_INTERVALS: u32 = 3;
@@ -15,7 +15,7 @@ const PROGRAM_READS_MAX: usize = 4;
 
 /// A read that takes longer than this no longer counts towards those limits, so a hanging sensor does not block the
 /// others.
-const SLOT_TIME: Duration = Duration::from_secs(1);
+const SLOW_READ_TIME: Duration = Duration::from_secs(1);
 
 /// The pause before a failed read is repeated. A DHT22 needs two seconds between reads.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
@@ -27,15 +27,15 @@ pub struct SensorSpec {
     /// How long one read may take.
     pub time_limit: Duration,
     /// Smaller changes are not published.
-    pub change: f64,
+    pub min_change: f64,
     /// How often a failed read is repeated before the sensor counts as failed.
     pub retries: u32,
     pub is_program: bool,
 }
 
-pub(super) struct Sensor {
+pub(super) struct SensorState {
     spec: SensorSpec,
-    due: Duration,
+    next_read_at: Duration,
     reading_since: Option<Duration>,
     last_success: Duration,
     published: Option<f64>,
@@ -43,9 +43,16 @@ pub(super) struct Sensor {
     failures: u32,
 }
 
-impl Sensor {
-    pub(super) fn new(now: Duration, spec: SensorSpec) -> Sensor {
-        Sensor { spec, due: now, reading_since: None, last_success: now, published: None, failures: 0 }
+impl SensorState {
+    pub(super) fn new(now: Duration, spec: SensorSpec) -> SensorState {
+        SensorState {
+            spec,
+            next_read_at: now,
+            reading_since: None,
+            last_success: now,
+            published: None,
+            failures: 0,
+        }
     }
 }
 
@@ -55,7 +62,7 @@ pub(super) fn rounded(value: f64) -> f64 {
 }
 
 impl Controller {
-    pub(super) fn expire_sensors(&mut self, timer: &mut Timer) {
+    pub(super) fn expire_sensors(&mut self, timer: &mut Deadlines) {
         for device in self.devices.values_mut().filter(|device| device.status.fault.is_none()) {
             let Some(sensor) = &mut device.sensor else { continue };
             let SensorSpec { interval, time_limit, .. } = sensor.spec;
@@ -67,7 +74,7 @@ impl Controller {
         }
     }
 
-    pub(super) fn poll_sensors(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_sensors(&mut self, timer: &mut Deadlines) {
         if !self.is_stopping {
             self.start_reads(timer, false, FILE_READS_MAX);
             self.start_reads(timer, true, PROGRAM_READS_MAX);
@@ -75,19 +82,20 @@ impl Controller {
     }
 
     /// Starts the reads that are due, the longest overdue first.
-    fn start_reads(&mut self, timer: &mut Timer, is_program: bool, reads_max: usize) {
-        let sensors = self.devices.iter_mut().filter_map(|(name, one)| Some((name, one.sensor.as_mut()?)));
+    fn start_reads(&mut self, timer: &mut Deadlines, is_program: bool, reads_max: usize) {
+        let sensors =
+            self.devices.iter_mut().filter_map(|(name, device)| Some((name, device.sensor.as_mut()?)));
         let (mut running, mut due) = (0, Vec::new());
         for (name, sensor) in sensors.filter(|(_, sensor)| sensor.spec.is_program == is_program) {
             match sensor.reading_since {
-                Some(since) => running += usize::from(!timer.is_due(since + SLOT_TIME)),
-                None if timer.is_due(sensor.due) => due.push((name, sensor)),
+                Some(since) => running += usize::from(!timer.is_due(since + SLOW_READ_TIME)),
+                None if timer.is_due(sensor.next_read_at) => due.push((name, sensor)),
                 None => {}
             }
         }
-        due.sort_by_key(|(_, sensor)| sensor.due);
+        due.sort_by_key(|(_, sensor)| sensor.next_read_at);
         for (name, sensor) in due.into_iter().take(reads_max.saturating_sub(running)) {
-            (sensor.reading_since, sensor.due) = (Some(timer.now), timer.now + sensor.spec.interval);
+            (sensor.reading_since, sensor.next_read_at) = (Some(timer.now), timer.now + sensor.spec.interval);
             self.effects.push(Effect::Measure(name.clone()));
         }
     }
@@ -101,7 +109,7 @@ impl Controller {
             failed => {
                 sensor.failures = sensor.failures.saturating_add(1);
                 if sensor.failures <= sensor.spec.retries {
-                    sensor.due = sensor.due.min(now + RETRY_PAUSE);
+                    sensor.next_read_at = sensor.next_read_at.min(now + RETRY_PAUSE);
                     // A value that is still fresh hides the failed read. Before the first value, the error is shown.
                     if sensor.published.is_some() {
                         return;
@@ -114,12 +122,12 @@ impl Controller {
         };
         (sensor.last_success, sensor.failures) = (now, 0);
         let change = sensor.published.map(|published| rounded((value - published).abs()));
-        if change.is_none_or(|change| change > 0.0 && change >= sensor.spec.change) {
+        if change.is_none_or(|change| change > 0.0 && change >= sensor.spec.min_change) {
             sensor.published = Some(value);
             let status = &mut device.status;
             (status.measurement, status.since, status.fault) = (Some(value.to_string()), now, None);
             status.changes += 1;
-            device.changed(self.keys.urgency_of(name));
+            device.mark_changed(self.keys.urgency_of(name));
         }
     }
 }

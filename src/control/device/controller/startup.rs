@@ -5,23 +5,20 @@ use std::time::Duration;
 use solder_base::types::Revision;
 use solder_core::store::RevRecord;
 
-use super::{
-    Controller,
-    output::Output,
-    saved::{Saved, SavedOutputs},
-};
-use crate::device::{Action, Bias, BoardList, Level, Part, Report};
+use super::saved::{SavedOutputs, SavedState};
+use super::{Controller, output::Output};
+use crate::device::{Action, Bias, BoardList, KeyPart, Level, Report};
 
 impl Controller {
     /// Gives each output the level that it had before the restart, according to this board's own files and store.
-    pub(super) fn start_from(&mut self, rows: &[RevRecord], mut local: SavedOutputs) {
-        self.load(Duration::ZERO, rows);
+    pub(super) fn restore_at_startup(&mut self, rows: &[RevRecord], mut local: SavedOutputs) {
+        self.load_keys(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
         self.restore_counters(&local);
-        for name in self.names() {
-            let (keys, (stored, is_known)) = (self.keys.of(&name), self.stored_state(&name));
-            let (set, is_new) = (keys.revision(Part::Set).0, keys.has_new_command());
+        for name in self.device_names() {
+            let (keys, (stored, is_known)) = (self.keys.device(&name), self.stored_state(&name));
+            let (set, is_new) = (keys.revision(KeyPart::Set).0, keys.has_new_command());
             let mut local = local.remove(&name);
             // A file written by version 0.2.0 counts as newer than the store, unless a later command has arrived.
             if let Some(local) =
@@ -35,8 +32,9 @@ impl Controller {
             // A plain level in `set` applies from the first moment. All other commands must be claimed first.
             match keys.action().filter(|action| self.devices[&name].interpret(*action).is_ok()) {
                 _ if keys.is_leased() || !is_new || set <= saved.seen => {}
-                Some(Action::Level(level)) if self.restores(&name) => {
-                    saved = Saved { millionths: level.as_millionths(), timed: false, seen: set, ..saved };
+                Some(Action::Level(level)) if self.resumes_level(&name) => {
+                    saved =
+                        SavedState { millionths: level.as_millionths(), timed: false, seen: set, ..saved };
                 }
                 // Version 0.2.0 or older may have executed it.
                 _ if !is_known => saved.seen = set,
@@ -49,42 +47,42 @@ impl Controller {
 
     fn restore_counters(&mut self, local: &SavedOutputs) {
         for (name, counter) in
-            self.devices.iter_mut().filter_map(|(name, one)| Some((name, one.counter.as_mut()?)))
+            self.devices.iter_mut().filter_map(|(name, device)| Some((name, device.counter.as_mut()?)))
         {
             counter.restore(local.get(name));
-            counter.restore(self.keys.of(name).saved.as_ref());
+            counter.restore(self.keys.device(name).saved.as_ref());
         }
     }
 
     /// The state of an output according to its keys, and whether that comes from the key `saved`.
-    fn stored_state(&self, name: &str) -> (Saved, bool) {
-        let (keys, list) = (self.keys.of(name), self.keys.list.as_deref().and_then(BoardList::parse));
+    fn stored_state(&self, name: &str) -> (SavedState, bool) {
+        let (keys, list) = (self.keys.device(name), self.keys.list.as_deref().and_then(BoardList::parse));
         // Version 0.2.0 and older do not update `saved`.
         if let Some(saved) = keys.saved.clone().filter(|_| list.is_none_or(|list| list.claims_commands())) {
-            return (Saved { claimed: None, ..saved }, true);
+            return (SavedState { claimed: None, ..saved }, true);
         }
-        let reported = || Level::parse(&Report::parse(&keys.rows.get(&Part::Info)?.value)?.state);
+        let reported = || Level::parse(&Report::parse(&keys.rows.get(&KeyPart::Info)?.value)?.state);
         let level = match keys.action().filter(|_| !keys.is_leased()) {
             Some(Action::Level(level)) => Some(level),
             Some(_) => Some(Level::OFF),
-            None => keys.rows.get(&Part::Set).and_then(|_| reported()),
+            None => keys.rows.get(&KeyPart::Set).and_then(|_| reported()),
         };
         let level = level.or(self.output(name).map(|output| output.rules.initial)).unwrap_or_default();
-        let reason = keys.text(Part::Reason).filter(|_| !keys.has_new_command());
+        let reason = keys.text(KeyPart::Reason).filter(|_| !keys.has_new_command());
         let wire = reason.as_deref().and_then(|reason| reason.strip_prefix("wire from "));
         let wires = wire.map(|input| (input.to_owned(), level.is_on())).into_iter().collect();
         let (millionths, version) = (level.as_millionths(), keys.saved_version());
-        (Saved { millionths, version, wires, ..Saved::default() }, false)
+        (SavedState { millionths, version, wires, ..SavedState::default() }, false)
     }
 
-    fn restore(&mut self, name: &str, saved: Saved) {
-        let keys = self.keys.of(name);
-        let is_current = keys.text(Part::Set) == Some(saved.level().to_string());
-        let by = if keys.has_new_command() { Some(keys.client()) } else { keys.text(Part::Reason) };
+    fn restore(&mut self, name: &str, saved: SavedState) {
+        let keys = self.keys.device(name);
+        let is_current = keys.text(KeyPart::Set) == Some(saved.level().to_string());
+        let by = if keys.has_new_command() { Some(keys.client()) } else { keys.text(KeyPart::Reason) };
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         output.restore(&saved, by.filter(|_| is_current));
-        (device.mailbox.received, device.mailbox.answered) = (Revision(saved.seen), Revision(saved.seen));
+        (device.mailbox.received, device.mailbox.completed) = (Revision(saved.seen), Revision(saved.seen));
         device.saved = saved;
     }
 
@@ -105,8 +103,8 @@ impl Controller {
     fn restore_free_lines(&mut self, now: Duration) {
         let names = self.keys.devices.keys().filter(|name| !self.devices.contains_key(*name));
         for name in names.cloned().collect::<Vec<_>>() {
-            let keys = self.keys.of(&name);
-            let bias = Bias::of_command(&keys.text(Part::Set).unwrap_or_default());
+            let keys = self.keys.device(&name);
+            let bias = Bias::from_command(&keys.text(KeyPart::Set).unwrap_or_default());
             if bias.is_some() || if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() }
             {
                 // The config may no longer allow it.
@@ -118,24 +116,24 @@ impl Controller {
     /// Applies the cluster's state if it is newer than this board's own store was. Outputs that have changed since the
     /// start keep their level.
     pub(super) fn finish_startup(&mut self, now: Duration) {
-        let known = self.names();
+        let existing = self.device_names();
         self.restore_free_lines(now);
         self.restore_counters(&SavedOutputs::new());
         self.link.has_synced = true;
-        for name in self.names() {
+        for name in self.device_names() {
             let (device, (stored, is_saved)) = (&self.devices[&name], self.stored_state(&name));
             let Some(output) = &device.output else { continue };
             let is_newer = match is_saved {
                 true => stored.version > device.saved.version,
-                false => stored.version == device.saved.version && !self.keys.of(&name).has_new_command(),
+                false => stored.version == device.saved.version && !self.keys.device(&name).has_new_command(),
             };
-            let own_inputs = output.sources.keys().filter(|input| input.board == self.config.board);
-            let own_inputs: Vec<_> = own_inputs.cloned().collect();
+            let local_inputs = output.wires.keys().filter(|input| input.board == self.config.board);
+            let local_inputs: Vec<_> = local_inputs.cloned().collect();
             let version = device.saved.version.max(stored.version);
-            if !known.contains(&name) || is_newer && !output.is_decided && !output.has_attempt() {
+            if !existing.contains(&name) || is_newer && !output.is_decided && !output.has_attempt() {
                 self.restore(&name, stored);
             }
-            own_inputs.iter().for_each(|input| self.observe_own(now, input));
+            local_inputs.iter().for_each(|input| self.observe_local_input(now, input));
             let Some(device) = self.devices.get_mut(&name) else { continue };
             device.saved.version = version.saturating_add(1);
             device.output.iter_mut().for_each(Output::end_startup);

@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use solder_base::types::Bug;
 
-use super::{
-    Controller, Effect,
-    device::{Device, Levels, Urgency},
-    output::{Cause, Output, Waiter},
-    timer::Timer,
-};
-use crate::device::{Action, Answer, Level};
+use super::device::{Device, Dimming, Urgency};
+use super::output::{Cause, Output, Waiter};
+use super::{Controller, Effect, timer::Deadlines};
+use crate::device::{Action, Level, Outcome};
 
 /// How long a local command waits for the cluster before it is saved in a file instead.
-const SHARE_TIMEOUT: Duration = Duration::from_millis(500);
+const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a local command waits for that file.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +22,7 @@ const BLINK_QUIET: Duration = Duration::from_secs(2);
 const PROGRAM_QUIET: Duration = Duration::from_secs(1);
 
 /// A local command that the hardware has confirmed. It is answered once it would survive a power cut.
-pub(super) struct Unsaved {
+pub(super) struct PendingReply {
     id: u64,
     name: String,
     state: String,
@@ -40,14 +37,14 @@ impl Device {
             return Err("it is an input, which a command cannot change".to_owned());
         };
         let level = action.level();
-        if self.spec.levels == Levels::OnOff && level != level.is_on().into() {
+        if self.spec.dimming == Dimming::Unsupported && level != level.is_on().into() {
             return Err(format!("it can only be on or off, not {level}"));
         }
         Ok(output.interpret(action)?)
     }
 }
 
-const STARTING: &str = "failsafe: the board has not reached the cluster since it started";
+const STARTUP_FAILSAFE: &str = "failsafe: the board has not reached the cluster since it started";
 
 impl Controller {
     /// Starts a command that was given on this board. `None` toggles the output. [`Effect::Reply`] answers it, unless
@@ -62,13 +59,19 @@ impl Controller {
     ) -> Result<(), String> {
         let is_on = self.output(name).is_some_and(|output| output.wanted().is_on());
         let action = self.prepare_local(now, name, action.unwrap_or(Action::Level((!is_on).into())), now)?;
-        self.start(now, name, action, Cause::Command(by.to_owned(), None), Some(Waiter::Local(id)))
+        self.start_command(now, name, action, Cause::Command(by.to_owned(), None), Some(Waiter::Local(id)))
     }
 
     /// Sets a level for a pigpio client, which does not wait for the result.
     pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), String> {
         let action = self.prepare_local(now, name, Action::Level(level), now + BLINK_QUIET)?;
-        self.start(now, name, action, Cause::Command("a program, by pigpio's protocol".into(), None), None)
+        self.start_command(
+            now,
+            name,
+            action,
+            Cause::Command("a program, by pigpio's protocol".into(), None),
+            None,
+        )
     }
 
     /// Interprets a local command, and holds back the device's reports until `until`.
@@ -83,13 +86,13 @@ impl Controller {
         let device = self.devices.get_mut(name).expect("it has accepted the command");
         device.outbox.quiet_until = until;
         if device.status.error.take().is_some() {
-            device.changed(Urgency::Control);
+            device.mark_changed(Urgency::Control);
         }
         Ok(action)
     }
 
     /// Starts a command that `interpret` has accepted.
-    pub(super) fn start(
+    pub(super) fn start_command(
         &mut self,
         now: Duration,
         name: &str,
@@ -103,34 +106,34 @@ impl Controller {
         // The command should not have to wait for the next retry of an output that blocks it.
         self.for_interlocked(name, |other| other.driver.retry_now());
         if let Some(output) = self.devices.get_mut(name).and_then(|device| device.output.as_mut()) {
-            output.command(now, action, cause, waiter);
+            output.start_command(now, action, cause, waiter);
         }
         Ok(())
     }
 
     /// Tells whether `when-cut-off` makes this output reject commands from other machines now.
     pub fn is_wires_only(&self, name: &str) -> bool {
-        !self.link.has_quorum && self.output(name).is_some_and(|output| output.rules.is_shut_alone)
+        !self.link.has_quorum && self.output(name).is_some_and(|output| output.rules.wires_only_when_cut_off)
     }
 
     pub(super) fn output(&self, name: &str) -> Option<&Output> {
         self.devices.get(name)?.output.as_ref()
     }
 
-    pub(super) fn restores(&self, name: &str) -> bool {
-        self.output(name).is_some_and(|output| output.rules.restores())
+    pub(super) fn resumes_level(&self, name: &str) -> bool {
+        self.output(name).is_some_and(|output| output.rules.resumes_level())
     }
 
     /// Visits the other outputs in the interlock group of this one.
     fn for_interlocked(&mut self, name: &str, visit: impl FnMut(&mut Output)) {
         let group = |output: &Output| Some(output.rules.interlock.as_ref()?.group.clone());
-        let Some(own) = self.output(name).and_then(group) else { return };
+        let Some(own_group) = self.output(name).and_then(group) else { return };
         let others = self.devices.values_mut().filter(|device| device.name.name != name);
         let others = others.filter_map(|device| device.output.as_mut());
-        others.filter(|other| group(other).as_ref() == Some(&own)).for_each(visit);
+        others.filter(|other| group(other).as_ref() == Some(&own_group)).for_each(visit);
     }
 
-    pub(super) fn poll_outputs(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_outputs(&mut self, timer: &mut Deadlines) {
         if self.config.bugs.has(Bug::ControlWaitsForDisk) && self.persistence.is_busy() {
             return;
         }
@@ -149,7 +152,7 @@ impl Controller {
         self.inputs.is_late = false;
         // In each group, the output that was commanded last wins.
         interlocked.sort_by(|a, b| b.cmp(a));
-        interlocked.retain(|(_, name)| self.clear_interlock(timer, name));
+        interlocked.retain(|(_, name)| self.acquire_interlock(timer, name));
         for (name, device) in &mut self.devices {
             // A free line is not opened while its first command is being claimed, so that it starts with the right
             // level.
@@ -160,7 +163,8 @@ impl Controller {
             else {
                 continue;
             };
-            let is_clear = output.rules.interlock.is_none() || interlocked.iter().any(|(_, one)| one == name);
+            let is_clear =
+                output.rules.interlock.is_none() || interlocked.iter().any(|(_, winner)| winner == name);
             let Some(level) = output.next_drive(timer, is_clear) else { continue };
             if matches!(
                 output.cause(),
@@ -168,7 +172,7 @@ impl Controller {
             ) {
                 let why = match output.cause() {
                     Cause::Failsafe if self.is_stopping => Cause::Shutdown.description(),
-                    Cause::Failsafe if output.is_starting() => STARTING.to_owned(),
+                    Cause::Failsafe if output.is_starting() => STARTUP_FAILSAFE.to_owned(),
                     cause => cause.description(),
                 };
                 log::info!("device {}: switching {level}: {why}", device.name);
@@ -181,7 +185,7 @@ impl Controller {
     }
 
     /// Switches off the other outputs of the group. Returns whether all are confirmed off, and the pause has passed.
-    fn clear_interlock(&mut self, timer: &mut Timer, name: &str) -> bool {
+    fn acquire_interlock(&mut self, timer: &mut Deadlines, name: &str) -> bool {
         let output = self.output(name).filter(|output| output.wanted().is_on());
         let Some(interlock) = output.and_then(|output| output.rules.interlock.as_ref()) else { return false };
         let (pause, mut is_clear) = (interlock.pause, true);
@@ -190,7 +194,8 @@ impl Controller {
                 other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
             }
             other.is_idle = false;
-            is_clear &= other.driver.has(Level::OFF) && timer.is_due(other.driver.off_since + pause);
+            is_clear &=
+                other.driver.is_settled_at(Level::OFF) && timer.is_due(other.driver.off_since + pause);
         });
         is_clear || self.config.bugs.has(Bug::InterlockTrustsIntent)
     }
@@ -214,7 +219,7 @@ impl Controller {
             // Drop the blocked requests. Otherwise those outputs would switch on unexpectedly when this one recovers.
             self.for_interlocked(name, |other| {
                 if other.requested().is_on() && other.driver.on_since.is_none() {
-                    other.abandon(&reason);
+                    other.abort_attempt(&reason);
                     other.decide(Action::Level(Level::OFF), Cause::Interlock(name.to_owned()));
                 }
             });
@@ -222,15 +227,15 @@ impl Controller {
     }
 
     /// Brings the reports of outputs up to date, and delivers the results of commands.
-    pub(super) fn poll_replies(&mut self, timer: &mut Timer) {
+    pub(super) fn poll_replies(&mut self, timer: &mut Deadlines) {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             let results = std::mem::take(&mut output.results);
             // Version 0.2.0 and older consider a command done if a report with its revision shows its level.
             if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
-                && *revision > device.mailbox.answered
+                && *revision > device.mailbox.completed
             {
-                (device.mailbox.answered, device.status.error) = (*revision, None);
+                (device.mailbox.completed, device.status.error) = (*revision, None);
                 device.outbox.due = Some(Urgency::Immediate);
             }
             let is_throttled = output.is_throttled(timer.now);
@@ -238,56 +243,62 @@ impl Controller {
             let progress = output.progress();
             if device.status.pending != pending || device.status.progress != progress {
                 (device.status.pending, device.status.progress) = (pending, progress);
-                device.changed(Urgency::Control);
+                device.mark_changed(Urgency::Control);
             }
             if is_throttled {
                 device.mark_throttled(timer.now);
             }
             let mut local = Vec::new();
-            for (waiter, answer) in results {
+            for (waiter, outcome) in results {
                 match waiter {
-                    Waiter::Local(id) => local.push((id, answer)),
-                    Waiter::Remote(revision) => device.answer(revision, answer),
+                    Waiter::Local(id) => local.push((id, outcome)),
+                    Waiter::Remote(revision) => device.record_outcome(revision, outcome),
                 }
             }
             self.persistence.update(timer.now, device, self.link.has_synced);
-            for (id, answer) in local {
+            for (id, outcome) in local {
                 let state = device.status.level.map(|level| level.to_string()).unwrap_or_default();
-                device.set_error(&answer);
-                device.changed(Urgency::Immediate);
-                if answer == Answer::Done {
+                device.set_error(&outcome);
+                device.mark_changed(Urgency::Immediate);
+                if outcome == Outcome::Done {
                     let version = device.saved.version;
-                    self.unsaved.push(Unsaved { id, name: name.clone(), state, version, since: timer.now });
+                    self.pending_replies.push(PendingReply {
+                        id,
+                        name: name.clone(),
+                        state,
+                        version,
+                        since: timer.now,
+                    });
                 } else {
-                    self.effects.push(Effect::Reply { id, answer, state, is_shared: false });
+                    self.effects.push(Effect::Reply { id, outcome, state, is_replicated: false });
                 }
             }
         }
-        for unsaved in std::mem::take(&mut self.unsaved) {
-            let (id, state) = (unsaved.id, unsaved.state.clone());
-            match self.durability(timer, &unsaved) {
-                Some((answer, is_shared)) => {
-                    self.effects.push(Effect::Reply { id, answer, state, is_shared })
+        for reply in std::mem::take(&mut self.pending_replies) {
+            let (id, state) = (reply.id, reply.state.clone());
+            match self.durable_outcome(timer, &reply) {
+                Some((outcome, is_replicated)) => {
+                    self.effects.push(Effect::Reply { id, outcome, state, is_replicated })
                 }
-                None => self.unsaved.push(unsaved),
+                None => self.pending_replies.push(reply),
             }
         }
     }
 
     /// Returns the outcome, and whether the cluster has the command. `None`: it would not survive a power cut yet.
-    fn durability(&mut self, timer: &mut Timer, unsaved: &Unsaved) -> Option<(Answer, bool)> {
-        if self.keys.of(&unsaved.name).saved_version() >= unsaved.version && self.link.has_synced {
-            return Some((Answer::Done, true));
+    fn durable_outcome(&mut self, timer: &mut Deadlines, reply: &PendingReply) -> Option<(Outcome, bool)> {
+        if self.keys.device(&reply.name).saved_version() >= reply.version && self.link.has_synced {
+            return Some((Outcome::Done, true));
         }
-        if self.link.has_quorum && !self.is_stopping && !timer.is_due(unsaved.since + SHARE_TIMEOUT) {
+        if self.link.has_quorum && !self.is_stopping && !timer.is_due(reply.since + REPLICATION_TIMEOUT) {
             return None;
         }
-        if !self.restores(&unsaved.name) || self.persistence.require(&unsaved.name, unsaved.version) {
-            return Some((Answer::Done, false));
+        if !self.resumes_level(&reply.name) || self.persistence.require_durable(&reply.name, reply.version) {
+            return Some((Outcome::Done, false));
         }
-        let error = format!("it is {}, but that was not saved and may be lost in a power cut", unsaved.state);
-        let has_failed = self.persistence.failed_at >= Some(unsaved.since);
-        (has_failed || timer.is_due(unsaved.since + SAVE_TIMEOUT)).then_some((Answer::Unknown(error), false))
+        let error = format!("it is {}, but that was not saved and may be lost in a power cut", reply.state);
+        let has_failed = self.persistence.failed_at >= Some(reply.since);
+        (has_failed || timer.is_due(reply.since + SAVE_TIMEOUT)).then_some((Outcome::Unknown(error), false))
     }
 
     /// Prepares for the end of the process. Call `poll` as usual until [`Controller::has_stopped`].
@@ -296,7 +307,7 @@ impl Controller {
         for device in self.devices.values_mut() {
             device.output.iter_mut().for_each(Output::shut_down);
             if device.outbox.due >= Some(Urgency::Control) {
-                device.changed(Urgency::Immediate);
+                device.mark_changed(Urgency::Immediate);
             }
             device.outbox.quiet_until = Duration::ZERO;
         }
@@ -304,7 +315,7 @@ impl Controller {
 
     /// Tells whether all outputs that need it are safe or have failed, and whether their state is saved.
     pub fn has_stopped(&self) -> bool {
-        self.is_stopping && self.outputs().all(Output::is_at_rest) && !self.persistence.is_busy()
+        self.is_stopping && self.outputs().all(Output::is_ready_to_exit) && !self.persistence.is_busy()
     }
 }
 
@@ -313,7 +324,7 @@ fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)>
     let is_confirmed = output.driver.confirmed == Some(output.requested());
     let why = match () {
         _ if output.is_idle || is_confirmed && !output.driver.has_failed(output.requested()) => return None,
-        _ if output.is_starting() => STARTING,
+        _ if output.is_starting() => STARTUP_FAILSAFE,
         _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
         _ if output.driver.running.is_some() => "its program is running",
         _ if is_throttled => "its wires switch it too often",

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 /// Checks deadlines against the current time, and remembers the earliest one that is still ahead.
-pub(super) struct Timer {
+pub(super) struct Deadlines {
     pub(super) now: Duration,
     next: Option<Duration>,
 }
 
-impl Timer {
-    pub(super) fn new(now: Duration) -> Timer {
-        Timer { now, next: None }
+impl Deadlines {
+    pub(super) fn new(now: Duration) -> Deadlines {
+        Deadlines { now, next: None }
     }
 
     pub(super) fn is_due(&mut self, at: Duration) -> bool {

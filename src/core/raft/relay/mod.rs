@@ -34,17 +34,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Entry, EntryId, Index, NodeId, limits};
 
-pub use self::tree::Position;
-pub(super) use self::tree::Tree;
-use self::{
-    source::{Pace, Subscriber},
-    subscription::Subscription,
-};
-use super::{Message, Node, message::so_many};
+use self::source::{RelayThrottle, Subscriber};
+use self::subscription::Subscription;
+pub(super) use self::tree::RelayTree;
+pub use self::tree::ReplicationStatus;
+use super::{Message, Node, message::bounded_entries};
 
 /// A relay message. The order of fields and variants is part of the wire format, as in `Message`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Relay {
+pub enum RelayMessage {
     /// Leader to learner: get entries from this source, or from the leader if `None`. `number` identifies the
     /// assignment, and increases with each new assignment in the term.
     Assign { number: u64, source: Option<NodeId> },
@@ -59,7 +57,7 @@ pub enum Relay {
         leader: NodeId,
         silent_ticks: u32,
         prev: EntryId,
-        #[serde(deserialize_with = "so_many")]
+        #[serde(deserialize_with = "bounded_entries")]
         entries: Vec<Entry>,
     },
     /// Between source and learner, in either direction: the subscription of assignment `number` has ended.
@@ -74,18 +72,18 @@ pub type RelayRequest = (u64, u64);
 
 /// The relay state of a member, both as a source and as a subscriber.
 #[derive(Debug, Default)]
-pub(super) struct Relaying {
+pub(super) struct RelayState {
     /// The peers whose version supports relaying.
     capable: BTreeSet<NodeId>,
     subscribers: BTreeMap<NodeId, Subscriber>,
-    pace: Pace,
+    pace: RelayThrottle,
     subscription: Subscription,
     is_corrupt: bool,
     /// Relayed entries are written in one batch at the next tick. No member waits for this, since a quorum has them.
     pub(super) defers_writes: bool,
 }
 
-impl Relaying {
+impl RelayState {
     pub(super) fn begin_term(&mut self) {
         self.subscribers.clear();
         self.subscription = Subscription::default();
@@ -100,68 +98,74 @@ impl Node {
 
     /// Records whether this member's data differs from the majority's. A corrupt member does not relay.
     pub fn set_corrupt(&mut self, is_corrupt: bool) {
-        self.relaying.is_corrupt = is_corrupt;
+        self.relay_state.is_corrupt = is_corrupt;
     }
 
     /// Returns whether this peer's version supports relaying and position reports.
-    pub fn knows_relay(&self, peer: NodeId) -> bool {
-        self.relaying.capable.contains(&peer)
+    pub fn supports_relay(&self, peer: NodeId) -> bool {
+        self.relay_state.capable.contains(&peer)
     }
 
-    pub(super) fn relay_greeted(&mut self, by: NodeId, is_capable: bool) {
-        let capable = &mut self.relaying.capable;
+    pub(super) fn relay_on_handshake(&mut self, peer: NodeId, is_capable: bool) {
+        let capable = &mut self.relay_state.capable;
         // A peer may connect before it is known as a member, so drop non-members only when the set grows large.
         if capable.len() > 2 * limits::LEARNERS_MAX as usize {
             capable.retain(|id| self.members.latest().contains(*id));
         }
-        super::storage::set(capable, by, is_capable);
-        self.tree_greeted(by);
+        super::rollback::set_member(capable, peer, is_capable);
+        self.tree_on_handshake(peer);
     }
 
     /// This peer's process has ended.
-    pub(super) fn relay_lost(&mut self, id: NodeId) {
-        self.relaying.subscribers.remove(&id);
-        self.take_back_with_subscribers(id);
+    pub(super) fn relay_on_peer_lost(&mut self, id: NodeId) {
+        self.relay_state.subscribers.remove(&id);
+        self.recall_with_subscribers(id);
         if self.leader == Some(id) || self.subscribed_to() == Some(id) {
             self.return_to_leader();
         }
     }
 
     pub(super) fn tick_relay(&mut self) {
-        self.relaying.defers_writes = false;
+        self.relay_state.defers_writes = false;
         self.tick_subscription();
-        self.tick_pace();
+        self.tick_throttle();
         self.tick_subscribers();
         self.tick_tree();
     }
 
-    pub(super) fn on_relay(&mut self, from: NodeId, message: Relay) {
+    pub(super) fn on_relay(&mut self, from: NodeId, message: RelayMessage) {
         match message {
-            Relay::Assign { number, source } => self.on_assign(from, number, source),
-            Relay::Position { number, is_fed, commit } => self.on_position(from, number, is_fed, commit),
-            Relay::Want { request, after } => self.on_want(from, request, after),
-            Relay::Entries { request, leader, silent_ticks, prev, entries } => {
-                if self.is_awaited(from, request) {
+            RelayMessage::Assign { number, source } => self.on_assign(from, number, source),
+            RelayMessage::Position { number, is_fed, commit } => {
+                self.on_position(from, number, is_fed, commit)
+            }
+            RelayMessage::Want { request, after } => self.on_want(from, request, after),
+            RelayMessage::Entries { request, leader, silent_ticks, prev, entries } => {
+                if self.is_current_request(from, request) {
                     self.on_entries(from, (leader, silent_ticks), prev, entries);
                 }
             }
-            Relay::End { number } => {
+            RelayMessage::End { number } => {
                 self.on_subscriber_end(from, number);
                 self.on_source_end(from, number);
             }
-            Relay::Silent { number, learner } => self.on_silent(number, learner),
+            RelayMessage::Silent { number, learner } => self.on_silent(number, learner),
         }
     }
 
-    fn relay(&mut self, to: NodeId, message: Relay) {
-        self.say(to, Message::Relay(message));
+    fn send_relay(&mut self, to: NodeId, message: RelayMessage) {
+        self.send(to, Message::Relay(message));
     }
 
     /// Returns whether this member is healthy enough to be a source or a subscriber. If not, it deals only with the
     /// leader.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
-        follows && self.is_sound() && !self.catching_up && self.full.is_none() && !self.relaying.is_corrupt
+        follows
+            && self.is_storage_trusted()
+            && !self.catching_up
+            && self.disk_full.is_none()
+            && !self.relay_state.is_corrupt
     }
 
     /// The time between two heartbeats of an idle learner.

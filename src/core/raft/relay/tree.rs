@@ -7,26 +7,24 @@
 //!   Direct --up to date--> Offered --the source delivers--> Relayed --any problem, or a promotion--> Direct
 //! ```
 //!
-//! A learner that is `Fed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A learner
+//! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A learner
 //! that falls back to the leader keeps its own subscribers, and takes them along to its next source.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Index, NodeId};
 
-use super::{Node, Relay, subscription::FIRST_ANSWER_TIMEOUTS};
-use crate::raft::{Stage, leader::Leader, node::State, progress::Progress};
+use super::{Node, RelayMessage, subscription::FIRST_RESPONSE_TIMEOUTS};
+use crate::raft::{ProgressState, leader::Leader, node::RoleState, progress::Progress};
 
 /// If no other voter can be a source, the leader feeds this many learners, like the followers of a three-node cluster.
 const ROOTS: usize = 2;
 
 /// A source that never delivered to a learner is not offered to it again for this many check intervals, unless the
 /// source restarts.
-const SHUNNED_CHECKS: u64 = 20;
+const EXCLUDED_CHECKS: u64 = 20;
 
 /// After a source fails, the learner stays with the leader for an election timeout. The time doubles with each
 /// consecutive failure, at most this many times.
@@ -38,7 +36,7 @@ const PROMOTION_TIMEOUTS: u64 = 30;
 
 /// A member's replication status, as the leader knows it. The order of the fields is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct ReplicationStatus {
     pub id: NodeId,
     /// The member that sends it entries.
     pub source: NodeId,
@@ -49,10 +47,10 @@ pub struct Position {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::raft) struct Tree {
+pub(in crate::raft) struct RelayTree {
     learners: BTreeMap<NodeId, Learner>,
     now_tick: u64,
-    decisions: u64,
+    assignments: u64,
     /// The commit index at the last planning round. A member that has not reached it is lagging and cannot be a source.
     planned_commit: Index,
 }
@@ -60,11 +58,11 @@ pub(in crate::raft) struct Tree {
 #[derive(Debug, Default)]
 struct Learner {
     feed: Feed,
-    /// The number of the assignment that set `feed`. `asked_tick` is when the leader last sent it.
+    /// The number of the assignment that set `feed`. `sent_tick` is when the leader last sent it.
     number: u64,
-    asked_tick: u64,
-    /// The leader's commit index at `asked_tick`. `earlier_commit` is its previous value.
-    asked_commit: Index,
+    sent_tick: u64,
+    /// The leader's commit index at `sent_tick`. `earlier_commit` is its previous value.
+    sent_commit: Index,
     earlier_commit: Index,
     /// The learner's last report: how many entries it was behind, and at which tick.
     reported: Option<(u64, u64)>,
@@ -73,7 +71,7 @@ struct Learner {
     failures: u32,
     /// Sources that failed this learner, and the tick until which each is excluded. The pause after each failure keeps
     /// this map small.
-    shunned: BTreeMap<NodeId, u64>,
+    excluded: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,21 +79,21 @@ enum Feed {
     #[default]
     Direct,
     Offered(NodeId),
-    Fed(NodeId),
+    Relayed(NodeId),
 }
 
 impl Feed {
     fn source(self) -> Option<NodeId> {
         match self {
             Feed::Direct => None,
-            Feed::Offered(source) | Feed::Fed(source) => Some(source),
+            Feed::Offered(source) | Feed::Relayed(source) => Some(source),
         }
     }
 }
 
 /// Why the leader feeds a learner again.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum RecallCause {
     /// The learner and its source do not work together.
     Failed,
     /// The learner may be offline.
@@ -106,15 +104,15 @@ enum Cause {
 
 /// A candidate source and its position in the tree. The best candidate sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct SourceCandidate {
     depth: usize,
     subscribers: usize,
     id: NodeId,
 }
 
-impl Tree {
-    pub(in crate::raft) fn is_fed(&self, id: NodeId) -> bool {
-        self.learners.get(&id).is_some_and(|learner| matches!(learner.feed, Feed::Fed(_)))
+impl RelayTree {
+    pub(in crate::raft) fn is_relayed(&self, id: NodeId) -> bool {
+        self.learners.get(&id).is_some_and(|learner| matches!(learner.feed, Feed::Relayed(_)))
     }
 
     pub(in crate::raft) fn set_learners(&mut self, ids: &BTreeSet<NodeId>, election_ticks: u32) {
@@ -126,8 +124,8 @@ impl Tree {
         }
     }
 
-    fn those(&self, is_meant: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
-        self.learners.iter().filter(|(_, learner)| is_meant(learner)).map(|(id, _)| *id).collect()
+    fn filter_learners(&self, predicate: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
+        self.learners.iter().filter(|(_, learner)| predicate(learner)).map(|(id, _)| *id).collect()
     }
 
     /// The learners assigned to each source, including those that it has not delivered to yet.
@@ -143,76 +141,77 @@ impl Tree {
 }
 
 impl Node {
-    fn leading(&self) -> Option<&Leader> {
-        let State::Leader(leader) = &self.state else { return None };
+    fn as_leader(&self) -> Option<&Leader> {
+        let RoleState::Leader(leader) = &self.state else { return None };
         Some(leader)
     }
 
     fn learner(&self, id: NodeId) -> Option<&Learner> {
-        self.leading()?.tree.learners.get(&id)
+        self.as_leader()?.tree.learners.get(&id)
     }
 
-    fn learners_that(&self, is_meant: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
-        self.leading().map_or_else(Vec::new, |leader| leader.tree.those(is_meant))
+    fn find_learners(&self, predicate: impl Fn(&Learner) -> bool) -> Vec<NodeId> {
+        self.as_leader().map_or_else(Vec::new, |leader| leader.tree.filter_learners(predicate))
     }
 
     /// Leader: returns the replication status of all other members.
-    pub fn positions(&self) -> Vec<Position> {
-        let Some(Leader { peers, tree, .. }) = self.leading() else { return Vec::new() };
+    pub fn replication_statuses(&self) -> Vec<ReplicationStatus> {
+        let Some(Leader { peers, tree, .. }) = self.as_leader() else { return Vec::new() };
         let position = |id| {
             let learner = tree.learners.get(&id);
-            let source = learner.and_then(|learner| learner.feed.source()).filter(|_| tree.is_fed(id));
+            let source = learner.and_then(|learner| learner.feed.source()).filter(|_| tree.is_relayed(id));
             let matched = peers.get(&id).map(|peer| peer.matched).filter(|matched| *matched > Index(0));
             let (behind, age_ticks) = match (matched, learner.and_then(|learner| learner.reported)) {
                 (Some(matched), _) => (Some(self.log.commit().0.saturating_sub(matched.0)), 0),
                 (None, Some((behind, tick))) => (Some(behind), tree.now_tick - tick),
                 (None, None) => (None, 0),
             };
-            Position { id, source: source.unwrap_or(self.options.id), behind, age_ticks }
+            ReplicationStatus { id, source: source.unwrap_or(self.options.id), behind, age_ticks }
         };
         self.members.latest().members().filter(|id| *id != self.options.id).map(position).collect()
     }
 
     /// Sends a learner its assignment. If `feed` is given, makes a new assignment first.
     fn assign(&mut self, id: NodeId, feed: Option<Feed>) {
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let tree = &mut leader.tree;
         let Some(learner) = tree.learners.get_mut(&id) else { return };
         if let Some(feed) = feed {
-            tree.decisions += 1;
-            (learner.feed, learner.number, learner.asked_commit) = (feed, tree.decisions, Index(0));
+            tree.assignments += 1;
+            (learner.feed, learner.number, learner.sent_commit) = (feed, tree.assignments, Index(0));
         }
-        learner.earlier_commit = std::mem::replace(&mut learner.asked_commit, self.log.commit());
-        learner.asked_tick = tree.now_tick;
-        let message = Relay::Assign { number: learner.number, source: learner.feed.source() };
+        learner.earlier_commit = std::mem::replace(&mut learner.sent_commit, self.log.commit());
+        learner.sent_tick = tree.now_tick;
+        let message = RelayMessage::Assign { number: learner.number, source: learner.feed.source() };
         // The learner may have restarted with version 0.1.
-        if self.knows_relay(id) {
-            self.relay(id, message);
+        if self.supports_relay(id) {
+            self.send_relay(id, message);
         }
     }
 
     /// Takes a learner back from its source, so that the leader sends it entries directly again.
-    fn take_back(&mut self, id: NodeId, cause: Cause) {
-        let State::Leader(leader) = &mut self.state else { return };
+    fn recall(&mut self, id: NodeId, cause: RecallCause) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let (now_tick, election_ticks) = (leader.tree.now_tick, self.options.election_ticks);
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
-        let timeouts = if cause == Cause::Promotion { PROMOTION_TIMEOUTS } else { 1 << learner.failures };
+        let timeouts =
+            if cause == RecallCause::Promotion { PROMOTION_TIMEOUTS } else { 1 << learner.failures };
         learner.held_until_tick =
             learner.held_until_tick.max(now_tick + timeouts * u64::from(election_ticks));
         let Some(source) = learner.feed.source() else { return };
-        if cause == Cause::Failed {
+        if cause == RecallCause::Failed {
             learner.failures = (learner.failures + 1).min(DOUBLINGS_MAX);
             // If the source had delivered before, the cause may be a brief problem on any member. If the problem
             // lasts, the next offer fails.
-            let shunned_ticks = match learner.feed {
-                Feed::Offered(_) => SHUNNED_CHECKS * u64::from(self.options.relay_check_ticks),
+            let excluded_ticks = match learner.feed {
+                Feed::Offered(_) => EXCLUDED_CHECKS * u64::from(self.options.relay_check_ticks),
                 _ => 2 * timeouts * u64::from(election_ticks),
             };
-            learner.shunned.insert(source, now_tick + shunned_ticks);
+            learner.excluded.insert(source, now_tick + excluded_ticks);
         }
         leader.peers.entry(id).or_insert_with(|| {
             let mut progress = Progress::new(self.log.last().index.next());
-            progress.silent_ticks = Some(if cause == Cause::Silent { election_ticks } else { 0 });
+            progress.silent_ticks = Some(if cause == RecallCause::Silent { election_ticks } else { 0 });
             progress
         });
         self.assign(id, Some(Feed::Direct));
@@ -221,70 +220,70 @@ impl Node {
     /// Leader: recalls a learner from its source, because it must acknowledge entries directly to the leader before
     /// it can become a voter. Returns false if it has not had time to do so yet.
     pub(in crate::raft) fn prepare_promotion(&mut self, id: NodeId) -> bool {
-        self.take_back(id, Cause::Promotion);
-        self.keeps_up(id) || !self.has_just_returned(id)
+        self.recall(id, RecallCause::Promotion);
+        self.is_caught_up(id) || !self.was_just_recalled(id)
     }
 
     /// Returns whether the learner was recalled so recently that the leader may still be probing its log.
-    fn has_just_returned(&self, id: NodeId) -> bool {
-        let Some(Leader { tree, .. }) = self.leading() else { return false };
+    fn was_just_recalled(&self, id: NodeId) -> bool {
+        let Some(Leader { tree, .. }) = self.as_leader() else { return false };
         let is_recent =
-            |learner: &Learner| tree.now_tick - learner.asked_tick < self.options.election_ticks.into();
-        let was_taken_back = |learner: &Learner| learner.number > 0 && learner.feed == Feed::Direct;
-        tree.learners.get(&id).is_some_and(|learner| was_taken_back(learner) && is_recent(learner))
+            |learner: &Learner| tree.now_tick - learner.sent_tick < self.options.election_ticks.into();
+        let was_recalled = |learner: &Learner| learner.number > 0 && learner.feed == Feed::Direct;
+        tree.learners.get(&id).is_some_and(|learner| was_recalled(learner) && is_recent(learner))
     }
 
-    pub(super) fn take_back_with_subscribers(&mut self, id: NodeId) {
-        self.take_back(id, Cause::Silent);
-        for subscriber in self.learners_that(|learner| learner.feed.source() == Some(id)) {
-            self.take_back(subscriber, Cause::Silent);
+    pub(super) fn recall_with_subscribers(&mut self, id: NodeId) {
+        self.recall(id, RecallCause::Silent);
+        for subscriber in self.find_learners(|learner| learner.feed.source() == Some(id)) {
+            self.recall(subscriber, RecallCause::Silent);
         }
     }
 
     /// Handles a peer's handshake. The peer may have restarted and forgotten its source, so the leader recalls it.
-    pub(super) fn tree_greeted(&mut self, by: NodeId) {
-        self.take_back(by, Cause::Moved);
-        if let State::Leader(leader) = &mut self.state {
+    pub(super) fn tree_on_handshake(&mut self, peer: NodeId) {
+        self.recall(peer, RecallCause::Moved);
+        if let RoleState::Leader(leader) = &mut self.state {
             for learner in leader.tree.learners.values_mut() {
-                learner.shunned.remove(&by);
+                learner.excluded.remove(&peer);
             }
         }
     }
 
     pub(super) fn on_silent(&mut self, number: u64, id: NodeId) {
         if self.learner(id).is_some_and(|learner| learner.number == number) {
-            self.take_back_with_subscribers(id);
+            self.recall_with_subscribers(id);
         }
     }
 
-    pub(super) fn on_position(&mut self, id: NodeId, number: u64, is_fed: bool, commit: Index) {
-        let State::Leader(leader) = &mut self.state else { return };
+    pub(super) fn on_position(&mut self, id: NodeId, number: u64, is_relayed: bool, commit: Index) {
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
         let source = match learner.feed.source() {
             Some(source) if number == learner.number => source,
             Some(_) => return,
             // The learner has missed that it was recalled.
             None => {
-                let message = Relay::Assign { number: learner.number, source: None };
-                return self.relay(id, message);
+                let message = RelayMessage::Assign { number: learner.number, source: None };
+                return self.send_relay(id, message);
             }
         };
-        learner.reported = Some((learner.asked_commit.0.saturating_sub(commit.0), leader.tree.now_tick));
+        learner.reported = Some((learner.sent_commit.0.saturating_sub(commit.0), leader.tree.now_tick));
         // The leader also keeps a learner whose store transfer began after the offer.
-        let is_in_transfer = leader.peers.get(&id).is_some_and(|peer| peer.stage == Stage::CatchUp);
-        if !is_fed || is_in_transfer || commit < learner.earlier_commit {
-            return self.take_back(id, Cause::Failed);
+        let is_in_transfer = leader.peers.get(&id).is_some_and(|peer| peer.stage == ProgressState::CatchUp);
+        if !is_relayed || is_in_transfer || commit < learner.earlier_commit {
+            return self.recall(id, RecallCause::Failed);
         }
         if learner.earlier_commit > Index(0) {
             learner.failures = 0;
         }
-        learner.feed = Feed::Fed(source);
+        learner.feed = Feed::Relayed(source);
         leader.peers.remove(&id);
     }
 
     pub(super) fn tick_tree(&mut self) {
         let every_ticks = self.learner_heartbeat_ticks().into();
-        let State::Leader(leader) = &mut self.state else { return };
+        let RoleState::Leader(leader) = &mut self.state else { return };
         let tree = &mut leader.tree;
         tree.now_tick += 1;
         if tree.learners.is_empty() || !tree.now_tick.is_multiple_of(every_ticks) {
@@ -292,118 +291,118 @@ impl Node {
         }
         let (now_tick, due) = (tree.now_tick, std::mem::replace(&mut tree.planned_commit, self.log.commit()));
         for learner in tree.learners.values_mut() {
-            learner.shunned.retain(|_, until_tick| *until_tick > now_tick);
+            learner.excluded.retain(|_, until_tick| *until_tick > now_tick);
         }
-        let steady = self.steady_peers(due);
-        self.check_learners(now_tick, &steady);
-        for (id, source) in self.plan(&steady) {
+        let healthy = self.healthy_peers(due);
+        self.check_learners(now_tick, &healthy);
+        for (id, source) in self.plan_assignments(&healthy) {
             match source {
                 Some(source) => self.assign(id, Some(Feed::Offered(source))),
-                None => self.take_back(id, Cause::Moved),
+                None => self.recall(id, RecallCause::Moved),
             }
         }
     }
 
     /// The healthy, up-to-date peers that the leader feeds directly. They can be a source or be assigned one.
-    fn steady_peers(&self, due: Index) -> BTreeSet<NodeId> {
-        let is_steady = |(id, peer): &(&NodeId, &Progress)| {
-            let is_heard = peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
-            is_heard
-                && peer.stage == Stage::Replicate
+    fn healthy_peers(&self, due: Index) -> BTreeSet<NodeId> {
+        let is_healthy = |(id, peer): &(&NodeId, &Progress)| {
+            let is_responsive = peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
+            is_responsive
+                && peer.stage == ProgressState::Replicate
                 && peer.matched >= due
-                && !peer.is_old
-                && !peer.is_full
-                && self.knows_relay(**id)
+                && !peer.is_rolled_back
+                && !peer.is_disk_full
+                && self.supports_relay(**id)
         };
-        let peers = self.leading().into_iter().flat_map(|leader| &leader.peers);
-        peers.filter(is_steady).map(|(id, _)| *id).collect()
+        let peers = self.as_leader().into_iter().flat_map(|leader| &leader.peers);
+        peers.filter(is_healthy).map(|(id, _)| *id).collect()
     }
 
     /// Asks learners for their positions. Recalls those that do not respond or whose source is no longer usable.
-    fn check_learners(&mut self, now_tick: u64, steady: &BTreeSet<NodeId>) {
-        let is_of_use = |id| {
-            steady.contains(&id)
-                || self.has_just_returned(id)
-                || self.leading().is_some_and(|leader| leader.tree.is_fed(id))
+    fn check_learners(&mut self, now_tick: u64, healthy: &BTreeSet<NodeId>) {
+        let is_usable = |id| {
+            healthy.contains(&id)
+                || self.was_just_recalled(id)
+                || self.as_leader().is_some_and(|leader| leader.tree.is_relayed(id))
         };
-        for id in self.learners_that(|learner| learner.feed.source().is_some_and(|source| !is_of_use(source)))
+        for id in self.find_learners(|learner| learner.feed.source().is_some_and(|source| !is_usable(source)))
         {
-            self.take_back(id, Cause::Silent);
+            self.recall(id, RecallCause::Silent);
         }
-        let timeout_ticks = u64::from(self.options.election_ticks) * u64::from(FIRST_ANSWER_TIMEOUTS);
+        let timeout_ticks = u64::from(self.options.election_ticks) * u64::from(FIRST_RESPONSE_TIMEOUTS);
         let has_answered = |learner: &Learner| {
-            matches!(learner.feed, Feed::Fed(_))
-                && learner.reported.is_some_and(|(.., tick)| tick >= learner.asked_tick)
+            matches!(learner.feed, Feed::Relayed(_))
+                && learner.reported.is_some_and(|(.., tick)| tick >= learner.sent_tick)
         };
-        for id in self.learners_that(|learner| {
+        for id in self.find_learners(|learner| {
             learner.feed != Feed::Direct
                 && !has_answered(learner)
-                && now_tick - learner.asked_tick > timeout_ticks
+                && now_tick - learner.sent_tick > timeout_ticks
         }) {
-            let is_fed = self.leading().is_some_and(|leader| leader.tree.is_fed(id));
-            self.take_back(id, if is_fed { Cause::Silent } else { Cause::Failed });
+            let is_relayed = self.as_leader().is_some_and(|leader| leader.tree.is_relayed(id));
+            self.recall(id, if is_relayed { RecallCause::Silent } else { RecallCause::Failed });
         }
         let check_ticks = self.options.relay_check_ticks.into();
-        let is_due = |learner: &Learner| now_tick - learner.asked_tick >= check_ticks;
-        for id in self.learners_that(|learner| has_answered(learner) && is_due(learner)) {
+        let is_due = |learner: &Learner| now_tick - learner.sent_tick >= check_ticks;
+        for id in self.find_learners(|learner| has_answered(learner) && is_due(learner)) {
             self.assign(id, None);
         }
     }
 
     /// The members that can be sources, shallowest first. Each is connected to a root by working subscriptions, so a
     /// learner that the leader feeds is never offered one of its own subscribers.
-    fn places(&self, tree: &Tree, steady: &BTreeSet<NodeId>) -> Vec<Place> {
+    fn candidates(&self, tree: &RelayTree, healthy: &BTreeSet<NodeId>) -> Vec<SourceCandidate> {
         let subscribers = tree.subscribers();
-        let place = |id: &NodeId, depth| Place {
+        let candidate = |id: &NodeId, depth| SourceCandidate {
             depth,
             subscribers: subscribers.get(id).map_or(0, Vec::len),
             id: *id,
         };
-        let mut places: Vec<Place> =
-            steady.iter().filter(|id| self.members.is_voter(**id)).map(|id| place(id, 0)).collect();
-        if places.is_empty() {
-            let direct = tree.those(|learner| learner.feed == Feed::Direct);
-            places.extend(direct.iter().filter(|id| steady.contains(id)).map(|id| place(id, 0)));
-            places.sort_by_key(|place| Reverse(place.subscribers));
-            places.truncate(ROOTS);
+        let mut candidates: Vec<SourceCandidate> =
+            healthy.iter().filter(|id| self.members.is_voter(**id)).map(|id| candidate(id, 0)).collect();
+        if candidates.is_empty() {
+            let direct = tree.filter_learners(|learner| learner.feed == Feed::Direct);
+            candidates.extend(direct.iter().filter(|id| healthy.contains(id)).map(|id| candidate(id, 0)));
+            candidates.sort_by_key(|candidate| Reverse(candidate.subscribers));
+            candidates.truncate(ROOTS);
         }
         let mut next = 0;
-        while let Some(&Place { id, depth, .. }) = places.get(next) {
-            let fed = subscribers.get(&id).into_iter().flatten().filter(|id| tree.is_fed(**id));
-            places.extend(fed.map(|id| place(id, depth + 1)));
+        while let Some(&SourceCandidate { id, depth, .. }) = candidates.get(next) {
+            let fed = subscribers.get(&id).into_iter().flatten().filter(|id| tree.is_relayed(**id));
+            candidates.extend(fed.map(|id| candidate(id, depth + 1)));
             next += 1;
         }
-        places
+        candidates
     }
 
     /// Returns the learners to assign now, each with its source. If there are none, it may instead return the deepest
     /// learner with `None`, to recall it because a slot closer to the leader is free.
-    fn plan(&self, steady: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
-        let Some(Leader { tree, .. }) = self.leading() else { return Vec::new() };
-        let mut places = self.places(tree, steady);
-        let best = |places: &[Place], id: NodeId| {
-            let is_free = |place: &Place| {
-                place.subscribers < self.options.relay_fanout
-                    && !tree.learners[&id].shunned.contains_key(&place.id)
+    fn plan_assignments(&self, healthy: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
+        let Some(Leader { tree, .. }) = self.as_leader() else { return Vec::new() };
+        let mut candidates = self.candidates(tree, healthy);
+        let best = |candidates: &[SourceCandidate], id: NodeId| {
+            let is_free = |candidate: &SourceCandidate| {
+                candidate.subscribers < self.options.relay_fanout
+                    && !tree.learners[&id].excluded.contains_key(&candidate.id)
             };
-            (0..places.len()).filter(|at| is_free(&places[*at])).min_by_key(|at| places[*at])
+            (0..candidates.len()).filter(|at| is_free(&candidates[*at])).min_by_key(|at| candidates[*at])
         };
         let mut steps = Vec::new();
-        for id in
-            tree.those(|learner| learner.feed == Feed::Direct && learner.held_until_tick <= tree.now_tick)
-        {
-            if steady.contains(&id)
-                && places.iter().all(|place| place.id != id)
-                && let Some(at) = best(&places, id)
+        for id in tree.filter_learners(|learner| {
+            learner.feed == Feed::Direct && learner.held_until_tick <= tree.now_tick
+        }) {
+            if healthy.contains(&id)
+                && candidates.iter().all(|candidate| candidate.id != id)
+                && let Some(at) = best(&candidates, id)
             {
-                places[at].subscribers += 1;
-                steps.push((id, Some(places[at].id)));
+                candidates[at].subscribers += 1;
+                steps.push((id, Some(candidates[at].id)));
             }
         }
         // A learner that was just recalled may be about to fill the free slot.
-        let is_calm = steps.is_empty() && !tree.learners.keys().any(|id| self.has_just_returned(*id));
-        if let Some(deepest) = places.last().filter(|deepest| is_calm && deepest.depth > 1)
-            && best(&places, deepest.id).is_some_and(|at| places[at].depth + 1 < deepest.depth)
+        let is_stable = steps.is_empty() && !tree.learners.keys().any(|id| self.was_just_recalled(*id));
+        if let Some(deepest) = candidates.last().filter(|deepest| is_stable && deepest.depth > 1)
+            && best(&candidates, deepest.id).is_some_and(|at| candidates[at].depth + 1 < deepest.depth)
         {
             steps.push((deepest.id, None));
         }

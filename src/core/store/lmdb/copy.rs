@@ -8,18 +8,17 @@
 //! A crash before the rename leaves the old file, and the next start deletes the copy. A crash after the rename leaves
 //! the new file.
 
-use std::{
-    fs::{self, OpenOptions},
-    io,
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-};
+use std::fs::{self, OpenOptions};
+use std::path::{Path, PathBuf};
+use std::{io, os::unix::fs::OpenOptionsExt as _};
 
 use heed::{CompactionOption, EnvFlags};
 use rustix::fs::OFlags;
-use solder_base::system::rename;
+use solder_base::system::rename_durably;
 
-use super::{Backend as _, Inspect, Lmdb, Open, ReadTxn, StoreError, Usage, data_path, db_error, io_error};
+use super::{
+    Backend as _, CopyCheck, Lmdb, OpenEnv, ReadTxn, StoreError, Usage, data_path, db_error, io_error,
+};
 
 fn copy_path(dir: &Path) -> PathBuf {
     dir.join("data.mdb.copy")
@@ -39,7 +38,7 @@ pub(super) fn remove(dir: &Path) -> Result<(), StoreError> {
 pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
     let Usage { used_bytes, page_bytes, .. } = lmdb.usage()?;
     let needed_bytes = used_bytes + 2 * u64::from(page_bytes);
-    let free_bytes = lmdb.free_bytes(&lmdb.held())?;
+    let free_bytes = lmdb.free_bytes(&lmdb.lock_shared())?;
     if free_bytes < needed_bytes {
         let dir = lmdb.dir.display();
         return Err(StoreError::Full {
@@ -61,9 +60,9 @@ fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     let file = options.open(&path);
     let mut file = file.map_err(|error| io_error(&path, "cannot be made", error))?;
     // LMDB reads one snapshot during the whole copy.
-    let turn = lmdb.turns.read();
-    let copied = lmdb.held().env.copy_to_file(&mut file, CompactionOption::Enabled);
-    drop(turn);
+    let guard = lmdb.txn_gate.read();
+    let copied = lmdb.lock_shared().env.copy_to_file(&mut file, CompactionOption::Enabled);
+    drop(guard);
     let done = copied
         .map_err(|error| db_error(&lmdb.dir, error))
         .and_then(|()| file.sync_all().map_err(|error| io_error(&path, "cannot be synced", error)));
@@ -71,20 +70,20 @@ fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     done.or_else(|error| remove(&lmdb.dir).and(Err(error)))
 }
 
-pub(super) fn adopt(lmdb: &Lmdb, check: &mut Inspect<'_>) -> Result<(), StoreError> {
-    let mut alone = lmdb.alone();
+pub(super) fn adopt(lmdb: &Lmdb, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
+    let mut exclusive = lmdb.lock_exclusive();
     // The old file must be closed first: a small board does not have enough address space for both.
-    *alone = None;
+    *exclusive = None;
     let (path, data) = (copy_path(&lmdb.dir), data_path(&lmdb.dir));
-    look_into(&path, check)?;
-    rename(&path, &data).map_err(|error| io_error(&path, "cannot take its place", error))?;
-    *alone = Some(Open::new(&lmdb.dir, &lmdb.options)?);
+    verify_copy(&path, check)?;
+    rename_durably(&path, &data).map_err(|error| io_error(&path, "cannot take its place", error))?;
+    *exclusive = Some(OpenEnv::new(&lmdb.dir, &lmdb.options)?);
     Ok(())
 }
 
-fn look_into(path: &Path, check: &mut Inspect<'_>) -> Result<(), StoreError> {
+fn verify_copy(path: &Path, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
     let bytes = fs::metadata(path).map_err(|error| io_error(path, "cannot be read", error))?.len();
-    let open = Open::at(path, bytes, EnvFlags::NO_SUB_DIR)?;
+    let open = OpenEnv::open_path(path, bytes, EnvFlags::NO_SUB_DIR)?;
     let txn = open.reader().map_err(|error| db_error(path, error))?;
-    check(&ReadTxn { txn, tables: open.tables, dir: path, _turn: None, _open: None })
+    check(&ReadTxn { txn, tables: open.tables, dir: path, _guard: None, _open: None })
 }

@@ -19,31 +19,25 @@
 #![allow(unsafe_code)]
 
 mod copy;
-mod turns;
+mod txn_gate;
 
-use std::{
-    fs::{self, DirBuilder, File},
-    io::ErrorKind,
-    ops::{Bound, Deref},
-    os::unix::fs::DirBuilderExt as _,
-    path::{Path, PathBuf},
-    sync::{
-        RwLock, RwLockReadGuard, RwLockWriteGuard,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::fs::{self, DirBuilder, File};
+use std::ops::{Bound, Deref};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::{io::ErrorKind, os::unix::fs::DirBuilderExt as _};
 
-use heed::{
-    CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls, types::Bytes,
-};
-use rustix::{
-    fs::{FallocateFlags, fallocate, fstatvfs},
-    io::Errno,
-};
-use solder_base::system::{is_copied_on_write, overwrite_in_place, owner_only};
+use heed::types::Bytes;
+use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls};
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::io::Errno;
+use solder_base::system::{disable_copy_on_write, is_copy_on_write, restrict_to_owner};
 
-use self::turns::{ReadTurn, Turns};
-use super::{Backend, FileLock, Inspect, Row, Rows, Snapshot, StoreError, Table, Transaction, Usage, Work};
+use self::txn_gate::{ReadGuard, TxnGate};
+use super::{
+    Backend, CopyCheck, FileLock, Row, Rows, Snapshot, StoreError, Table, Transaction, TxnBody, Usage,
+};
 
 /// How the database is opened.
 #[derive(Clone, Debug)]
@@ -74,8 +68,8 @@ type Tables = [Database<'static, Bytes, Bytes>; Table::ALL.len()];
 
 pub struct Lmdb {
     /// Read-locked while a transaction is open. Write-locked to resize the map or replace the file.
-    open: RwLock<Option<Open>>,
-    turns: Turns,
+    open: RwLock<Option<OpenEnv>>,
+    txn_gate: TxnGate,
     options: LmdbOptions,
     is_read_only: bool,
     dir: PathBuf,
@@ -84,7 +78,7 @@ pub struct Lmdb {
 }
 
 /// An open LMDB environment with its tables.
-struct Open {
+struct OpenEnv {
     env: Env<WithoutTls>,
     tables: Tables,
     page_bytes: u32,
@@ -95,42 +89,42 @@ struct Open {
 }
 
 /// A read guard that keeps the environment from being resized or closed.
-struct Held<'a>(RwLockReadGuard<'a, Option<Open>>);
+struct EnvGuard<'a>(RwLockReadGuard<'a, Option<OpenEnv>>);
 
-impl Deref for Held<'_> {
-    type Target = Open;
+impl Deref for EnvGuard<'_> {
+    type Target = OpenEnv;
 
-    fn deref(&self) -> &Open {
+    fn deref(&self) -> &OpenEnv {
         self.0.as_ref().expect(STILL_OPEN)
     }
 }
 
-impl Open {
-    fn new(dir: &Path, options: &LmdbOptions) -> Result<Open, StoreError> {
+impl OpenEnv {
+    fn new(dir: &Path, options: &LmdbOptions) -> Result<OpenEnv, StoreError> {
         // The map must cover the whole file.
         let file_bytes = fs::metadata(data_path(dir)).map_or(0, |file| file.len());
         let map_bytes = options.map_bytes.min(options.map_bytes_max).max(file_bytes);
-        Open::at(dir, map_bytes, EnvFlags::empty())
+        OpenEnv::open_path(dir, map_bytes, EnvFlags::empty())
     }
 
     /// Opens an environment. `path` is the data file with NO_SUB_DIR, and otherwise its directory.
-    fn at(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Open, StoreError> {
+    fn open_path(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<OpenEnv, StoreError> {
         let env = open_env(path, map_bytes, flags)?;
         let tables = make_tables(&env).map_err(|error| db_error(path, error))?;
-        Open::of(path, env, tables)
+        OpenEnv::from_env(path, env, tables)
     }
 
     /// Opens an environment read-only. Returns `None` if it has no tables.
-    fn read_only(dir: &Path, map_bytes: u64) -> Result<Option<Open>, StoreError> {
+    fn read_only(dir: &Path, map_bytes: u64) -> Result<Option<OpenEnv>, StoreError> {
         let env = open_env(dir, map_bytes, EnvFlags::READ_ONLY)?;
         let tables = find_tables(&env).map_err(|error| db_error(dir, error))?;
-        tables.map(|tables| Open::of(dir, env, tables)).transpose()
+        tables.map(|tables| OpenEnv::from_env(dir, env, tables)).transpose()
     }
 
-    fn of(path: &Path, env: Env<WithoutTls>, tables: Tables) -> Result<Open, StoreError> {
+    fn from_env(path: &Path, env: Env<WithoutTls>, tables: Tables) -> Result<OpenEnv, StoreError> {
         let page_bytes = env.unnamed_database_stat().page_size;
         let data = env.try_clone_inner_file().map_err(|error| db_error(path, error))?;
-        Ok(Open { env, tables, page_bytes, data, allocated_bytes: AtomicU64::new(0) })
+        Ok(OpenEnv { env, tables, page_bytes, data, allocated_bytes: AtomicU64::new(0) })
     }
 
     fn reader(&self) -> heed::Result<RoTxn<'static, WithoutTls>> {
@@ -147,21 +141,21 @@ impl Lmdb {
         copy::remove(dir)?;
         // The first 0.1.0 (commit 952b495) left this file behind. Failing to delete it is harmless.
         let _ = fs::remove_file(dir.join("lock.mdb"));
-        overwrite_in_place(dir);
+        disable_copy_on_write(dir);
         // Values may be secrets, and older versions did not restrict the file permissions.
-        [dir, &data_path(dir)].into_iter().for_each(owner_only);
+        [dir, &data_path(dir)].into_iter().for_each(restrict_to_owner);
         let map_bytes_max = options.map_bytes_max.min(MAP_BYTES_MAX);
         let options = LmdbOptions { map_bytes_max, ..options.clone() };
-        let lmdb = Lmdb::of(dir, Open::new(dir, &options)?, options, false, Some(lock));
-        if is_copied_on_write(&data_path(dir)) {
-            lmdb.renew()?;
+        let lmdb = Lmdb::from_env(dir, OpenEnv::new(dir, &options)?, options, false, Some(lock));
+        if is_copy_on_write(&data_path(dir)) {
+            lmdb.rewrite_without_cow()?;
         }
         Ok(lmdb)
     }
 
     /// Replaces a copy-on-write file with a file that is overwritten in place. If there is no space for both files, the
     /// next start tries again.
-    fn renew(&self) -> Result<(), StoreError> {
+    fn rewrite_without_cow(&self) -> Result<(), StoreError> {
         match copy::make(self).and_then(|()| copy::adopt(self, &mut |_| Ok(()))) {
             Err(StoreError::Full { what }) => {
                 log::warn!(
@@ -169,7 +163,7 @@ impl Lmdb {
                 );
                 Ok(())
             }
-            done => done,
+            result => result,
         }
     }
 
@@ -181,44 +175,50 @@ impl Lmdb {
         if file.len() == 0 {
             return Ok(None);
         }
-        let open = Open::read_only(dir, file.len())?;
+        let open = OpenEnv::read_only(dir, file.len())?;
         let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
-        Ok(open.map(|open| Lmdb::of(dir, open, options, true, lock)))
+        Ok(open.map(|open| Lmdb::from_env(dir, open, options, true, lock)))
     }
 
-    fn of(dir: &Path, open: Open, options: LmdbOptions, is_read_only: bool, lock: Option<FileLock>) -> Lmdb {
-        let (open, turns) = (RwLock::new(Some(open)), Turns::default());
-        Lmdb { open, turns, options, is_read_only, dir: dir.to_path_buf(), _lock: lock }
+    fn from_env(
+        dir: &Path,
+        open: OpenEnv,
+        options: LmdbOptions,
+        is_read_only: bool,
+        lock: Option<FileLock>,
+    ) -> Lmdb {
+        let (open, txn_gate) = (RwLock::new(Some(open)), TxnGate::default());
+        Lmdb { open, txn_gate, options, is_read_only, dir: dir.to_path_buf(), _lock: lock }
     }
 
-    fn held(&self) -> Held<'_> {
-        Held(self.open.read().expect("no panic while it is held"))
+    fn lock_shared(&self) -> EnvGuard<'_> {
+        EnvGuard(self.open.read().expect("no panic while it is held"))
     }
 
     /// Waits until no transaction is open, and prevents new ones.
-    fn alone(&self) -> RwLockWriteGuard<'_, Option<Open>> {
+    fn lock_exclusive(&self) -> RwLockWriteGuard<'_, Option<OpenEnv>> {
         self.open.write().expect("no panic while it is held")
     }
 
-    fn try_write(&self, work: &mut Work<'_>) -> Result<(), Failed> {
-        let open = self.held();
+    fn try_write(&self, work: &mut TxnBody<'_>) -> Result<(), TxnError> {
+        let open = self.lock_shared();
         // If no more space can be allocated, the transaction may still find enough in free pages.
         match self.allocate(&open) {
             Ok(()) | Err(StoreError::Full { .. }) => {}
             Err(error) => return Err(error.into()),
         }
-        let _turn = self.turns.write();
+        let _guard = self.txn_gate.write();
         let txn = open.env.write_txn().map_err(|error| db_error(&self.dir, error))?;
         let mut writing = WriteTxn { txn, tables: &open.tables, dir: &self.dir, map_is_full: false };
         // Dropping the transaction, here or below, aborts it.
-        work(&mut writing).map_err(|error| Failed { error, map_is_full: writing.map_is_full })?;
+        work(&mut writing).map_err(|error| TxnError { error, map_is_full: writing.map_is_full })?;
         match writing.txn.commit() {
             // Retrying is safe even if it was a sync that failed. All earlier commits are already synced, and the retry
             // rewrites everything in this transaction.
             Err(heed::Error::Io(error)) if is_eio(&error) && self.is_disk_full(&open)? => {
                 Err(disk_full(&self.dir).into())
             }
-            done => done.map_err(|error| Failed {
+            result => result.map_err(|error| TxnError {
                 map_is_full: is_map_full(&error),
                 error: db_error(&self.dir, error),
             }),
@@ -226,7 +226,7 @@ impl Lmdb {
     }
 
     /// Allocates the blocks that the next transactions may write.
-    fn allocate(&self, open: &Open) -> Result<(), StoreError> {
+    fn allocate(&self, open: &OpenEnv) -> Result<(), StoreError> {
         let headroom_bytes = self.options.headroom_bytes;
         let used_bytes = (open.env.info().last_page_number as u64 + 1) * u64::from(open.page_bytes);
         let wanted_bytes = used_bytes + headroom_bytes;
@@ -247,12 +247,12 @@ impl Lmdb {
     }
 
     /// Returns whether the file system has less free space than the headroom.
-    fn is_disk_full(&self, open: &Open) -> Result<bool, StoreError> {
+    fn is_disk_full(&self, open: &OpenEnv) -> Result<bool, StoreError> {
         Ok(self.free_bytes(open)? < self.options.headroom_bytes)
     }
 
     /// The free space of the file system.
-    fn free_bytes(&self, open: &Open) -> Result<u64, StoreError> {
+    fn free_bytes(&self, open: &OpenEnv) -> Result<u64, StoreError> {
         let free = fstatvfs(&open.data);
         let free = free.map_err(|error| io_error(&self.dir, "cannot be asked", error.into()))?;
         Ok(free.f_bavail.saturating_mul(free.f_frsize))
@@ -260,8 +260,8 @@ impl Lmdb {
 
     /// Doubles the map. Returns false if it is already at its maximum size.
     fn grow(&self) -> Result<bool, StoreError> {
-        let alone = self.alone();
-        let open = alone.as_ref().expect(STILL_OPEN);
+        let exclusive = self.lock_exclusive();
+        let open = exclusive.as_ref().expect(STILL_OPEN);
         let map_bytes = open.env.info().map_size as u64;
         let larger = map_size(map_bytes.saturating_mul(2).min(self.options.map_bytes_max), open.page_bytes)?;
         if larger as u64 <= map_bytes {
@@ -276,52 +276,52 @@ impl Lmdb {
     /// Reopens the file if LMDB is in its permanent error state. That happens when a full disk interrupts the last page
     /// write of a commit: every later transaction then fails with MDB_PANIC. The file is intact, with or without that
     /// commit, and the retry writes the same rows again.
-    fn revive(&self) -> Result<(), StoreError> {
-        if !matches!(self.held().reader(), Err(heed::Error::Mdb(MdbError::Panic))) {
+    fn reopen_after_panic(&self) -> Result<(), StoreError> {
+        if !matches!(self.lock_shared().reader(), Err(heed::Error::Mdb(MdbError::Panic))) {
             return Ok(());
         }
-        let mut alone = self.alone();
-        *alone = None;
-        *alone = Some(Open::new(&self.dir, &self.options)?);
+        let mut exclusive = self.lock_exclusive();
+        *exclusive = None;
+        *exclusive = Some(OpenEnv::new(&self.dir, &self.options)?);
         Ok(())
     }
 }
 
 impl Backend for Lmdb {
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
-        let (open, turn) = (self.held(), self.turns.read());
+        let (open, guard) = (self.lock_shared(), self.txn_gate.read());
         let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
         let (tables, dir) = (open.tables, &self.dir);
-        Ok(Box::new(ReadTxn { txn, tables, dir, _turn: Some(turn), _open: Some(open) }))
+        Ok(Box::new(ReadTxn { txn, tables, dir, _guard: Some(guard), _open: Some(open) }))
     }
 
     fn is_read_only(&self) -> bool {
         self.is_read_only
     }
 
-    fn write(&self, work: &mut Work<'_>) -> Result<(), StoreError> {
+    fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
         loop {
             match self.try_write(work) {
                 // If the disk is full, a larger map would not help, and only use up address space.
-                Err(Failed { map_is_full: true, .. }) if self.grow()? => {}
-                Err(Failed { error: full @ StoreError::Full { .. }, .. }) => {
-                    self.revive()?;
+                Err(TxnError { map_is_full: true, .. }) if self.grow()? => {}
+                Err(TxnError { error: full @ StoreError::Full { .. }, .. }) => {
+                    self.reopen_after_panic()?;
                     return Err(full);
                 }
-                done => return done.map_err(|failed| failed.error),
+                result => return result.map_err(|failed| failed.error),
             }
         }
     }
 
-    fn secure(&self) -> Result<(), StoreError> {
-        self.allocate(&self.held())?;
+    fn reserve_space(&self) -> Result<(), StoreError> {
+        self.allocate(&self.lock_shared())?;
         let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
         let has_space = used_bytes + self.options.headroom_bytes <= capacity_bytes;
         if has_space { Ok(()) } else { Err(map_full(&self.dir)) }
     }
 
     fn usage(&self) -> Result<Usage, StoreError> {
-        let (open, _turn) = (self.held(), self.turns.read());
+        let (open, _guard) = (self.lock_shared(), self.txn_gate.read());
         let txn = open.reader().map_err(|error| db_error(&self.dir, error))?;
         let mut used_bytes = open.env.unnamed_database_stat().non_free_page_size() as u64;
         for table in &open.tables {
@@ -342,7 +342,7 @@ impl Backend for Lmdb {
         copy::make(self)
     }
 
-    fn adopt_copy(&self, check: &mut Inspect<'_>) -> Result<(), StoreError> {
+    fn adopt_copy(&self, check: &mut CopyCheck<'_>) -> Result<(), StoreError> {
         copy::adopt(self, check)
     }
 }
@@ -353,14 +353,14 @@ const LOCK: &str = "LOCK";
 fn take_lock(dir: &Path) -> Result<FileLock, StoreError> {
     let path = dir.join(LOCK);
     let file = File::options().write(true).create(true).truncate(false).open(&path);
-    hold(dir, file.map_err(|error| io_error(&path, "cannot be made", error))?)
+    lock_file(dir, file.map_err(|error| io_error(&path, "cannot be made", error))?)
 }
 
 /// Takes the lock for a read-only open. Returns `None` if the file system is read-only and has no lock file.
 fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
     let path = dir.join(LOCK);
     match File::open(&path) {
-        Ok(file) => hold(dir, file).map(Some),
+        Ok(file) => lock_file(dir, file).map(Some),
         Err(error) if error.kind() == ErrorKind::NotFound => match take_lock(dir) {
             Err(StoreError::Io { error, .. }) if error.kind() == ErrorKind::ReadOnlyFilesystem => Ok(None),
             taken => taken.map(Some),
@@ -369,8 +369,8 @@ fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
     }
 }
 
-fn hold(dir: &Path, file: File) -> Result<FileLock, StoreError> {
-    FileLock::take(file)
+fn lock_file(dir: &Path, file: File) -> Result<FileLock, StoreError> {
+    FileLock::try_lock(file)
         .map_err(|error| io_error(&dir.join(LOCK), "cannot be locked", error))?
         .map_err(|_| StoreError::InUse { path: dir.to_path_buf() })
 }
@@ -382,7 +382,7 @@ fn data_path(dir: &Path) -> PathBuf {
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, StoreError> {
     let mut env = EnvOpenOptions::new().read_txn_without_tls();
     env.map_size(map_size(map_bytes, 64 << 10)?).max_dbs(Table::ALL.len() as u32);
-    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `Turns` does what NO_LOCK leaves to the caller. That is
+    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnGate` does what NO_LOCK leaves to the caller. That is
     // not needed while the tables are opened, or for a copy: then only this thread uses the environment.
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };
     // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this
@@ -482,8 +482,8 @@ struct ReadTxn<'a> {
     dir: &'a Path,
     /// Declared after `txn`, so that it is dropped after it. `None` for a defragmented copy, which only one thread has
     /// open.
-    _turn: Option<ReadTurn<'a>>,
-    _open: Option<Held<'a>>,
+    _guard: Option<ReadGuard<'a>>,
+    _open: Option<EnvGuard<'a>>,
 }
 
 struct WriteTxn<'a> {
@@ -495,8 +495,8 @@ struct WriteTxn<'a> {
 }
 
 impl WriteTxn<'_> {
-    fn done<T>(&mut self, done: heed::Result<T>) -> Result<(), StoreError> {
-        done.map(|_| ()).map_err(|error| {
+    fn check<T>(&mut self, result: heed::Result<T>) -> Result<(), StoreError> {
+        result.map(|_| ()).map_err(|error| {
             self.map_is_full = is_map_full(&error);
             db_error(self.dir, error)
         })
@@ -504,15 +504,15 @@ impl WriteTxn<'_> {
 }
 
 /// Why a transaction failed.
-struct Failed {
+struct TxnError {
     error: StoreError,
     /// The map was full, so a retry with a larger map may succeed.
     map_is_full: bool,
 }
 
-impl From<StoreError> for Failed {
-    fn from(error: StoreError) -> Failed {
-        Failed { error, map_is_full: false }
+impl From<StoreError> for TxnError {
+    fn from(error: StoreError) -> TxnError {
+        TxnError { error, map_is_full: false }
     }
 }
 
@@ -564,17 +564,17 @@ snapshot!(WriteTxn);
 
 impl Transaction for WriteTxn<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let done = self.tables[table as usize].put(&mut self.txn, key, value);
-        self.done(done)
+        let result = self.tables[table as usize].put(&mut self.txn, key, value);
+        self.check(result)
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        let done = self.tables[table as usize].delete(&mut self.txn, key);
-        self.done(done)
+        let result = self.tables[table as usize].delete(&mut self.txn, key);
+        self.check(result)
     }
 
     fn clear(&mut self, table: Table) -> Result<(), StoreError> {
-        let done = self.tables[table as usize].clear(&mut self.txn);
-        self.done(done)
+        let result = self.tables[table as usize].clear(&mut self.txn);
+        self.check(result)
     }
 }

@@ -3,55 +3,50 @@
 //! The numbers of these files differ between kernels and boards, so a line is found by its name or by its chip's label.
 //! Setting a line takes microseconds, or up to a millisecond on an expander behind a slow bus.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::task::{Context, Poll};
+use std::{io, time::Duration};
 
 use async_io::Async;
-use gpiocdev::{
-    Error, Request,
-    chip::{Chip, chips},
-    line::{self, Direction, EdgeDetection::BothEdges, EdgeEvent, EdgeKind},
-};
+use gpiocdev::chip::{Chip, chips};
+use gpiocdev::line::{self, Direction, EdgeDetection::BothEdges, EdgeEvent, EdgeKind};
+use gpiocdev::{Error, Request};
 use solder_control::device::{Bias, Level, ListedLine, direction};
 
-use super::{Change, InputLine, OutputLine, names};
-use crate::devices::settings::{Device, Drive, Kind};
+use super::{EdgeChange, InputLine, OutputLine, line_names};
+use crate::devices::settings::{DeviceConfig, Drive, HardwareKind};
 
 /// The kernel truncates consumer names to this length.
-const USER_BYTES_MAX: usize = 31;
+const CONSUMER_BYTES_MAX: usize = 31;
 
 /// An open chip with the information about its lines.
-struct Open {
+struct OpenChip {
     chip: Chip,
     infos: Vec<line::Info>,
 }
 
 pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
-    let (all, names) = open()?;
+    let (all, names) = open_chips()?;
     let mut lines = Vec::new();
-    for (at, chip) in all.into_iter().enumerate() {
+    for (index, chip) in all.into_iter().enumerate() {
         lines.extend(chip.infos.into_iter().map(|info| ListedLine {
-            name: names::name(&names, (at, info.offset)),
-            place: names::place(&names, (at, info.offset)),
+            name: line_names::name(&names, (index, info.offset)),
+            address: line_names::place(&names, (index, info.offset)),
             direction: direction(info.direction == Direction::Output),
-            user: if info.used { info.consumer } else { String::new() },
+            consumer: if info.used { info.consumer } else { String::new() },
         }));
     }
     Ok(lines)
 }
 
 /// Returns a line's unique `chip:offset` name. The error is a message for the user.
-pub(super) fn place(line: &str) -> Result<String, String> {
-    let (_, names) = open()?;
-    names::find(&names, line).map(|(found, _)| names::place(&names, found))
+pub(super) fn line_address(line: &str) -> Result<String, String> {
+    let (_, names) = open_chips()?;
+    line_names::find(&names, line).map(|(found, _)| line_names::place(&names, found))
 }
 
 /// Opens all chips, and reads their names and the names of their lines.
-fn open() -> Result<(Vec<Open>, Vec<names::Chip>), String> {
+fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
     let paths = chips().map_err(|error| format!("the GPIO chips of this board cannot be listed: {error}"))?;
     let Some(first) = paths.first() else { return Err("this machine has no GPIO chip".into()) };
     let read = |path: &PathBuf| {
@@ -61,39 +56,43 @@ fn open() -> Result<(Vec<Open>, Vec<names::Chip>), String> {
         let infos: Vec<line::Info> = chip.line_info_iter().ok()?.flatten().collect();
         let lines = infos.iter().map(|info| (info.offset, info.name.clone())).collect();
         let names = [label, device(&chip.name()), chip.name()];
-        Some((Open { chip, infos }, names::Chip { names, lines }))
+        Some((OpenChip { chip, infos }, line_names::ChipNames { names, lines }))
     };
-    let all: (Vec<Open>, Vec<names::Chip>) = paths.iter().filter_map(read).unzip();
+    let all: (Vec<OpenChip>, Vec<line_names::ChipNames>) = paths.iter().filter_map(read).unzip();
     let advice = "the user that runs solder has to be in the group 'gpio'";
     if all.0.is_empty() { Err(format!("{} cannot be opened: {advice}", first.display())) } else { Ok(all) }
 }
 
 /// Returns the name of the chip's parent device, such as the address of an I2C expander. Empty if it is unknown.
 fn device(chip: &str) -> String {
-    let folder = Path::new("/sys/bus/gpio/devices").join(chip).canonicalize();
-    let name = |folder: PathBuf| Some(folder.parent()?.file_name()?.to_string_lossy().into_owned());
-    folder.ok().and_then(name).unwrap_or_default()
+    let dir = Path::new("/sys/bus/gpio/devices").join(chip).canonicalize();
+    let name = |dir: PathBuf| Some(dir.parent()?.file_name()?.to_string_lossy().into_owned());
+    dir.ok().and_then(name).unwrap_or_default()
 }
 
 /// Requests a device's line from the kernel. An output starts at `level`.
-fn take(name: &str, device: &Device, level: Level) -> Result<Async<Request>, String> {
-    let (mut all, names) = open()?;
-    let ((at, offset), warning) = names::find(&names, &device.line)?;
+fn request_line(name: &str, device: &DeviceConfig, level: Level) -> Result<Async<Request>, String> {
+    let (mut all, names) = open_chips()?;
+    let ((index, offset), warning) = line_names::find(&names, &device.line)?;
     if let Some(warning) = warning {
         log::warn!("the device {name}: {warning}");
     }
-    let chip = all.swap_remove(at).chip;
-    let mut user = format!("solder {name}");
-    while user.len() > USER_BYTES_MAX {
-        user.pop();
+    let chip = all.swap_remove(index).chip;
+    let mut consumer_name = format!("solder {name}");
+    while consumer_name.len() > CONSUMER_BYTES_MAX {
+        consumer_name.pop();
     }
     let (mut builder, value) = (Request::builder(), level.is_on().into());
-    builder.on_chip(chip.path()).with_line(offset).with_consumer(user);
+    builder.on_chip(chip.path()).with_line(offset).with_consumer(consumer_name);
     match device.kind {
-        Kind::Input(Duration::ZERO) => builder.as_input().with_edge_detection(BothEdges),
-        Kind::Input(time) => builder.as_input().with_edge_detection(BothEdges).with_debounce_period(time),
-        Kind::Output(Drive::OpenDrain) => builder.as_output(value).with_drive(line::Drive::OpenDrain),
-        Kind::Output(Drive::OpenSource) => builder.as_output(value).with_drive(line::Drive::OpenSource),
+        HardwareKind::Input(Duration::ZERO) => builder.as_input().with_edge_detection(BothEdges),
+        HardwareKind::Input(time) => {
+            builder.as_input().with_edge_detection(BothEdges).with_debounce_period(time)
+        }
+        HardwareKind::Output(Drive::OpenDrain) => builder.as_output(value).with_drive(line::Drive::OpenDrain),
+        HardwareKind::Output(Drive::OpenSource) => {
+            builder.as_output(value).with_drive(line::Drive::OpenSource)
+        }
         _ => builder.as_output(value),
     };
     if device.is_active_low {
@@ -112,12 +111,12 @@ fn take(name: &str, device: &Device, level: Level) -> Result<Async<Request>, Str
     Async::new(request).map_err(|error| format!("{} cannot be watched: {error}", device.line))
 }
 
-pub(super) fn output(name: &str, device: &Device, level: Level) -> Result<Output, String> {
-    take(name, device, level).map(Output)
+pub(super) fn output(name: &str, device: &DeviceConfig, level: Level) -> Result<KernelOutput, String> {
+    request_line(name, device, level).map(KernelOutput)
 }
 
-pub(super) fn input(name: &str, device: &Device) -> Result<Input, String> {
-    Ok(Input { request: take(name, device, Level::OFF)?, seen: 0 })
+pub(super) fn input(name: &str, device: &DeviceConfig) -> Result<KernelInput, String> {
+    Ok(KernelInput { request: request_line(name, device, Level::OFF)?, last_seqno: 0 })
 }
 
 /// Polls for the next edge event of a line. An error means that its chip was removed.
@@ -129,9 +128,9 @@ fn poll_event(request: &Async<Request>, context: &mut Context<'_>) -> Poll<io::R
     Poll::Ready(request.get_ref().new_edge_event_buffer(1).read_event().map_err(io_error))
 }
 
-pub(super) struct Output(Async<Request>);
+pub(super) struct KernelOutput(Async<Request>);
 
-impl OutputLine for Output {
+impl OutputLine for KernelOutput {
     fn set(&mut self, level: Level) -> io::Result<()> {
         self.0.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
     }
@@ -144,22 +143,22 @@ impl OutputLine for Output {
     }
 }
 
-pub(super) struct Input {
+pub(super) struct KernelInput {
     request: Async<Request>,
     /// The sequence number of the line's last event. The kernel skips numbers when it loses events.
-    seen: u32,
+    last_seqno: u32,
 }
 
-impl InputLine for Input {
+impl InputLine for KernelInput {
     fn is_on(&self) -> io::Result<bool> {
         self.request.get_ref().lone_value().map(bool::from).map_err(io_error)
     }
 
-    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Change>> {
+    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<EdgeChange>> {
         let event = std::task::ready!(poll_event(&self.request, context))?;
-        let edges = event.line_seqno.wrapping_sub(self.seen);
-        self.seen = event.line_seqno;
-        Poll::Ready(Ok(Change { is_on: event.kind == EdgeKind::Rising, edges: edges.max(1) }))
+        let edges = event.line_seqno.wrapping_sub(self.last_seqno);
+        self.last_seqno = event.line_seqno;
+        Poll::Ready(Ok(EdgeChange { is_on: event.kind == EdgeKind::Rising, edges: edges.max(1) }))
     }
 }
 

@@ -1,34 +1,31 @@
 //! A common interface to a board's GPIO lines, LEDs, PWM channels and sensors, real or simulated.
 
 mod kernel;
-mod named;
-mod names;
+mod line_names;
 mod sensor;
+mod sensor_channels;
 mod simulated;
 mod sysfs;
 
-use std::{
-    io,
-    path::Path,
-    task::{Context, Poll},
-};
+use std::task::{Context, Poll};
+use std::{io, path::Path};
 
 use solder_control::device::{Level, ListedLine};
 
-use super::settings::{Chips, Device, Kind};
+use super::settings::{DeviceConfig, GpioBackend, HardwareKind};
 
-pub use self::named::{sensor_names, unit_of_sensor};
-pub use self::sensor::{Sensor, Source};
-use self::simulated::{Dimmer, Simulated};
-use self::sysfs::{Channel, Led};
+pub use self::sensor::{SensorConfig, SensorSource};
+pub use self::sensor_channels::{sensor_names, unit_of_sensor};
+use self::simulated::{SimulatedChip, SimulatedDimmer};
+use self::sysfs::{Led, PwmChannel};
 
-const SYS: &str = "/sys";
+const SYSFS_ROOT: &str = "/sys";
 
 /// An open output. This process controls the output until the value is dropped.
 pub(super) trait OutputLine {
     fn set(&mut self, level: Level) -> io::Result<()>;
     /// Tells whether the output has levels between off and on.
-    fn has_levels(&self) -> bool {
+    fn is_dimmable(&self) -> bool {
         false
     }
 
@@ -42,11 +39,11 @@ pub(super) trait OutputLine {
 /// An open input. This process watches the input until the value is dropped.
 pub(super) trait InputLine {
     fn is_on(&self) -> io::Result<bool>;
-    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Change>>;
+    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<EdgeChange>>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct EdgeChange {
     pub(super) is_on: bool,
     /// The number of edges since the last change was returned. More than one means that events were lost.
     pub(super) edges: u32,
@@ -54,14 +51,14 @@ pub(super) struct Change {
 
 pub(super) enum Hardware {
     Kernel,
-    Simulated(Simulated),
+    Simulated(SimulatedChip),
 }
 
 impl Hardware {
-    pub(super) fn new(chips: &Chips) -> Hardware {
+    pub(super) fn new(chips: &GpioBackend) -> Hardware {
         match chips {
-            Chips::Kernel => Hardware::Kernel,
-            Chips::Simulated(pairs) => Hardware::Simulated(Simulated::new(pairs)),
+            GpioBackend::Kernel => Hardware::Kernel,
+            GpioBackend::Simulated(pairs) => Hardware::Simulated(SimulatedChip::new(pairs)),
         }
     }
 
@@ -76,45 +73,49 @@ impl Hardware {
 
     /// Checks that a device's line, LED, PWM channel or sensor exists, without claiming it. For a GPIO line, returns
     /// its `chip:offset` name. The error is a message for the user.
-    pub(super) fn find(&self, device: &Device) -> Result<Option<String>, String> {
+    pub(super) fn locate(&self, device: &DeviceConfig) -> Result<Option<String>, String> {
         match (&device.kind, self) {
-            (Kind::Sensor(sensor), _) => sensor.source.check().map(|()| None),
-            (Kind::Led(_) | Kind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
-            (Kind::Led(name), _) => sysfs::led(Path::new(SYS), name).map(|_| None),
-            (Kind::Pwm(pwm), _) => sysfs::has_channel(Path::new(SYS), pwm).map(|()| None),
-            (_, Hardware::Kernel) => kernel::place(&device.line).map(Some),
-            (_, Hardware::Simulated(_)) => simulated::place(device).map(Some),
+            (HardwareKind::Sensor(sensor), _) => sensor.source.check().map(|()| None),
+            (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => Ok(None),
+            (HardwareKind::Led(name), _) => sysfs::led(Path::new(SYSFS_ROOT), name).map(|_| None),
+            (HardwareKind::Pwm(pwm), _) => sysfs::check_channel(Path::new(SYSFS_ROOT), pwm).map(|()| None),
+            (_, Hardware::Kernel) => kernel::line_address(&device.line).map(Some),
+            (_, Hardware::Simulated(_)) => simulated::line_address(device).map(Some),
         }
     }
 
     /// Opens an output, which starts at `level`. The error is a message that names the line.
-    pub(super) fn output(
+    pub(super) fn open_output(
         &self,
         name: &str,
-        device: &Device,
+        device: &DeviceConfig,
         level: Level,
     ) -> Result<Box<dyn OutputLine>, String> {
         Ok(match (&device.kind, self) {
-            (Kind::Led(_) | Kind::Pwm(_), Hardware::Simulated(_)) => Box::new(Dimmer),
-            (Kind::Led(name), _) => Box::new(Led::open(Path::new(SYS), name, level)?),
-            (Kind::Pwm(pwm), _) => Box::new(Channel::open(Path::new(SYS), pwm, device.is_active_low, level)?),
+            (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => {
+                Box::new(SimulatedDimmer)
+            }
+            (HardwareKind::Led(name), _) => Box::new(Led::open(Path::new(SYSFS_ROOT), name, level)?),
+            (HardwareKind::Pwm(pwm), _) => {
+                Box::new(PwmChannel::open(Path::new(SYSFS_ROOT), pwm, device.is_active_low, level)?)
+            }
             (_, Hardware::Kernel) => Box::new(kernel::output(name, device, level)?),
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })
     }
 
-    pub(super) fn input(&self, name: &str, device: &Device) -> Result<Box<dyn InputLine>, String> {
+    pub(super) fn open_input(&self, name: &str, device: &DeviceConfig) -> Result<Box<dyn InputLine>, String> {
         match self {
             Hardware::Kernel => Ok(Box::new(kernel::input(name, device)?)),
-            Hardware::Simulated(simulated) => Ok(Box::new(simulated.take(name, device)?)),
+            Hardware::Simulated(simulated) => Ok(Box::new(simulated.request(name, device)?)),
         }
     }
 
     /// Presses or releases the button on a simulated input. Fails for a real input.
-    pub(super) fn play(&self, device: &Device, level: Level) -> Result<(), String> {
+    pub(super) fn simulate_press(&self, device: &DeviceConfig, level: Level) -> Result<(), String> {
         match self {
             Hardware::Kernel => Err("only simulated inputs can be pressed by a command".to_owned()),
-            Hardware::Simulated(simulated) => simulated.play(device, level),
+            Hardware::Simulated(simulated) => simulated.simulate_press(device, level),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The kinds of sensor, and how to read them: from the kernel's files, from files that programs write, and from the
 //! output of programs.
 //!
-//! A new kind is a variant of [`Source`] and a row in the config parser's table of kinds. The controller, MQTT and the
+//! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The controller, MQTT and the
 //! web UI see only a number and a unit.
 //!
 //! ```text
@@ -13,27 +13,20 @@
 //!   21,5 °C                                    a file written by a script
 //! ```
 
-use std::{
-    fs::File,
-    io::{self, Read as _},
-    ops::RangeInclusive,
-    os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
-};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs::File, ops::RangeInclusive};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use solder_base::input;
 use solder_control::device::controller::SensorSpec;
 
-use super::{
-    SYS,
-    named::{self, Channel},
-};
-use crate::{
-    devices::check::{check_file, check_program},
-    programs::{Place, Program},
-};
+use super::SYSFS_ROOT;
+use super::sensor_channels::{self, SensorChannel};
+use crate::devices::check::{check_file, check_program};
+use crate::programs::{Program, ProgramRunner};
 
 /// How long reading a sensor's file may take. A 1-Wire bus needs almost a second for each thermometer.
 const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -42,28 +35,30 @@ const FILE_TIME_LIMIT: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: u64 = 4096;
 
 /// The first two digits of the names of 1-Wire thermometers: DS18S20, DS1822, DS18B20, DS1825, DS28EA00.
-const FAMILIES: [&str; 5] = ["10", "22", "28", "3b", "42"];
+const THERMOMETER_FAMILIES: [&str; 5] = ["10", "22", "28", "3b", "42"];
 
 /// The value that a 1-Wire thermometer returns between power-on and its first measurement, in thousandths of a degree.
-const POWER_ON: f64 = 85_000.0;
+const POWER_ON_VALUE: f64 = 85_000.0;
 
 /// A 1-Wire thermometer's reading of 85 °C is accepted only if the previous reading was this close to it. A boiler can
 /// really have 85 °C, but a larger jump within one interval indicates a loose contact.
-const NEAR: f64 = 10_000.0;
+const POWER_ON_MARGIN: f64 = 10_000.0;
 
 /// Units are short. A longer text after the number is more likely an error message.
 const UNIT_CHARS_MAX: usize = 8;
 
-const MISSING: &str = "is not there: check that the sensor is connected, or that its program runs";
-const EMPTY: &str = "is empty: its program should write another file, and rename that to this name";
-const CHECKSUM: &str = "has a wrong checksum: check the cable and the pull-up resistor of the 1-Wire bus";
-const GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
-const RESET: &str = "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
+const ERROR_MISSING: &str = "is not there: check that the sensor is connected, or that its program runs";
+const ERROR_EMPTY: &str = "is empty: its program should write another file, and rename that to this name";
+const ERROR_CHECKSUM: &str =
+    "has a wrong checksum: check the cable and the pull-up resistor of the 1-Wire bus";
+const ERROR_GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
+const ERROR_POWER_LOSS: &str =
+    "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
 
 /// A device whose state is a number that is read periodically.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Sensor {
-    pub source: Source,
+pub struct SensorConfig {
+    pub source: SensorSource,
     /// The number is multiplied by this.
     pub scale: f64,
     /// This is added after scaling.
@@ -74,12 +69,12 @@ pub struct Sensor {
     pub unit: String,
     pub interval: Duration,
     /// Smaller changes are not published.
-    pub change: f64,
+    pub min_change: f64,
 }
 
 /// The kinds of sensor, by where their number comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum SensorSource {
     /// A file that the kernel or a program updates, or the name of a kernel sensor such as `bme280/temperature`.
     File(PathBuf),
     /// A program that prints the number.
@@ -87,9 +82,9 @@ pub enum Source {
 }
 
 /// Settings hold no `NaN`.
-impl Eq for Sensor {}
+impl Eq for SensorConfig {}
 
-impl Sensor {
+impl SensorConfig {
     /// Applies the scale and the offset, and rejects an implausible result.
     pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, String> {
         let value = number * self.scale + self.offset;
@@ -98,38 +93,38 @@ impl Sensor {
     }
 
     pub(in crate::devices) fn spec(self) -> SensorSpec {
-        let Sensor { source, unit, interval, change, retries, .. } = self;
+        let SensorConfig { source, unit, interval, min_change, retries, .. } = self;
         let (is_program, time_limit) = match source {
-            Source::File(_) => (false, FILE_TIME_LIMIT),
-            Source::Program(program) => (true, program.time_limit),
+            SensorSource::File(_) => (false, FILE_TIME_LIMIT),
+            SensorSource::Program(program) => (true, program.time_limit),
         };
-        SensorSpec { unit, interval, time_limit, change, retries, is_program }
+        SensorSpec { unit, interval, time_limit, min_change, retries, is_program }
     }
 }
 
-impl Source {
+impl SensorSource {
     /// Checks that the sensor exists, without reading it.
     pub(super) fn check(&self) -> Result<(), String> {
         match self {
-            Source::File(file) if file.is_absolute() => check_file(file, false),
-            Source::File(name) => named_channel(name).map(drop),
-            Source::Program(program) => check_program(program),
+            SensorSource::File(file) if file.is_absolute() => check_file(file, false),
+            SensorSource::File(name) => named_channel(name).map(drop),
+            SensorSource::Program(program) => check_program(program),
         }
     }
 
-    /// Returns the number as it was read, and the value with the kernel's scale. `last` is the previous number.
+    /// Returns the number as it was read, and the value with the kernel's scale. `previous` is the previous number.
     pub(in crate::devices) async fn read(
         self,
-        place: Place,
+        runner: ProgramRunner,
         name: String,
-        last: Option<f64>,
+        previous: Option<f64>,
     ) -> Result<(f64, f64), String> {
         match self {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
-            Source::File(file) => smol::unblock(move || read_scaled(&file, last)).await,
-            Source::Program(program) => match &*place.run(name, program, None).await? {
+            SensorSource::File(file) => smol::unblock(move || read_scaled(&file, previous)).await,
+            SensorSource::Program(program) => match &*runner.run(name, program, None).await? {
                 "" => Err("its program has printed nothing".to_owned()),
-                text => number_in(text)
+                text => parse_number(text)
                     .map(|number| (number, number))
                     .map_err(|error| format!("its program has printed {error}")),
             },
@@ -139,37 +134,46 @@ impl Source {
 
 /// A relative path that does not exist is the name of a sensor. It is looked up for each read, because a driver may be
 /// loaded later.
-fn named_channel(file: &Path) -> Result<Option<Channel>, String> {
+fn named_channel(file: &Path) -> Result<Option<SensorChannel>, String> {
     let is_name = file.is_relative() && !file.exists();
-    is_name.then(|| named::find(Path::new(SYS), &file.to_string_lossy())).transpose()
+    is_name.then(|| sensor_channels::find(Path::new(SYSFS_ROOT), &file.to_string_lossy())).transpose()
 }
 
-fn read_scaled(file: &Path, last: Option<f64>) -> Result<(f64, f64), String> {
-    let Some(channel) = named_channel(file)? else { return measure(file, last).map(|raw| (raw, raw)) };
-    measure(&channel.file, last).map(|raw| (raw, (raw + channel.offset) * channel.scale))
+fn read_scaled(file: &Path, previous: Option<f64>) -> Result<(f64, f64), String> {
+    let Some(channel) = named_channel(file)? else {
+        return read_number(file, previous).map(|raw| (raw, raw));
+    };
+    read_number(&channel.file, previous).map(|raw| (raw, (raw + channel.offset) * channel.scale))
 }
 
-fn measure(file: &Path, last: Option<f64>) -> Result<f64, String> {
+fn read_number(file: &Path, previous: Option<f64>) -> Result<f64, String> {
     let read = read(file).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => MISSING.to_owned(),
+        io::ErrorKind::NotFound => ERROR_MISSING.to_owned(),
         _ => format!("cannot be read: {error}"),
     });
-    read.and_then(|text| parse(file, &text, last)).map_err(|error| format!("{} {error}", file.display()))
+    read.and_then(|text| parse(file, &text, previous)).map_err(|error| format!("{} {error}", file.display()))
 }
 
-fn parse(file: &Path, text: &str, last: Option<f64>) -> Result<f64, String> {
+fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, String> {
     let one_wire = text.split_once("crc=");
     // A grounded data line passes the checksum test, because the checksum of zeros is zero.
     let is_zero = |bytes: &str| bytes.split_whitespace().all(|byte| matches!(byte, "00" | ":"));
     let number = match one_wire {
-        _ if input::bare(text).is_empty() => return Err(EMPTY.to_owned()),
-        Some((_, crc)) if crc.split_whitespace().nth(1) != Some("YES") => return Err(CHECKSUM.to_owned()),
-        Some((bytes, _)) if is_zero(bytes) => return Err(GROUNDED.to_owned()),
+        _ if input::unquote(text).is_empty() => return Err(ERROR_EMPTY.to_owned()),
+        Some((_, crc)) if crc.split_whitespace().nth(1) != Some("YES") => {
+            return Err(ERROR_CHECKSUM.to_owned());
+        }
+        Some((bytes, _)) if is_zero(bytes) => return Err(ERROR_GROUNDED.to_owned()),
         _ => text.rsplit_once("t=").map_or(text, |(_, number)| number),
     };
-    let number = number_in(number).map_err(|error| format!("has {error}"))?;
-    let is_sudden = number == POWER_ON && last.is_none_or(|last| (number - last).abs() > NEAR);
-    if is_sudden && (one_wire.is_some() || is_thermometer(file)) { Err(RESET.to_owned()) } else { Ok(number) }
+    let number = parse_number(number).map_err(|error| format!("has {error}"))?;
+    let is_sudden = number == POWER_ON_VALUE
+        && previous.is_none_or(|previous| (number - previous).abs() > POWER_ON_MARGIN);
+    if is_sudden && (one_wire.is_some() || is_thermometer(file)) {
+        Err(ERROR_POWER_LOSS.to_owned())
+    } else {
+        Ok(number)
+    }
 }
 
 /// Reads a file in any encoding. A degree sign in another encoding is no reason to reject the number.
@@ -193,7 +197,7 @@ fn read(file: &Path) -> io::Result<String> {
         }
         wait(file.get_ref())?;
     }
-    Ok(input::text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
+    Ok(input::decode_text(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Tells whether the file belongs to a 1-Wire thermometer. Once links are resolved, its files are below a directory
@@ -206,41 +210,42 @@ fn is_thermometer(file: &Path) -> bool {
 pub(super) fn is_thermometer_id(name: &str) -> bool {
     name.split_once('-').is_some_and(|(family, id)| {
         let is_id = id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_id && FAMILIES.contains(&&*family.to_ascii_lowercase())
+        is_id && THERMOMETER_FAMILIES.contains(&&*family.to_ascii_lowercase())
     })
 }
 
 /// Parses the number in a text such as `21.5`, `21,5 °C` or `temp=47.2'C`. The error quotes the text and names the
 /// problem.
-fn number_in(text: &str) -> Result<f64, String> {
-    let text = input::bare(text);
-    let wrong = |what: &str| {
+fn parse_number(text: &str) -> Result<f64, String> {
+    let text = input::unquote(text);
+    let invalid = |what: &str| {
         let line: String = text.lines().next().unwrap_or_default().chars().take(60).collect();
         format!("{line:?}, which {what}")
     };
     let is_number = |char: char| char.is_ascii_digit() || "+-.,".contains(char);
     // `vcgencmd measure_temp` prints this prefix.
-    let plain = text.strip_prefix("temp=").unwrap_or(text).replace('−', "-");
+    let normalized = text.strip_prefix("temp=").unwrap_or(text).replace('−', "-");
     let finite = |text: &str| text.parse().ok().filter(|number: &f64| number.is_finite());
-    if let Some(number) = finite(&plain).filter(|_| plain.starts_with(is_number)) {
+    if let Some(number) = finite(&normalized).filter(|_| normalized.starts_with(is_number)) {
         return Ok(number);
     }
-    let (digits, unit) = plain.split_at(plain.find(|char| !is_number(char)).unwrap_or(plain.len()));
+    let (digits, unit) =
+        normalized.split_at(normalized.find(|char| !is_number(char)).unwrap_or(normalized.len()));
     let unit = unit.trim();
     let is_unit = |char: char| !char.is_whitespace() && !char.is_ascii_digit();
     // `0xff` must not be read as 0 with the unit `xff`.
     if !unit.chars().all(is_unit) || unit.chars().count() > UNIT_CHARS_MAX || unit.starts_with(['x', 'X']) {
-        return Err(wrong("is no number"));
+        return Err(invalid("is no number"));
     }
-    if let Some((whole, fraction)) = digits.split_once(',')
+    if let Some((integer, fraction)) = digits.split_once(',')
         && fraction.len() == 3
         && fraction.bytes().all(|byte| byte.is_ascii_digit())
-        && !matches!(whole.trim_start_matches(['+', '-']), "" | "0")
+        && !matches!(integer.trim_start_matches(['+', '-']), "" | "0")
     {
-        return Err(wrong("may be a thousand times as much: write it with a decimal point"));
+        return Err(invalid("may be a thousand times as much: write it with a decimal point"));
     }
     let digits = if digits.contains('.') { digits.to_owned() } else { digits.replace(',', ".") };
-    finite(&digits).ok_or_else(|| wrong("is no number"))
+    finite(&digits).ok_or_else(|| invalid("is no number"))
 }
 
 #[cfg(test)]
@@ -276,19 +281,19 @@ mod tests {
             (&format!("{device}/hwmon/hwmon2/temp1_input"), "85000\n"),
         ] {
             let file = file(&dir, name, text);
-            for last in [None, Some(21_500.0), Some(74_999.0)] {
-                refused(measure(&file, last), &file, "lost its power");
+            for previous in [None, Some(21_500.0), Some(74_999.0)] {
+                refused(read_number(&file, previous), &file, "lost its power");
             }
             // After a similar reading, as on a boiler, 85 °C is a real temperature.
-            for last in [75_000.0, 85_000.0, 95_000.0] {
-                assert_eq!(measure(&file, Some(last)), Ok(85_000.0), "{name}");
+            for previous in [75_000.0, 85_000.0, 95_000.0] {
+                assert_eq!(read_number(&file, Some(previous)), Ok(85_000.0), "{name}");
             }
         }
         let link = dir.path().join("boiler/temperature");
-        refused(measure(&link, None), &link, "lost its power");
+        refused(read_number(&link, None), &link, "lost its power");
         // A processor may have 85 °C at any time, and so may a thermocouple on the same bus.
         for name in ["class/thermal/thermal_zone0/temp", "26-0316a2790dd1/x", "28-12/x", "2026-12-28/x"] {
-            assert_eq!(measure(&file(&dir, name, "85000\n"), None), Ok(85_000.0), "{name}");
+            assert_eq!(read_number(&file(&dir, name, "85000\n"), None), Ok(85_000.0), "{name}");
         }
     }
 
@@ -297,26 +302,26 @@ mod tests {
         let dir = TempDir::new().expect("a temporary directory");
         let bad = "58 01 4b 46 7f ff 0c 10 1c : crc=3a NO\n58 01 4b 46 7f ff 0c 10 1c t=21500\n";
         let damaged = file(&dir, "w1_slave", bad);
-        refused(measure(&damaged, Some(21_500.0)), &damaged, "wrong checksum");
+        refused(read_number(&damaged, Some(21_500.0)), &damaged, "wrong checksum");
         let good = file(&dir, "w1_slave", bad.replace("3a NO", "1c YES"));
-        assert_eq!(measure(&good, None), Ok(21_500.0));
+        assert_eq!(read_number(&good, None), Ok(21_500.0));
         let zeros = "00 00 00 00 00 00 00 00 00";
         let shorted = file(&dir, "w1_slave", format!("{zeros} : crc=00 YES\n{zeros} t=0\n"));
-        refused(measure(&shorted, None), &shorted, "connected to ground");
+        refused(read_number(&shorted, None), &shorted, "connected to ground");
     }
 
     #[test]
     fn files_without_a_number() {
         let dir = TempDir::new().expect("a temporary directory");
         let none = dir.path().join("none");
-        refused(measure(&none, None), &none, "is not there");
-        refused(measure(dir.path(), None), dir.path(), "cannot be read: ");
+        refused(read_number(&none, None), &none, "is not there");
+        refused(read_number(dir.path(), None), dir.path(), "cannot be read: ");
         for text in ["", "\n", "\u{feff}"] {
             let empty = file(&dir, "level", text);
-            refused(measure(&empty, None), &empty, "is empty");
+            refused(read_number(&empty, None), &empty, "is empty");
         }
         let text = file(&dir, "level", "sensor timeout\n");
-        refused(measure(&text, None), &text, "has \"sensor timeout\", which is no number");
+        refused(read_number(&text, None), &text, "has \"sensor timeout\", which is no number");
     }
 
     #[test]
@@ -324,7 +329,7 @@ mod tests {
         let dir = TempDir::new().expect("a temporary directory");
         let utf16: Vec<u8> = "\u{feff}21,5 °C\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [utf16, b"\xef\xbb\xbf21.5\r\n".to_vec(), b"21.5 \xb0C\n".to_vec()] {
-            assert_eq!(measure(&file(&dir, "level", &bytes), None), Ok(21.5), "{bytes:?}");
+            assert_eq!(read_number(&file(&dir, "level", &bytes), None), Ok(21.5), "{bytes:?}");
         }
         for (text, number) in [
             ("21562\n", 21562.0),
@@ -338,7 +343,7 @@ mod tests {
             ("12 µg/m³", 12.0),
             ("temp=47.2'C", 47.2),
         ] {
-            assert_eq!(number_in(text), Ok(number), "{text}");
+            assert_eq!(parse_number(text), Ok(number), "{text}");
         }
         for text in [
             "",
@@ -361,19 +366,23 @@ mod tests {
             "5 seconds without an answer",
             "3 unanswered",
         ] {
-            assert!(number_in(text).is_err_and(|error| error.ends_with("which is no number")), "{text}");
+            assert!(parse_number(text).is_err_and(|error| error.ends_with("which is no number")), "{text}");
         }
         for text in ["1,250", "-21,562 l"] {
-            assert!(number_in(text).is_err_and(|error| error.contains("a thousand times")), "{text}");
+            assert!(parse_number(text).is_err_and(|error| error.contains("a thousand times")), "{text}");
         }
     }
 
     #[test]
     fn the_output_of_a_program_is_parsed_like_a_file() {
         let run = |script: &str| {
-            let words = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
-            let program = crate::programs::Program { words, time_limit: std::time::Duration::from_secs(60) };
-            smol::block_on(Source::Program(program).read(Place::default(), "a".to_owned(), None))
+            let argv = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
+            let program = crate::programs::Program { argv, time_limit: std::time::Duration::from_secs(60) };
+            smol::block_on(SensorSource::Program(program).read(
+                ProgramRunner::default(),
+                "a".to_owned(),
+                None,
+            ))
         };
         assert_eq!(run("echo 21,5 °C"), Ok((21.5, 21.5)));
         assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is no")));

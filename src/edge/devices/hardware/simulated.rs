@@ -1,38 +1,34 @@
 //! Simulated hardware, for trying Solder on any machine. It has the 28 lines of a Raspberry Pi, and accepts any LED or
 //! PWM channel.
 
-use std::{
-    cell::RefCell,
-    io,
-    rc::Rc,
-    task::{Context, Poll, Waker},
-};
+use std::task::{Context, Poll, Waker};
+use std::{cell::RefCell, io, rc::Rc};
 
 use solder_control::device::{Level, ListedLine, direction};
 
-use super::{Change, InputLine, OutputLine};
-use crate::devices::{Bias, settings::Device};
+use super::{EdgeChange, InputLine, OutputLine};
+use crate::devices::{Bias, settings::DeviceConfig};
 
 const LABEL: &str = "simulated";
 const LINES: usize = 28;
 
 /// Accepts `GPIO17` and `simulated:17`.
-fn number_of(line: &str) -> Result<usize, String> {
+fn line_offset(line: &str) -> Result<usize, String> {
     let found =
         (0..LINES).find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
     found.ok_or_else(|| format!("there is no line {line:?}: the simulated ones are GPIO0 to GPIO27"))
 }
 
-pub(super) fn place(device: &Device) -> Result<String, String> {
-    Ok(format!("{LABEL}:{}", number_of(&device.line)?))
+pub(super) fn line_address(device: &DeviceConfig) -> Result<String, String> {
+    Ok(format!("{LABEL}:{}", line_offset(&device.line)?))
 }
 
 #[derive(Clone)]
-pub(in crate::devices) struct Simulated(Rc<RefCell<Chip>>);
+pub(in crate::devices) struct SimulatedChip(Rc<RefCell<ChipState>>);
 
-struct Chip {
+struct ChipState {
     /// Each cable is listed in both directions.
-    wires: Vec<(usize, usize)>,
+    cables: Vec<(usize, usize)>,
     lines: [Pin; LINES],
 }
 
@@ -47,7 +43,7 @@ struct Pin {
     bias: Bias,
     is_high: bool,
     is_output: bool,
-    user: Option<String>,
+    consumer: Option<String>,
     /// How often the voltage has changed.
     edges: u32,
     waker: Option<Waker>,
@@ -63,22 +59,22 @@ impl Pin {
     }
 
     /// A pressed button connects the line to the opposite of its idle voltage.
-    fn contact(&self) -> Option<bool> {
+    fn button_level(&self) -> Option<bool> {
         self.is_pressed.then(|| !self.pull().unwrap_or(self.floats_high))
     }
 }
 
-impl Chip {
+impl ChipState {
     /// Computes a line's voltage. An output wins over a button, and a button wins over a pull resistor. The line's own
     /// pull wins over a pull at the other end of a cable.
     fn is_high(&self, line: usize) -> bool {
-        let ends = self.wires.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
+        let ends = self.cables.iter().filter(|(own, _)| *own == line).map(|(_, end)| &self.lines[*end]);
         let pins = [&self.lines[line]].into_iter().chain(ends);
-        let forces: [fn(&Pin) -> Option<bool>; 3] = [|pin| pin.driven, Pin::contact, Pin::pull];
+        let forces: [fn(&Pin) -> Option<bool>; 3] = [|pin| pin.driven, Pin::button_level, Pin::pull];
         forces.iter().find_map(|force| pins.clone().find_map(force)).unwrap_or(self.lines[line].floats_high)
     }
 
-    fn change(&mut self, line: usize, change: impl FnOnce(&mut Pin)) {
+    fn update_pin(&mut self, line: usize, change: impl FnOnce(&mut Pin)) {
         change(&mut self.lines[line]);
         for line in 0..LINES {
             let (is_high, pin) = (self.is_high(line), &mut self.lines[line]);
@@ -91,41 +87,42 @@ impl Chip {
 }
 
 /// An LED or a PWM channel. No line is connected to it, so it need not remember its level.
-pub(super) struct Dimmer;
+pub(super) struct SimulatedDimmer;
 
-impl OutputLine for Dimmer {
+impl OutputLine for SimulatedDimmer {
     fn set(&mut self, _: Level) -> io::Result<()> {
         Ok(())
     }
 
-    fn has_levels(&self) -> bool {
+    fn is_dimmable(&self) -> bool {
         true
     }
 }
 
-impl Simulated {
-    pub(super) fn new(pairs: &[(String, String)]) -> Simulated {
-        let wires = pairs.iter().filter_map(|(one, other)| number_of(one).ok().zip(number_of(other).ok()));
-        let wires = wires.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
-        Simulated(Rc::new(RefCell::new(Chip { wires, lines: Default::default() })))
+impl SimulatedChip {
+    pub(super) fn new(pairs: &[(String, String)]) -> SimulatedChip {
+        let cables =
+            pairs.iter().filter_map(|(one, other)| line_offset(one).ok().zip(line_offset(other).ok()));
+        let cables = cables.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
+        SimulatedChip(Rc::new(RefCell::new(ChipState { cables, lines: Default::default() })))
     }
 
     pub(super) fn lines(&self) -> Vec<ListedLine> {
         let line = |(number, pin): (usize, &Pin)| {
-            let (name, place) = (format!("GPIO{number}"), format!("{LABEL}:{number}"));
-            let user = pin.user.clone().unwrap_or_default();
-            ListedLine { name, place, direction: direction(pin.is_output), user }
+            let (name, line_address) = (format!("GPIO{number}"), format!("{LABEL}:{number}"));
+            let consumer = pin.consumer.clone().unwrap_or_default();
+            ListedLine { name, address: line_address, direction: direction(pin.is_output), consumer }
         };
         self.0.borrow().lines.iter().enumerate().map(line).collect()
     }
 
-    pub(super) fn take(&self, name: &str, device: &Device) -> Result<Taken, String> {
-        let (line, mut chip) = (number_of(&device.line)?, self.0.borrow_mut());
-        if let Some(user) = &chip.lines[line].user {
-            return Err(format!("GPIO{line} is in use by {user:?}"));
+    pub(super) fn request(&self, name: &str, device: &DeviceConfig) -> Result<SimulatedLine, String> {
+        let (line, mut chip) = (line_offset(&device.line)?, self.0.borrow_mut());
+        if let Some(consumer) = &chip.lines[line].consumer {
+            return Err(format!("GPIO{line} is in use by {consumer:?}"));
         }
-        chip.change(line, |pin| {
-            pin.user = Some(format!("solder {name}"));
+        chip.update_pin(line, |pin| {
+            pin.consumer = Some(format!("solder {name}"));
             pin.is_output = device.is_output();
             pin.floats_high = device.is_active_low && !pin.is_output;
             pin.is_pressed &= !pin.is_output;
@@ -134,54 +131,59 @@ impl Simulated {
             }
         });
         let edges = chip.lines[line].edges;
-        Ok(Taken { chip: self.clone(), line, is_active_low: device.is_active_low, edges })
+        Ok(SimulatedLine { chip: self.clone(), line, is_active_low: device.is_active_low, edges })
     }
 
-    pub(super) fn output(&self, name: &str, device: &Device, level: Level) -> Result<Taken, String> {
-        let mut taken = self.take(name, device)?;
-        taken.set(level).expect("a line in memory");
-        Ok(taken)
+    pub(super) fn output(
+        &self,
+        name: &str,
+        device: &DeviceConfig,
+        level: Level,
+    ) -> Result<SimulatedLine, String> {
+        let mut opened = self.request(name, device)?;
+        opened.set(level).expect("a line in memory");
+        Ok(opened)
     }
 
     /// Presses or releases a button that is connected to an input.
-    pub(super) fn play(&self, device: &Device, level: Level) -> Result<(), String> {
-        number_of(&device.line)
-            .map(|line| self.0.borrow_mut().change(line, |pin| pin.is_pressed = level.is_on()))
+    pub(super) fn simulate_press(&self, device: &DeviceConfig, level: Level) -> Result<(), String> {
+        line_offset(&device.line)
+            .map(|line| self.0.borrow_mut().update_pin(line, |pin| pin.is_pressed = level.is_on()))
     }
 }
 
 /// A claimed line. Dropping it releases the line.
-pub(super) struct Taken {
-    chip: Simulated,
+pub(super) struct SimulatedLine {
+    chip: SimulatedChip,
     line: usize,
     is_active_low: bool,
     /// The number of changes that have been reported.
     edges: u32,
 }
 
-impl Drop for Taken {
+impl Drop for SimulatedLine {
     fn drop(&mut self) {
-        self.chip.0.borrow_mut().change(self.line, |pin| {
+        self.chip.0.borrow_mut().update_pin(self.line, |pin| {
             // Like a real line, it keeps its pull resistor, and a connected button stays pressed or released.
-            (pin.user, pin.is_output, pin.driven) = (None, false, None);
+            (pin.consumer, pin.is_output, pin.driven) = (None, false, None);
         });
     }
 }
 
-impl OutputLine for Taken {
+impl OutputLine for SimulatedLine {
     fn set(&mut self, level: Level) -> io::Result<()> {
         let is_high = level.is_on() != self.is_active_low;
-        self.chip.0.borrow_mut().change(self.line, |pin| pin.driven = Some(is_high));
+        self.chip.0.borrow_mut().update_pin(self.line, |pin| pin.driven = Some(is_high));
         Ok(())
     }
 }
 
-impl InputLine for Taken {
+impl InputLine for SimulatedLine {
     fn is_on(&self) -> io::Result<bool> {
         Ok(self.chip.0.borrow().lines[self.line].is_high != self.is_active_low)
     }
 
-    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Change>> {
+    fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<io::Result<EdgeChange>> {
         let mut chip = self.chip.0.borrow_mut();
         let pin = &mut chip.lines[self.line];
         let edges = pin.edges.wrapping_sub(self.edges);
@@ -190,7 +192,7 @@ impl InputLine for Taken {
             return Poll::Pending;
         }
         self.edges = pin.edges;
-        Poll::Ready(Ok(Change { is_on: pin.is_high != self.is_active_low, edges }))
+        Poll::Ready(Ok(EdgeChange { is_on: pin.is_high != self.is_active_low, edges }))
     }
 }
 
@@ -199,17 +201,17 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::devices::settings::{Drive, Kind};
+    use crate::devices::settings::{Drive, HardwareKind};
 
-    fn output(line: &str) -> Device {
-        Device::plain(line, Kind::Output(Drive::PushPull))
+    fn output(line: &str) -> DeviceConfig {
+        DeviceConfig::new(line, HardwareKind::Output(Drive::PushPull))
     }
 
-    fn input(line: &str) -> Device {
-        Device::plain(line, Kind::Input(Duration::ZERO))
+    fn input(line: &str) -> DeviceConfig {
+        DeviceConfig::new(line, HardwareKind::Input(Duration::ZERO))
     }
 
-    fn change(line: &mut Taken) -> Option<Change> {
+    fn change(line: &mut SimulatedLine) -> Option<EdgeChange> {
         match line.poll_change(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(change) => Some(change.expect("a line in memory")),
             Poll::Pending => None,
@@ -218,28 +220,31 @@ mod tests {
 
     #[test]
     fn a_wire_joins_two_lines() {
-        let chip = Simulated::new(&[("GPIO22".into(), "GPIO27".into())]);
+        let chip = SimulatedChip::new(&[("GPIO22".into(), "GPIO27".into())]);
         let mut lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
-        let mut sensor = chip.take("sensor", &input("GPIO27")).expect("free");
-        let mut inverted = chip.take("low", &Device { is_active_low: true, ..input("GPIO5") }).expect("free");
+        let mut sensor = chip.request("sensor", &input("GPIO27")).expect("free");
+        let mut inverted =
+            chip.request("low", &DeviceConfig { is_active_low: true, ..input("GPIO5") }).expect("free");
         assert_eq!((change(&mut sensor), inverted.is_on().expect("in memory")), (None, false));
         lamp.set(Level::ON).expect("in memory");
-        assert_eq!(change(&mut sensor), Some(Change { is_on: true, edges: 1 }));
+        assert_eq!(change(&mut sensor), Some(EdgeChange { is_on: true, edges: 1 }));
         lamp.set(Level::OFF).expect("in memory");
         lamp.set(Level::ON).expect("in memory");
-        assert_eq!(change(&mut sensor), Some(Change { is_on: true, edges: 2 }));
+        assert_eq!(change(&mut sensor), Some(EdgeChange { is_on: true, edges: 2 }));
         assert_eq!(change(&mut sensor), None);
-        chip.play(&Device { is_active_low: true, ..input("GPIO5") }, Level::ON).expect("a line");
-        assert_eq!(change(&mut inverted), Some(Change { is_on: true, edges: 1 }));
+        chip.simulate_press(&DeviceConfig { is_active_low: true, ..input("GPIO5") }, Level::ON)
+            .expect("a line");
+        assert_eq!(change(&mut inverted), Some(EdgeChange { is_on: true, edges: 1 }));
     }
 
     #[test]
     fn pulls_are_weak() {
-        let chip = Simulated::new(&[("GPIO22".into(), "GPIO27".into())]);
-        let pulled = |line: &str, bias| chip.take("x", &Device { bias, ..input(line) }).expect("free");
+        let chip = SimulatedChip::new(&[("GPIO22".into(), "GPIO27".into())]);
+        let pulled =
+            |line: &str, bias| chip.request("x", &DeviceConfig { bias, ..input(line) }).expect("free");
         let up = pulled("GPIO22", Bias::PullUp);
         let down = pulled("GPIO27", Bias::PullDown);
-        let is_on = |line: &Taken| line.is_on().expect("in memory");
+        let is_on = |line: &SimulatedLine| line.is_on().expect("in memory");
         assert!(is_on(&up) && !is_on(&down), "the own pull is the nearer one");
         drop(down);
         let floating = pulled("GPIO27", Bias::None);
@@ -251,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_button_drives_its_line_only_while_it_is_pressed() {
-        let chip = Simulated::new(&[("GPIO5".into(), "GPIO6".into())]);
+        let chip = SimulatedChip::new(&[("GPIO5".into(), "GPIO6".into())]);
         for (bias, is_active_low, idle) in [
             (Bias::PullUp, false, true),
             (Bias::PullUp, true, false),
@@ -259,13 +264,14 @@ mod tests {
             (Bias::None, false, false),
             (Bias::None, true, false),
         ] {
-            let device = Device { bias, is_active_low, ..input("GPIO5") };
-            let mut button = chip.take("button", &device).expect("free");
-            let mut other = chip.take("other", &Device { is_active_low, ..input("GPIO6") }).expect("free");
+            let device = DeviceConfig { bias, is_active_low, ..input("GPIO5") };
+            let mut button = chip.request("button", &device).expect("free");
+            let mut other =
+                chip.request("other", &DeviceConfig { is_active_low, ..input("GPIO6") }).expect("free");
             assert_eq!(button.is_on().expect("in memory"), idle, "{device:?}");
             for level in [Level::ON, Level::OFF] {
-                chip.play(&device, level).expect("a line");
-                let expected = Some(Change { is_on: level.is_on() != idle, edges: 1 });
+                chip.simulate_press(&device, level).expect("a line");
+                let expected = Some(EdgeChange { is_on: level.is_on() != idle, edges: 1 });
                 assert_eq!(
                     (change(&mut button), change(&mut other)),
                     (expected, expected),
@@ -277,30 +283,32 @@ mod tests {
 
     #[test]
     fn a_line_that_is_taken_anew_keeps_its_level() {
-        let chip = Simulated::new(&[("GPIO5".into(), "GPIO6".into())]);
-        let device = Device { bias: Bias::PullUp, ..input("GPIO5") };
-        let mut other = chip.take("other", &input("GPIO6")).expect("free");
-        drop(chip.take("button", &device).expect("free"));
-        assert_eq!(change(&mut other), Some(Change { is_on: true, edges: 1 }));
-        let button = chip.take("button", &input("GPIO5")).expect("free");
-        chip.play(&device, Level::ON).expect("a line");
+        let chip = SimulatedChip::new(&[("GPIO5".into(), "GPIO6".into())]);
+        let device = DeviceConfig { bias: Bias::PullUp, ..input("GPIO5") };
+        let mut other = chip.request("other", &input("GPIO6")).expect("free");
+        drop(chip.request("button", &device).expect("free"));
+        assert_eq!(change(&mut other), Some(EdgeChange { is_on: true, edges: 1 }));
+        let button = chip.request("button", &input("GPIO5")).expect("free");
+        chip.simulate_press(&device, Level::ON).expect("a line");
         drop(button);
-        assert!(!chip.take("button", &device).expect("free").is_on().expect("in memory"), "still pressed");
-        assert_eq!(change(&mut other), Some(Change { is_on: false, edges: 1 }));
+        assert!(!chip.request("button", &device).expect("free").is_on().expect("in memory"), "still pressed");
+        assert_eq!(change(&mut other), Some(EdgeChange { is_on: false, edges: 1 }));
     }
 
     #[test]
     fn a_line_has_one_user() {
-        let chip = Simulated::new(&[]);
+        let chip = SimulatedChip::new(&[]);
         let lamp = chip.output("lamp", &output("GPIO22"), Level::OFF).expect("free");
-        let taken = chip.output("other", &output("GPIO22"), Level::OFF).map(drop);
-        assert_eq!(taken, Err("GPIO22 is in use by \"solder lamp\"".to_owned()));
+        let opened = chip.output("other", &output("GPIO22"), Level::OFF).map(drop);
+        assert_eq!(opened, Err("GPIO22 is in use by \"solder lamp\"".to_owned()));
         let line = |name: &str| chip.lines().into_iter().find(|line| line.name == name).expect("there");
-        assert_eq!(line("GPIO22").user, "solder lamp");
+        assert_eq!(line("GPIO22").consumer, "solder lamp");
         drop(lamp);
-        assert_eq!(line("GPIO22").user, "");
+        assert_eq!(line("GPIO22").consumer, "");
         assert!(
-            chip.take("x", &input("GPIO28")).map(drop).is_err_and(|error| error.contains("GPIO0 to GPIO27"))
+            chip.request("x", &input("GPIO28"))
+                .map(drop)
+                .is_err_and(|error| error.contains("GPIO0 to GPIO27"))
         );
     }
 }

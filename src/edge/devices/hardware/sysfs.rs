@@ -2,34 +2,31 @@
 //!
 //! They keep their state when the process ends.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::{fs, io, time::Duration};
 
 use solder_control::device::Level;
 
-use super::{OutputLine, named::entries};
+use super::{OutputLine, sensor_channels::entries};
 use crate::devices::settings::Pwm;
 
 /// An LED of `/sys/class/leds`.
 pub(super) struct Led {
     brightness: PathBuf,
-    most: u32,
+    max_brightness: u32,
 }
 
 impl Led {
     pub(super) fn open(sys: &Path, name: &str, level: Level) -> Result<Led, String> {
         let folder = led(sys, name)?;
-        let most = number(&folder.join("max_brightness"))?;
+        let max_brightness = read_number(&folder.join("max_brightness"))?;
         // The kernel controls the LED until its trigger is set to `none`.
         let trigger = folder.join("trigger");
         if trigger.exists() && !read(&trigger)?.contains("[none]") {
             write(&trigger, "none")?;
         }
-        let mut led = Led { brightness: folder.join("brightness"), most };
-        led.set(level).map_err(|error| denied(&led.brightness, &error))?;
+        let mut led = Led { brightness: folder.join("brightness"), max_brightness };
+        led.set(level).map_err(|error| write_error(&led.brightness, &error))?;
         Ok(led)
     }
 }
@@ -43,53 +40,58 @@ pub(super) fn led(sys: &Path, name: &str) -> Result<PathBuf, String> {
 
 impl OutputLine for Led {
     fn set(&mut self, level: Level) -> io::Result<()> {
-        let share = u64::from(level.as_millionths()) * u64::from(self.most);
-        let brightness = share.div_ceil(u64::from(Level::ON.as_millionths()));
+        let fraction_of_max = u64::from(level.as_millionths()) * u64::from(self.max_brightness);
+        let brightness = fraction_of_max.div_ceil(u64::from(Level::ON.as_millionths()));
         fs::write(&self.brightness, brightness.to_string())
     }
 
-    fn has_levels(&self) -> bool {
-        self.most > 1
+    fn is_dimmable(&self) -> bool {
+        self.max_brightness > 1
     }
 }
 
 /// A channel of `/sys/class/pwm`.
-pub(super) struct Channel {
-    folder: PathBuf,
+pub(super) struct PwmChannel {
+    dir: PathBuf,
     pwm: Pwm,
     is_active_low: bool,
 }
 
-impl Channel {
-    pub(super) fn open(sys: &Path, pwm: &Pwm, is_active_low: bool, level: Level) -> Result<Channel, String> {
+impl PwmChannel {
+    pub(super) fn open(
+        sys: &Path,
+        pwm: &Pwm,
+        is_active_low: bool,
+        level: Level,
+    ) -> Result<PwmChannel, String> {
         let chip = chip(sys, &pwm.chip)?;
-        let folder = chip.join(format!("pwm{}", pwm.channel));
-        if !folder.is_dir() {
+        let dir = chip.join(format!("pwm{}", pwm.channel));
+        if !dir.is_dir() {
             write(&chip.join("export"), &pwm.channel.to_string())?;
         }
-        let (period, length) = (folder.join("period"), pwm.period.as_nanos().to_string());
+        let (period, length) = (dir.join("period"), pwm.period.as_nanos().to_string());
         if fs::write(&period, &length).is_err() {
             // The period cannot be shorter than the current pulse, so clear the pulse first. The write also fails if
             // udev has not yet set the permissions of a new channel. The controller then retries the device.
-            write(&folder.join("duty_cycle"), "0")?;
+            write(&dir.join("duty_cycle"), "0")?;
             write(&period, &length)?;
         }
-        let mut channel = Channel { folder, pwm: pwm.clone(), is_active_low };
-        channel.set(level).map_err(|error| denied(&channel.folder, &error))?;
-        write(&channel.folder.join("enable"), "1")?;
+        let mut channel = PwmChannel { dir, pwm: pwm.clone(), is_active_low };
+        channel.set(level).map_err(|error| write_error(&channel.dir, &error))?;
+        write(&channel.dir.join("enable"), "1")?;
         Ok(channel)
     }
 }
 
-impl OutputLine for Channel {
+impl OutputLine for PwmChannel {
     fn set(&mut self, level: Level) -> io::Result<()> {
         // Not every chip supports the attribute `polarity`.
         let pulse = self.pwm.pulse(level);
         let high = if self.is_active_low { self.pwm.period.saturating_sub(pulse) } else { pulse };
-        fs::write(self.folder.join("duty_cycle"), high.as_nanos().to_string())
+        fs::write(self.dir.join("duty_cycle"), high.as_nanos().to_string())
     }
 
-    fn has_levels(&self) -> bool {
+    fn is_dimmable(&self) -> bool {
         true
     }
 }
@@ -97,7 +99,7 @@ impl OutputLine for Channel {
 impl Pwm {
     /// The pulse widths at 0 % and 100 %.
     fn range(&self) -> (Duration, Duration) {
-        self.pulses.unwrap_or((Duration::ZERO, self.period))
+        self.servo_range.unwrap_or((Duration::ZERO, self.period))
     }
 
     /// How long the channel is on in each period.
@@ -116,10 +118,12 @@ impl Pwm {
             return Level::OFF;
         }
         let (shortest, longest) = self.range();
-        let share =
+        let fraction_of_max =
             pulse.saturating_sub(shortest).as_secs_f64() / longest.saturating_sub(shortest).as_secs_f64();
         // Zero is off, so the shortest pulse is one step longer, which is a few nanoseconds.
-        Level::millionths(((share * f64::from(Level::ON.as_millionths())).round() as u32).max(1))
+        Level::from_millionths(
+            ((fraction_of_max * f64::from(Level::ON.as_millionths())).round() as u32).max(1),
+        )
     }
 }
 
@@ -127,17 +131,17 @@ impl Pwm {
 fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
     let all = sys.join("class/pwm");
     let chips = fs::read_dir(&all).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_meant = |path: &PathBuf| {
+    let is_match = |path: &PathBuf| {
         let device = fs::read_link(path.join("device")).unwrap_or_default();
         path.ends_with(name) || device.ends_with(name)
     };
-    let found = chips.into_iter().find(is_meant);
+    let found = chips.into_iter().find(is_match);
     found.ok_or_else(|| format!("there is no PWM chip {name:?}: this board has {}", names(&all)))
 }
 
 /// Checks that the chip has this channel. It uses the channel count, because sysfs shows only exported channels.
-pub(super) fn has_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
-    let channels = number(&chip(sys, &pwm.chip)?.join("npwm"))?;
+pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
+    let channels = read_number(&chip(sys, &pwm.chip)?.join("npwm"))?;
     let missing = || format!("{} has no channel {}: it has {channels}, from 0 on", pwm.chip, pwm.channel);
     (pwm.channel < channels).then_some(()).ok_or_else(missing)
 }
@@ -147,7 +151,7 @@ fn names(folder: &Path) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-fn number(path: &Path) -> Result<u32, String> {
+fn read_number(path: &Path) -> Result<u32, String> {
     let text = read(path)?;
     text.trim().parse().map_err(|_| format!("{} has no number: {text:?}", path.display()))
 }
@@ -157,10 +161,10 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
-    fs::write(path, text).map_err(|error| denied(path, &error))
+    fs::write(path, text).map_err(|error| write_error(path, &error))
 }
 
-fn denied(path: &Path, error: &io::Error) -> String {
+fn write_error(path: &Path, error: &io::Error) -> String {
     let advice = ": the user that runs solder needs write access, which the package's udev rules give";
     let advice = if error.kind() == io::ErrorKind::PermissionDenied { advice } else { "" };
     format!("{} cannot be written: {error}{advice}", path.display())
@@ -191,7 +195,7 @@ mod tests {
         let mut act = Led::open(dir.path(), "ACT", Level::OFF).expect("it is there");
         assert_eq!((is("trigger"), is("brightness")), ("none".into(), "0".into()));
         for (millionths, brightness) in [(1_000_000, "255"), (500_000, "128"), (1, "1")] {
-            act.set(Level::millionths(millionths)).expect("room");
+            act.set(Level::from_millionths(millionths)).expect("room");
             assert_eq!(is("brightness"), brightness);
         }
         let error = Led::open(dir.path(), "PWR", Level::OFF).map(drop).expect_err("another name");
@@ -205,31 +209,36 @@ mod tests {
             fs::read_to_string(dir.path().join("class/pwm/pwmchip0/pwm1").join(name)).expect("it is there")
         };
         let ms = Duration::from_millis;
-        let pwm = Pwm { chip: "pwmchip0".into(), channel: 1, period: ms(20), pulses: None };
-        let mut lamp = Channel::open(dir.path(), &pwm, false, Level::OFF).expect("it is there");
+        let pwm = Pwm { chip: "pwmchip0".into(), channel: 1, period: ms(20), servo_range: None };
+        let mut lamp = PwmChannel::open(dir.path(), &pwm, false, Level::OFF).expect("it is there");
         assert_eq!(
             (is("period"), is("duty_cycle"), is("enable")),
             ("20000000".into(), "0".into(), "1".into())
         );
-        lamp.set(Level::millionths(250_000)).expect("room");
+        lamp.set(Level::from_millionths(250_000)).expect("room");
         assert_eq!(is("duty_cycle"), "5000000");
         // A program has set another frequency.
         let faster = Pwm { period: ms(4), ..pwm.clone() };
-        Channel::open(dir.path(), &faster, false, Level::millionths(250_000)).expect("it is there");
+        PwmChannel::open(dir.path(), &faster, false, Level::from_millionths(250_000)).expect("it is there");
         assert_eq!((is("period"), is("duty_cycle")), ("4000000".into(), "1000000".into()));
-        let mut servo =
-            Channel::open(dir.path(), &Pwm { pulses: Some((ms(1), ms(2))), ..pwm.clone() }, false, Level::ON)
-                .expect("there");
+        let mut servo = PwmChannel::open(
+            dir.path(),
+            &Pwm { servo_range: Some((ms(1), ms(2))), ..pwm.clone() },
+            false,
+            Level::ON,
+        )
+        .expect("there");
         assert_eq!(is("duty_cycle"), "2000000");
-        servo.set(Level::millionths(500_000)).expect("room");
+        servo.set(Level::from_millionths(500_000)).expect("room");
         assert_eq!(is("duty_cycle"), "1500000");
         servo.set(Level::OFF).expect("room");
         assert_eq!(is("duty_cycle"), "0");
-        let mut inverted = Channel::open(dir.path(), &pwm, true, Level::OFF).expect("there");
+        let mut inverted = PwmChannel::open(dir.path(), &pwm, true, Level::OFF).expect("there");
         assert_eq!(is("duty_cycle"), "20000000");
-        inverted.set(Level::millionths(250_000)).expect("room");
+        inverted.set(Level::from_millionths(250_000)).expect("room");
         assert_eq!(is("duty_cycle"), "15000000");
-        let missing = Channel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, false, Level::OFF);
+        let missing =
+            PwmChannel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, false, Level::OFF);
         assert!(missing.map(drop).is_err_and(|error| error.contains("this board has pwmchip0")));
     }
 
@@ -240,13 +249,17 @@ mod tests {
             ("class/pwm/pwmchip0/export", ""),
             ("class/leds/ACT/trigger", "none [mmc0]"),
         ]);
-        let pwm =
-            |chip: &str, channel| Pwm { chip: chip.into(), channel, period: Duration::ZERO, pulses: None };
-        assert_eq!(has_channel(dir.path(), &pwm("pwmchip0", 1)), Ok(()));
-        let missing = has_channel(dir.path(), &pwm("pwmchip0", 2));
+        let pwm = |chip: &str, channel| Pwm {
+            chip: chip.into(),
+            channel,
+            period: Duration::ZERO,
+            servo_range: None,
+        };
+        assert_eq!(check_channel(dir.path(), &pwm("pwmchip0", 1)), Ok(()));
+        let missing = check_channel(dir.path(), &pwm("pwmchip0", 2));
         assert_eq!(missing, Err("pwmchip0 has no channel 2: it has 2, from 0 on".to_owned()));
         assert!(
-            has_channel(dir.path(), &pwm("pwmchip1", 0)).is_err_and(|error| error.contains("has pwmchip0"))
+            check_channel(dir.path(), &pwm("pwmchip1", 0)).is_err_and(|error| error.contains("has pwmchip0"))
         );
         assert!(led(dir.path(), "ACT").is_ok());
         assert!(led(dir.path(), "").is_err_and(|error| error.contains("this board has ACT")));
@@ -260,8 +273,8 @@ mod tests {
     #[test]
     fn a_channel_gives_the_pulse_that_a_program_wants() {
         let us = Duration::from_micros;
-        let lamp = Pwm { chip: "pwmchip0".into(), channel: 1, period: us(20_000), pulses: None };
-        let servo = Pwm { pulses: Some((us(600), us(2400))), ..lamp.clone() };
+        let lamp = Pwm { chip: "pwmchip0".into(), channel: 1, period: us(20_000), servo_range: None };
+        let servo = Pwm { servo_range: Some((us(600), us(2400))), ..lamp.clone() };
         for (pwm, wanted, given) in [
             (&lamp, 0, 0),
             (&lamp, 1500, 1500),

@@ -1,4 +1,4 @@
 //! Access tokens, which let laptops, phones and programs on other machines use the store.
 
-pub(super) mod accesses;
-pub(super) mod browsers;
+pub(super) mod browser_login;
+pub(super) mod tokens;

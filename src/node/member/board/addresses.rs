@@ -2,10 +2,8 @@
 //! come from the routing table, so no packets are sent. Also guesses URLs for other boards whose known addresses do not
 //! work.
 
-use std::{
-    fs,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-};
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use rustix::net::netdevice::name_to_index;
 use solder_base::system::is_own_address;
@@ -14,68 +12,69 @@ use super::hardware::is_virtual;
 use crate::{mdns::Network, peer::PeerUrl};
 
 /// Addresses reserved for documentation: no host has them, and the default route leads there.
-const ANYBODY_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
-const ANYBODY_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
+const PROBE_TARGET_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+const PROBE_TARGET_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
 /// The kernel's tables of routes and addresses.
 const ROUTES_V4: &str = "/proc/net/route";
 const ADDRESSES_V6: &str = "/proc/net/if_inet6";
 
 /// This board's address for packets to `other`. `None`: there is no route, or the address is of no use to other boards.
-pub fn address_towards(other: IpAddr) -> Option<IpAddr> {
+pub fn source_address_for(other: IpAddr) -> Option<IpAddr> {
     let own: SocketAddr = match other {
         IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = UdpSocket::bind(own).ok()?;
     socket.connect((other, 9)).ok()?;
-    Some(socket.local_addr().ok()?.ip().to_canonical()).filter(can_be_told)
+    Some(socket.local_addr().ok()?.ip().to_canonical()).filter(is_advertisable)
 }
 
 /// Does a peer URL lead to this machine? Host names are not resolved.
-pub fn is_of_this_machine(url: &str) -> bool {
+pub fn is_local_url(url: &str) -> bool {
     let Ok(url) = PeerUrl::parse(url) else { return false };
     url.is_loopback() || url.host.parse().is_ok_and(is_own_address)
 }
 
 /// Returns whether this address is meaningful to another board. An IPv6 link-local address is not, because it does not
 /// identify its link. Loopback is not checked here.
-pub fn can_be_told(address: &IpAddr) -> bool {
-    let is_of_one_link = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
-    !address.is_unspecified() && !is_of_one_link
+pub fn is_advertisable(address: &IpAddr) -> bool {
+    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    !address.is_unspecified() && !is_link_local
 }
 
 /// The address that most other boards see: that of the default route, else the first that is not loopback.
-pub fn address_outward() -> Option<IpAddr> {
-    let mut by_default = [ANYBODY_V4, ANYBODY_V6].into_iter().filter_map(address_towards);
-    let neighbourly = || by_neighbours().map(IpAddr::V4);
-    let last = || of_cards_v6().first().copied();
-    by_default.find(|address| !address.is_loopback()).or_else(neighbourly).or_else(last)
+pub fn primary_address() -> Option<IpAddr> {
+    let mut default_route = [PROBE_TARGET_V4, PROBE_TARGET_V6].into_iter().filter_map(source_address_for);
+    let on_link = || on_link_ipv4().map(IpAddr::V4);
+    let last = || interface_ipv6s().first().copied();
+    default_route.find(|address| !address.is_loopback()).or_else(on_link).or_else(last)
 }
 
-/// Like `address_outward`, but for IPv4 only.
-pub(crate) fn address_of_neighbour() -> Option<Ipv4Addr> {
-    v4(address_towards(ANYBODY_V4)).or_else(by_neighbours)
+/// Like `primary_address`, but for IPv4 only.
+pub(crate) fn primary_ipv4() -> Option<Ipv4Addr> {
+    v4(source_address_for(PROBE_TARGET_V4)).or_else(on_link_ipv4)
 }
 
 /// One address in each network where mDNS queries can be sent. IPv6 addresses are used only if there is no IPv4.
-pub fn addresses_towards_neighbours() -> Vec<IpAddr> {
-    let found = distinct(address_of_neighbour().into_iter().chain(of_cards_v4()).map(IpAddr::V4));
-    if found.is_empty() { of_cards_v6() } else { found }
+pub fn mdns_source_addresses() -> Vec<IpAddr> {
+    let found = distinct(primary_ipv4().into_iter().chain(interface_ipv4s()).map(IpAddr::V4));
+    if found.is_empty() { interface_ipv6s() } else { found }
 }
 
 /// All addresses at which others may reach this board, starting with the one that most of them see.
 pub fn addresses() -> Vec<IpAddr> {
-    let of_cards = of_cards_v4().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
-    distinct(address_outward().into_iter().chain(of_cards).chain(of_cards_v6()))
+    let on_interfaces =
+        interface_ipv4s().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
+    distinct(primary_address().into_iter().chain(on_interfaces).chain(interface_ipv6s()))
 }
 
 /// Removes duplicates, keeping the first occurrence of each item.
 pub fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
     let mut found = Vec::new();
-    for one in all {
-        if !found.contains(&one) {
-            found.push(one);
+    for item in all {
+        if !found.contains(&item) {
+            found.push(item);
         }
     }
     found
@@ -85,25 +84,30 @@ pub fn distinct<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
 pub fn networks() -> Vec<Network> {
     let table = fs::read_to_string(ROUTES_V4).unwrap_or_default();
     let Ok(socket) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)) else { return Vec::new() };
-    let network = |(card, network, mask): (&str, Ipv4Addr, Ipv4Addr)| {
-        let address = v4(address_towards(IpAddr::V4(Ipv4Addr::from_bits(network.to_bits() | 1))))?;
-        let prefix = mask.to_bits().leading_ones() as u8;
-        Some(Network { card: name_to_index(&socket, card).ok()?, address: address.into(), prefix })
+    let network = |(interface, network, mask): (&str, Ipv4Addr, Ipv4Addr)| {
+        let address = v4(source_address_for(IpAddr::V4(Ipv4Addr::from_bits(network.to_bits() | 1))))?;
+        let prefix_len = mask.to_bits().leading_ones() as u8;
+        Some(Network {
+            interface: name_to_index(&socket, interface).ok()?,
+            address: address.into(),
+            prefix_len,
+        })
     };
-    let of_v4 = networks_v4(&table).into_iter().filter_map(network).collect();
-    let of_v6 = addresses_v6(&fs::read_to_string(ADDRESSES_V6).unwrap_or_default());
-    one_of_each(of_v4, of_v6, address_outward())
+    let ipv4 = parse_routes_v4(&table).into_iter().filter_map(network).collect();
+    let ipv6 = parse_addresses_v6(&fs::read_to_string(ADDRESSES_V6).unwrap_or_default());
+    one_per_interface(ipv4, ipv6, primary_address())
 }
 
-/// Picks one address per interface. Prefers the `outward` address, and uses a link-local IPv4 address only if there is
+/// Picks one address per interface. Prefers the `primary` address, and uses a link-local IPv4 address only if there is
 /// no other IPv4 address.
-fn one_of_each(mut of_v4: Vec<Network>, of_v6: Vec<Network>, outward: Option<IpAddr>) -> Vec<Network> {
-    let is_spare = |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
-    of_v4.sort_by_key(|network| (Some(network.address) != outward, is_spare(network.address)));
+fn one_per_interface(mut ipv4: Vec<Network>, ipv6: Vec<Network>, primary: Option<IpAddr>) -> Vec<Network> {
+    let is_fallback = |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
+    ipv4.sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
     let mut found: Vec<Network> = Vec::new();
-    for network in of_v4.into_iter().chain(of_v6) {
+    for network in ipv4.into_iter().chain(ipv6) {
         // Two interfaces in one network have the same route, and therefore the same source address.
-        if !found.iter().any(|known| known.card == network.card || known.address == network.address) {
+        if !found.iter().any(|known| known.interface == network.interface || known.address == network.address)
+        {
             found.push(network);
         }
     }
@@ -111,9 +115,9 @@ fn one_of_each(mut of_v4: Vec<Network>, of_v6: Vec<Network>, outward: Option<IpA
 }
 
 /// The fallback for a network without a router, and therefore without a default route.
-fn by_neighbours() -> Option<Ipv4Addr> {
-    let everybody = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251));
-    v4(address_towards(everybody)).or_else(|| of_cards_v4().first().copied())
+fn on_link_ipv4() -> Option<Ipv4Addr> {
+    let mdns_group = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 251));
+    v4(source_address_for(mdns_group)).or_else(|| interface_ipv4s().first().copied())
 }
 
 fn v4(address: Option<IpAddr>) -> Option<Ipv4Addr> {
@@ -124,51 +128,56 @@ fn v4(address: Option<IpAddr>) -> Option<Ipv4Addr> {
 }
 
 /// This board's addresses in directly connected networks. Each comes from a route lookup, which sends nothing.
-fn of_cards_v4() -> Vec<Ipv4Addr> {
+fn interface_ipv4s() -> Vec<Ipv4Addr> {
     let table = fs::read_to_string(ROUTES_V4).unwrap_or_default();
-    let networks = networks_v4(&table).into_iter();
+    let networks = parse_routes_v4(&table).into_iter();
     let hosts = networks.map(|(_, network, _)| Ipv4Addr::from_bits(network.to_bits() | 1));
-    hosts.filter_map(|host| v4(address_towards(IpAddr::V4(host)))).collect()
+    hosts.filter_map(|host| v4(source_address_for(IpAddr::V4(host)))).collect()
 }
 
 /// `eth0 00004D0A 00000000 0001 0 0 0 00FFFFFF ...`: interface, network, router, four numbers, mask. Returns interfaces, networks and
 /// masks.
-fn networks_v4(table: &str) -> Vec<(&str, Ipv4Addr, Ipv4Addr)> {
+fn parse_routes_v4(table: &str) -> Vec<(&str, Ipv4Addr, Ipv4Addr)> {
     let number = |word: &str| u32::from_str_radix(word, 16).ok().map(u32::from_be);
     let network = |line| {
-        let words: Vec<&str> = str::split_ascii_whitespace(line).collect();
-        let [card, network, router, _, _, _, _, mask, ..] = words[..] else { return None };
+        let fields: Vec<&str> = str::split_ascii_whitespace(line).collect();
+        let [interface, network, router, _, _, _, _, mask, ..] = fields[..] else { return None };
         let (network, router, mask) = (number(network)?, number(router)?, number(mask)?);
-        let is_joined = network != 0 && router == 0 && !is_virtual(card);
-        is_joined.then(|| (card, Ipv4Addr::from_bits(network), Ipv4Addr::from_bits(mask)))
+        let is_direct = network != 0 && router == 0 && !is_virtual(interface);
+        is_direct.then(|| (interface, Ipv4Addr::from_bits(network), Ipv4Addr::from_bits(mask)))
     };
     table.lines().filter_map(network).collect()
 }
 
-fn of_cards_v6() -> Vec<IpAddr> {
-    let found = addresses_v6(&fs::read_to_string(ADDRESSES_V6).unwrap_or_default());
+fn interface_ipv6s() -> Vec<IpAddr> {
+    let found = parse_addresses_v6(&fs::read_to_string(ADDRESSES_V6).unwrap_or_default());
     found.into_iter().map(|network| network.address).collect()
 }
 
 /// `fd77..01 02 40 00 80 eth0`: address, interface number, prefix length, scope, flags, interface. Returns one address of each
 /// interface. Temporary addresses come last; tentative, failed and deprecated ones are left out.
-fn addresses_v6(table: &str) -> Vec<Network> {
-    const EVERYWHERE: u8 = 0;
+fn parse_addresses_v6(table: &str) -> Vec<Network> {
+    const SCOPE_GLOBAL: u8 = 0;
     const TEMPORARY: u8 = 0x01;
     const FAILED_OLD_OR_TENTATIVE: u8 = 0x08 | 0x20 | 0x40;
     let address = |line: &str| {
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        let [address, number, prefix, scope, flags, card] = words[..] else { return None };
+        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+        let [address, number, prefix_len, scope, flags, interface] = fields[..] else { return None };
         let byte = |word: &str| u8::from_str_radix(word, 16).ok();
         let (address, flags) = (Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?), byte(flags)?);
-        let (number, prefix) = (u32::from_str_radix(number, 16).ok()?, byte(prefix)?);
-        let counts = byte(scope)? == EVERYWHERE && flags & FAILED_OLD_OR_TENTATIVE == 0 && !is_virtual(card);
-        counts.then(|| (card.to_owned(), flags & TEMPORARY, address, number, prefix))
+        let (number, prefix_len) = (u32::from_str_radix(number, 16).ok()?, byte(prefix_len)?);
+        let is_usable =
+            byte(scope)? == SCOPE_GLOBAL && flags & FAILED_OLD_OR_TENTATIVE == 0 && !is_virtual(interface);
+        is_usable.then(|| (interface.to_owned(), flags & TEMPORARY, address, number, prefix_len))
     };
     let mut found: Vec<_> = table.lines().filter_map(address).collect();
     found.sort();
     found.dedup_by(|later, first| later.0 == first.0);
-    let network = |(_, _, address, card, prefix)| Network { card, address: IpAddr::V6(address), prefix };
+    let network = |(_, _, address, interface, prefix_len)| Network {
+        interface,
+        address: IpAddr::V6(address),
+        prefix_len,
+    };
     found.into_iter().map(network).collect()
 }
 
@@ -176,9 +185,9 @@ fn addresses_v6(table: &str) -> Vec<Network> {
 const SUFFIXES: [&str; 2] = [".local", ""];
 
 /// The URLs at which a board of this name may be found if its host has the same name.
-pub fn places_by_name(name: &str, port: u16) -> Vec<PeerUrl> {
-    let place = |suffix: &&str| PeerUrl::parse(&format!("https://{name}{suffix}:{port}")).ok();
-    SUFFIXES.iter().filter(|_| !name.is_empty()).filter_map(place).collect()
+pub fn urls_for_name(name: &str, port: u16) -> Vec<PeerUrl> {
+    let to_url = |suffix: &&str| PeerUrl::parse(&format!("https://{name}{suffix}:{port}")).ok();
+    SUFFIXES.iter().filter(|_| !name.is_empty()).filter_map(to_url).collect()
 }
 
 /// The address as the host of a URL.
@@ -196,27 +205,25 @@ mod tests {
     #[test]
     fn towards_itself_it_is_itself() {
         let home = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        assert_eq!(address_towards(home), Some(home));
+        assert_eq!(source_address_for(home), Some(home));
         assert_eq!(as_host(home), "127.0.0.1");
         assert!(
-            ["http://localhost:1", "https://127.0.0.1:1", "http://[::1]:1"]
-                .into_iter()
-                .all(is_of_this_machine)
+            ["http://localhost:1", "https://127.0.0.1:1", "http://[::1]:1"].into_iter().all(is_local_url)
         );
-        assert!(!["https://192.0.2.7:1", "https://kitchen:1", "kitchen"].into_iter().any(is_of_this_machine));
+        assert!(!["https://192.0.2.7:1", "https://kitchen:1", "kitchen"].into_iter().any(is_local_url));
         assert_eq!(as_host(IpAddr::V6(Ipv6Addr::LOCALHOST)), "[::1]");
     }
 
     #[test]
     fn who_is_called_as_its_host_may_be_there() {
-        let places = |name| places_by_name(name, 2380).iter().map(ToString::to_string).collect::<Vec<_>>();
+        let places = |name| urls_for_name(name, 2380).iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(places("kitchen"), ["https://kitchen.local:2380", "https://kitchen:2380"]);
         assert_eq!((places(""), places("two words")), (Vec::new(), Vec::new()));
     }
 
     #[test]
     fn what_can_be_told() {
-        let told = |address: &str| can_be_told(&address.parse().expect("an address"));
+        let told = |address: &str| is_advertisable(&address.parse().expect("an address"));
         assert!(["10.0.0.1", "127.0.0.1", "fd00::1", "2001:db8::1", "::1"].into_iter().all(told));
         assert!(!["fe80::1", "0.0.0.0", "::"].into_iter().any(told));
     }
@@ -232,20 +239,22 @@ mod tests {
             ]
             .into_iter()
             .chain([("eth1", [10, 99, 0, 0], [10, 77, 0, 9]), ("eth1", [192, 168, 1, 0], [0; 4])])
-            .map(|(card, network, router)| {
+            .map(|(interface, network, router)| {
                 let word = |bytes| u32::from_ne_bytes(bytes);
                 let mask = word([255, 255, 255, 0]);
                 format!(
-                    "{card}\t{:08X}\t{:08X}\t0001\t0\t0\t0\t{mask:08X}\t0\t0\t0\n",
+                    "{interface}\t{:08X}\t{:08X}\t0001\t0\t0\t0\t{mask:08X}\t0\t0\t0\n",
                     word(network),
                     word(router)
                 )
             })
             .collect::<String>()
         );
-        let networks = networks_v4(&routes);
-        let networks: Vec<String> =
-            networks.iter().map(|(card, network, mask)| format!("{card} {network} {mask}")).collect();
+        let networks = parse_routes_v4(&routes);
+        let networks: Vec<String> = networks
+            .iter()
+            .map(|(interface, network, mask)| format!("{interface} {network} {mask}"))
+            .collect();
         assert_eq!(networks, ["eth0 10.77.0.0 255.255.255.0", "eth1 192.168.1.0 255.255.255.0"]);
         let table = "00000000000000000000000000000001 01 80 10 80       lo\n\
                      fe800000000000000000000000000001 02 40 20 80     eth0\n\
@@ -254,24 +263,24 @@ mod tests {
                      fd880000000000000000000000000001 03 40 00 40    wlan0\n\
                      fd990000000000000000000000000001 04 40 00 80  docker0\n\
                      bad\n";
-        assert_eq!(addresses_v6(table), [network(2, "fd77::2", 64)]);
+        assert_eq!(parse_addresses_v6(table), [network(2, "fd77::2", 64)]);
     }
 
-    fn network(card: u32, address: &str, prefix: u8) -> Network {
-        Network { card, address: address.parse().expect("an address"), prefix }
+    fn network(interface: u32, address: &str, prefix_len: u8) -> Network {
+        Network { interface, address: address.parse().expect("an address"), prefix_len }
     }
 
     #[test]
     fn one_address_in_each_network() {
-        let of_v4 = vec![
+        let ipv4 = vec![
             network(1, "169.254.3.4", 16),
             network(1, "10.0.0.5", 24),
             network(2, "192.168.4.1", 24),
             network(2, "10.1.0.5", 24),
             network(3, "10.0.0.5", 24),
         ];
-        let of_v6 = vec![network(1, "fd77::1", 64), network(4, "fd88::1", 64)];
-        let found = one_of_each(of_v4, of_v6, Some([10, 1, 0, 5].into()));
+        let ipv6 = vec![network(1, "fd77::1", 64), network(4, "fd88::1", 64)];
+        let found = one_per_interface(ipv4, ipv6, Some([10, 1, 0, 5].into()));
         assert_eq!(
             found,
             [network(2, "10.1.0.5", 24), network(1, "10.0.0.5", 24), network(4, "fd88::1", 64)]
@@ -280,6 +289,6 @@ mod tests {
 
     #[test]
     fn outward_is_never_loopback() {
-        assert!(address_outward().is_none_or(|address| !address.is_loopback()));
+        assert!(primary_address().is_none_or(|address| !address.is_loopback()));
     }
 }

@@ -18,19 +18,15 @@
 //! `tls/` may exist before the board is a member, because the board needs its key to join. A directory that has other
 //! files but no `member.toml` is not Solder's, and is not touched.
 
-use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
-};
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use solder_base::{
-    system::{sync_directory, write_whole},
-    types::{ClusterId, NodeId, Start, Starts},
-};
-use solder_core::{snapshot::forget_unfinished, store::FileLock};
+use solder_base::system::{sync_directory, write_atomic};
+use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
+use solder_core::{snapshot::clean_up_unfinished, store::FileLock};
 
 use super::open_error::OpenError;
 
@@ -39,7 +35,7 @@ const FORMAT: u32 = 1;
 
 const LOCK: &str = "LOCK";
 const MEMBER: &str = "member.toml";
-/// See `write_whole`.
+/// See `write_atomic`.
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
 const TLS: &str = "tls";
@@ -48,10 +44,10 @@ const DB: &str = "db";
 /// These files belong to the member, although another layer writes them.
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
 /// Other layers write these too. They belong to the board, and stay when the member is cleared.
-const OF_BOARD: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
+const BOARD_FILES: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
 const LOST_AND_FOUND: &str = "lost+found";
 
-const HEAD: &str =
+const FILE_HEADER: &str =
     "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
 
 /// The identity of this member.
@@ -70,7 +66,7 @@ pub(crate) struct Identity {
     /// lost its data.
     pub(crate) incarnation: u64,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
-    pub(crate) becomes: Option<ClusterId>,
+    pub(crate) converting_to: Option<ClusterId>,
     /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
     /// the setting resets this.
     pub(crate) is_forced: bool,
@@ -79,12 +75,12 @@ pub(crate) struct Identity {
     pub(crate) founded_s: u64,
     /// This member's recent process starts. The last one is the running process. Empty if no start has been recorded
     /// yet, or if the last one could not be written.
-    pub(crate) starts: Starts,
+    pub(crate) starts: StartHistory,
 }
 
 /// The contents of `member.toml`. TOML's integers are signed, so ids are hexadecimal strings, as everywhere.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct IdentityFile {
     format: u32,
     cluster_id: String,
     member_id: String,
@@ -106,7 +102,7 @@ struct Written {
 
 /// The part that is read first: it is the same in all formats.
 #[derive(Deserialize)]
-struct Format {
+struct FormatHeader {
     format: u32,
 }
 
@@ -118,17 +114,17 @@ pub struct DataDir {
 }
 
 /// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory that is not Solder's.
-pub fn claim(path: &Path) -> Result<DataDir, OpenError> {
-    make(path)?;
-    if !forget_unfinished(path, has_data(path)) {
-        let what = "a restore was cut off here: run `solder snapshot restore` again, which starts from the beginning";
-        return Err(OpenError::no_store(path, what));
+pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
+    create_data_dir(path)?;
+    if !clean_up_unfinished(path, has_data(path)) {
+        let problem = "a restore was cut off here: run `solder snapshot restore` again, which starts from the beginning";
+        return Err(OpenError::no_store(path, problem));
     }
     if let Some(file) = foreign_file(path)?
         && !has_data(path)
         && !path.join(MEMBER_OLD).exists()
     {
-        return Err(not_ours(path, &file));
+        return Err(foreign_dir_error(path, &file));
     }
     let dir = DataDir { path: path.to_path_buf(), _lock: lock(path)? };
     if path.join(MEMBER_OLD).exists() && !has_data(path) {
@@ -148,10 +144,10 @@ impl DataDir {
                 sync_directory(&self.path)?;
             }
             for folder in [TLS, WAL, DB] {
-                unless_missing(fs::remove_dir_all(self.path.join(folder)))?;
+                ignore_not_found(fs::remove_dir_all(self.path.join(folder)))?;
             }
             for file in DEVICES {
-                unless_missing(fs::remove_file(self.path.join(file)))?;
+                ignore_not_found(fs::remove_file(self.path.join(file)))?;
             }
             sync_directory(&self.path)?;
             fs::remove_file(&old)?;
@@ -177,27 +173,27 @@ impl DataDir {
         self.path.join(WAL)
     }
 
-    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `founder`.
-    pub(crate) fn identity(&self, founder: impl FnOnce() -> Identity) -> Result<Identity, OpenError> {
+    /// Reads the identity from `member.toml`. In an empty directory, writes and returns the result of `create`.
+    pub(crate) fn ensure_identity(&self, create: impl FnOnce() -> Identity) -> Result<Identity, OpenError> {
         let path = self.path.join(MEMBER);
         match fs::read_to_string(&path) {
             Ok(text) => {
-                let identity = read(&path, &text)?;
+                let identity = parse_identity(&path, &text)?;
                 if identity.incarnation != 0 {
                     return Ok(identity);
                 }
-                self.keep(Identity { incarnation: draw(), ..identity })
+                self.save_identity(Identity { incarnation: random_id(), ..identity })
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => match foreign_file(&self.path)? {
-                Some(file) => Err(not_ours(&self.path, &file)),
-                None => self.keep(founder()),
+                Some(file) => Err(foreign_dir_error(&self.path, &file)),
+                None => self.save_identity(create()),
             },
             Err(error) => Err(io_error(&path, "cannot be read", &error)),
         }
     }
 
     /// Writes this identity to `member.toml`.
-    pub(crate) fn keep(&self, identity: Identity) -> Result<Identity, OpenError> {
+    pub(crate) fn save_identity(&self, identity: Identity) -> Result<Identity, OpenError> {
         let written = self.write(&identity);
         written.map_err(|error| io_error(&self.path.join(MEMBER), "cannot be written", &error))?;
         Ok(identity)
@@ -205,30 +201,30 @@ impl DataDir {
 
     /// Records another start of this member. Peers remember it, so it must be durable before they learn of it. If the
     /// write fails, for example on a full disk, the member runs without a start count.
-    pub(crate) fn count_start(&self, mut identity: Identity) -> Identity {
-        identity.starts.begin(draw());
+    pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
+        identity.starts.record_start(random_id());
         if let Err(error) = self.write(&identity) {
             log::warn!(
                 "{} cannot be written: {error}: should this card be replaced by an older copy of it, the other members may not \
                  notice",
                 self.path.join(MEMBER).display()
             );
-            identity.starts = Starts::default();
+            identity.starts = StartHistory::default();
         }
         identity
     }
 
-    /// Resets the list of starts (see `Starts::begin_anew`). If the write fails, peers that were offline for a long
+    /// Resets the list of starts (see `StartHistory::reset`). If the write fails, peers that were offline for a long
     /// time may again conclude that this member's storage was rolled back, and the leader repairs it again.
-    pub(crate) fn begin_starts_anew(&self, identity: &mut Identity) {
-        identity.starts.begin_anew();
+    pub(crate) fn reset_starts(&self, identity: &mut Identity) {
+        identity.starts.reset();
         if let Err(error) = self.write(identity) {
             log::warn!("{} cannot be written: {error}", self.path.join(MEMBER).display());
         }
     }
 
     fn write(&self, identity: &Identity) -> io::Result<()> {
-        let written = Written {
+        let written = IdentityFile {
             format: FORMAT,
             cluster_id: identity.cluster.to_string(),
             member_id: identity.member.to_string(),
@@ -237,7 +233,7 @@ impl DataDir {
             former_name: identity.former_name.clone(),
             replaces: identity.replaces.clone(),
             incarnation: Some(format!("{:x}", identity.incarnation)),
-            becomes: identity.becomes.map(|cluster| cluster.to_string()),
+            becomes: identity.converting_to.map(|cluster| cluster.to_string()),
             is_forced: identity.is_forced.then_some(true),
             founded_s: Some(identity.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
             starts: identity
@@ -247,7 +243,7 @@ impl DataDir {
                 .collect(),
         };
         let text = toml::to_string(&written).map_err(io::Error::other)?;
-        write_whole(&self.path.join(MEMBER), &format!("{HEAD}{text}"))
+        write_atomic(&self.path.join(MEMBER), &format!("{FILE_HEADER}{text}"))
     }
 }
 
@@ -260,13 +256,13 @@ pub fn tls_dir(data_dir: &Path) -> PathBuf {
 pub fn cluster(data_dir: &Path) -> Result<ClusterId, OpenError> {
     let path = data_dir.join(MEMBER);
     let text = fs::read_to_string(&path).map_err(|error| io_error(&path, "cannot be read", &error))?;
-    read(&path, &text).map(|identity| identity.cluster)
+    parse_identity(&path, &text).map(|identity| identity.cluster)
 }
 
 /// The name of the member that a data directory belongs to. `None`: there is none, or it cannot be read.
-pub fn resident(data_dir: &Path) -> Option<String> {
+pub fn member_name(data_dir: &Path) -> Option<String> {
     let path = data_dir.join(MEMBER);
-    read(&path, &fs::read_to_string(&path).ok()?).ok().map(|identity| identity.name)
+    parse_identity(&path, &fs::read_to_string(&path).ok()?).ok().map(|identity| identity.name)
 }
 
 /// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the lock could make another process
@@ -274,14 +270,15 @@ pub fn resident(data_dir: &Path) -> Option<String> {
 pub fn is_in_use(data_dir: &Path) -> bool {
     let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
     let (locks, inode) = (fs::read_to_string("/proc/locks").unwrap_or_default(), format!(":{}", lock.ino()));
-    let is_of_it = |line: &str| line.contains("FLOCK") && line.split(' ').any(|word| word.ends_with(&inode));
-    locks.lines().any(is_of_it)
+    let is_our_lock =
+        |line: &str| line.contains("FLOCK") && line.split(' ').any(|word| word.ends_with(&inode));
+    locks.lines().any(is_our_lock)
 }
 
 /// Is this the name of a file that belongs in a data directory?
-pub(crate) fn is_ours(name: &str) -> bool {
-    let of_member = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
-    of_member.iter().chain(&DEVICES).chain(&OF_BOARD).any(|ours| *ours == name)
+pub(crate) fn is_known_file(name: &str) -> bool {
+    let member_files = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
+    member_files.iter().chain(&DEVICES).chain(&BOARD_FILES).any(|ours| *ours == name)
 }
 
 /// Returns whether this data directory belongs to a member. If it does, the settings for a first start are ignored.
@@ -290,7 +287,7 @@ pub fn has_data(data_dir: &Path) -> bool {
 }
 
 /// A random nonzero number for incarnations and ids, where 0 means none.
-pub(crate) fn draw() -> u64 {
+pub(crate) fn random_id() -> u64 {
     fastrand::u64(1..)
 }
 
@@ -301,38 +298,38 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
     for file in fs::read_dir(path).map_err(failed)? {
         let name = file.map_err(failed)?.file_name();
         let known = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
-        if !known.iter().chain(&OF_BOARD).any(|known| name == *known) {
+        if !known.iter().chain(&BOARD_FILES).any(|known| name == *known) {
             return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }
     Ok(None)
 }
 
-fn not_ours(path: &Path, file: &str) -> OpenError {
+fn foreign_dir_error(path: &Path, file: &str) -> OpenError {
     OpenError(format!(
         "{} is not empty and no data directory of solder (it holds {file:?} and no member.toml): give another --data-dir",
         path.display()
     ))
 }
 
-fn read(path: &Path, text: &str) -> Result<Identity, OpenError> {
-    let bad = |what: String| {
+fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
+    let damaged = |problem: String| {
         let path = path.display();
         OpenError(format!(
-            "{path} is damaged ({what}): restore it from a copy, or this member from a snapshot or its peers"
+            "{path} is damaged ({problem}): restore it from a copy, or this member from a snapshot or its peers"
         ))
     };
-    let Format { format } = toml::from_str(text).map_err(|error| bad(one_line(&error)))?;
+    let FormatHeader { format } = toml::from_str(text).map_err(|error| damaged(one_line(&error)))?;
     if format != FORMAT {
         return Err(OpenError(format!(
             "{} is of format {format}, this build knows format {FORMAT}: install the build that wrote it, or a newer one",
             path.display()
         )));
     }
-    let written: Written = toml::from_str(text).map_err(|error| bad(one_line(&error)))?;
+    let written: IdentityFile = toml::from_str(text).map_err(|error| damaged(one_line(&error)))?;
     let id = |name: &str, text: &str| match u64::from_str_radix(text, 16) {
         Ok(id) if id != 0 => Ok(id),
-        _ => Err(bad(format!("{name} {text:?} is no id"))),
+        _ => Err(damaged(format!("{name} {text:?} is no id"))),
     };
     Ok(Identity {
         cluster: ClusterId(id("cluster_id", &written.cluster_id)?),
@@ -342,27 +339,27 @@ fn read(path: &Path, text: &str) -> Result<Identity, OpenError> {
         former_name: written.former_name,
         replaces: written.replaces,
         incarnation: written.incarnation.map_or(Ok(0), |text| id("incarnation", &text))?,
-        becomes: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
+        converting_to: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
         is_forced: written.is_forced.unwrap_or(false),
         founded_s: written.founded_s.unwrap_or(0),
-        starts: read_starts(&written.starts).ok_or_else(|| bad("starts cannot be read".into()))?,
+        starts: parse_starts(&written.starts).ok_or_else(|| damaged("starts cannot be read".into()))?,
     })
 }
 
-fn read_starts(written: &[String]) -> Option<Starts> {
+fn parse_starts(written: &[String]) -> Option<StartHistory> {
     let number = |text: &str| u64::from_str_radix(text, 16).ok();
     let start = |text: &String| {
         let (count, mark) = text.split_once('-')?;
-        Some(Start { number: number(count)?, mark: number(mark)? })
+        Some(ProcessStart { number: number(count)?, mark: number(mark)? })
     };
-    written.iter().map(start).collect::<Option<Vec<_>>>().map(Starts::new)
+    written.iter().map(start).collect::<Option<Vec<_>>>().map(StartHistory::new)
 }
 
 fn one_line(error: &toml::de::Error) -> String {
     error.message().replace('\n', " ")
 }
 
-fn make(path: &Path) -> Result<(), OpenError> {
+fn create_data_dir(path: &Path) -> Result<(), OpenError> {
     let failed = |error| io_error(path, "cannot be made", &error);
     match fs::metadata(path) {
         Ok(found) if found.is_dir() => Ok(()),
@@ -380,20 +377,20 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
     let opened =
         OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&name);
     let file = opened.map_err(|error| io_error(path, "cannot be written", &error))?;
-    match FileLock::take(file).map_err(|error| io_error(&name, "cannot be locked", &error))? {
+    match FileLock::try_lock(file).map_err(|error| io_error(&name, "cannot be locked", &error))? {
         Ok(lock) => {
             let mut file: &File = &lock;
-            let noted = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
+            let result = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
             // The pid is only for a second process's error message. A full copy-on-write disk may reject the write.
-            noted.unwrap_or_else(|error| {
+            result.unwrap_or_else(|error| {
                 log::debug!("{} does not hold this process's id: {error}", name.display())
             });
             Ok(lock)
         }
-        Err(mut held) => {
+        Err(mut lock_file) => {
             let mut pid = String::new();
             // The process id is only for the message: if it cannot be read, it is left out.
-            let _ = held.read_to_string(&mut pid);
+            let _ = lock_file.read_to_string(&mut pid);
             let pid = pid.trim().parse::<u32>();
             let holder = pid.map_or_else(|_| "another process".to_owned(), |pid| format!("process {pid}"));
             Err(OpenError(format!(
@@ -405,13 +402,13 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
 }
 
 /// Treats "not found" as success when removing a file or directory.
-pub fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+pub fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
-pub(crate) fn io_error(path: &Path, what: &str, error: &io::Error) -> OpenError {
+pub(crate) fn io_error(path: &Path, problem: &str, error: &io::Error) -> OpenError {
     OpenError(format!(
-        "{} {what}: {error}: check the path, its owner and permissions, and that the disk is mounted for writing",
+        "{} {problem}: {error}: check the path, its owner and permissions, and that the disk is mounted for writing",
         path.display()
     ))
 }
@@ -443,21 +440,21 @@ mod tests {
             fs::create_dir_all(path.join(LOST_AND_FOUND)).expect("room");
             fs::write(path.join(MEMBER_OLD), "old").expect("room");
             assert!(!has_data(&path));
-            drop(claim(&path).expect("it goes on"));
+            drop(lock_data_dir(&path).expect("it goes on"));
             assert_eq!(names(&path), [LOCK, LOST_AND_FOUND], "{left:?}");
         }
         let path = scratch.path().join("whole");
         fs::create_dir_all(path.join(DB)).expect("room");
         fs::write(path.join(MEMBER), "now").expect("room");
         assert!(!is_in_use(&path));
-        let dir = claim(&path).expect("it has a member");
+        let dir = lock_data_dir(&path).expect("it has a member");
         assert!(is_in_use(&path));
         assert_eq!(names(&path), [LOCK, DB, MEMBER]);
         fs::write(dir.path().join(DEVICES[0]), "format = 1").expect("room");
-        fs::write(dir.path().join(OF_BOARD[0]), "format = 1").expect("room");
+        fs::write(dir.path().join(BOARD_FILES[0]), "format = 1").expect("room");
         dir.clear().expect("it can be removed");
         drop(dir);
-        assert_eq!(names(&path), [LOCK, OF_BOARD[0]]);
-        claim(&path).expect("a board that only has services can become a member");
+        assert_eq!(names(&path), [LOCK, BOARD_FILES[0]]);
+        lock_data_dir(&path).expect("a board that only has services can become a member");
     }
 }

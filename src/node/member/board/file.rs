@@ -3,7 +3,7 @@
 use std::{fs, io, path::Path};
 
 use serde::Serialize;
-use solder_base::system::write_whole;
+use solder_base::system::write_atomic;
 
 /// Returns `None` if the file does not exist.
 pub fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
@@ -15,8 +15,8 @@ pub fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
     }
 }
 
-pub fn keep(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {
+pub fn write(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {
     let text = toml::to_string(content).map_err(|error| error.to_string())?;
-    write_whole(&folder.join(name), &text)
+    write_atomic(&folder.join(name), &text)
         .map_err(|error| format!("{} cannot be written: {error}", folder.join(name).display()))
 }

@@ -14,33 +14,35 @@ const BOARD_SERIALS: [&str; 2] =
 const PC_SERIALS: [&str; 1] = ["/sys/class/dmi/id/product_serial"];
 
 /// Name prefixes of virtual network interfaces. Other machines may have such interfaces with the same addresses.
-const VIRTUAL: [&str; 12] =
+const VIRTUAL_PREFIXES: [&str; 12] =
     ["docker", "br-", "veth", "virbr", "lxc", "tun", "tap", "wg", "podman", "cni", "flannel", "cali"];
-const NETWORK: &str = "/sys/class/net";
+const INTERFACES_DIR: &str = "/sys/class/net";
 
 /// The `addr_assign_type` of a MAC address that is randomly generated at each boot.
-const DRAWN: &str = "1";
+const RANDOM_MAC: &str = "1";
 
 /// The hardware id that distinguishes this board from others. Empty if none was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hardware(String);
 
 impl Hardware {
-    pub fn here() -> Hardware {
-        let found = |paths: &[&str]| paths.iter().find_map(|path| serial(Path::new(path)));
-        let known = found(&BOARD_SERIALS).or_else(|| card(Path::new(NETWORK))).or_else(|| found(&PC_SERIALS));
-        Hardware(known.unwrap_or_default())
+    pub fn detect() -> Hardware {
+        let found = |paths: &[&str]| paths.iter().find_map(|path| read_serial(Path::new(path)));
+        let id = found(&BOARD_SERIALS)
+            .or_else(|| lowest_mac(Path::new(INTERFACES_DIR)))
+            .or_else(|| found(&PC_SERIALS));
+        Hardware(id.unwrap_or_default())
     }
 
     /// A board with this id, for tests.
     #[cfg(test)]
-    pub(crate) fn called(known: &str) -> Hardware {
-        Hardware(known.into())
+    pub(crate) fn with_id(id: &str) -> Hardware {
+        Hardware(id.into())
     }
 
     /// A hash of the hardware id, for the member's row. It includes the peer port, because one machine may run several
     /// members. The id cannot be derived from the hash. Empty if the board has no hardware id.
-    pub fn mark(&self, port: u16) -> Bytes {
+    pub fn fingerprint(&self, port: u16) -> Bytes {
         if self.0.is_empty() {
             return Bytes::default();
         }
@@ -52,7 +54,7 @@ impl Hardware {
     }
 
     /// Four hex digits to append to this board's name if another board already has that name.
-    pub fn digits(&self) -> String {
+    pub fn name_suffix(&self) -> String {
         let digits: String = self.0.chars().filter(char::is_ascii_hexdigit).collect();
         match digits.len() {
             0..4 => format!("{:04x}", fastrand::u16(..)),
@@ -61,7 +63,7 @@ impl Hardware {
     }
 }
 
-fn serial(path: &Path) -> Option<String> {
+fn read_serial(path: &Path) -> Option<String> {
     let bytes = fs::read(path).ok()?;
     let text = String::from_utf8_lossy(&bytes).trim_end_matches('\0').trim().to_owned();
     // Zeros or punctuation: the maker has not set a serial number.
@@ -72,26 +74,26 @@ fn serial(path: &Path) -> Option<String> {
 
 /// Returns whether this is the name of a virtual network interface.
 pub(super) fn is_virtual(network: &str) -> bool {
-    VIRTUAL.iter().any(|kind| network.starts_with(kind))
+    VIRTUAL_PREFIXES.iter().any(|kind| network.starts_with(kind))
 }
 
 /// The lowest MAC address. It is the same at every boot, regardless of the order in which interfaces are detected.
-fn card(network: &Path) -> Option<String> {
-    let is_real = |card: &fs::DirEntry| {
-        let kind = fs::read_to_string(card.path().join("addr_assign_type"));
-        let is_drawn = kind.is_ok_and(|kind| kind.trim() == DRAWN);
-        !is_drawn && !is_virtual(&card.file_name().to_string_lossy())
+fn lowest_mac(network: &Path) -> Option<String> {
+    let is_real = |interface: &fs::DirEntry| {
+        let kind = fs::read_to_string(interface.path().join("addr_assign_type"));
+        let is_random = kind.is_ok_and(|kind| kind.trim() == RANDOM_MAC);
+        !is_random && !is_virtual(&interface.file_name().to_string_lossy())
     };
-    let cards = fs::read_dir(network).ok()?.filter_map(Result::ok).filter(is_real);
+    let interfaces = fs::read_dir(network).ok()?.filter_map(Result::ok).filter(is_real);
     let address = |path: &Path| {
         let text = fs::read_to_string(path.join("address")).ok()?;
         let text = text.trim().to_owned();
         // Bit 1 of the first byte marks a locally administered address, as bridges and tunnels have. Such an address is
         // used only if there is no other.
-        let is_made_up = u8::from_str_radix(text.get(..2)?, 16).ok()? & 2 != 0;
-        text.bytes().any(|byte| !b"0:".contains(&byte)).then_some((is_made_up, text))
+        let is_local_mac = u8::from_str_radix(text.get(..2)?, 16).ok()? & 2 != 0;
+        text.bytes().any(|byte| !b"0:".contains(&byte)).then_some((is_local_mac, text))
     };
-    cards.filter_map(|card| address(&card.path())).min().map(|(_, text)| text)
+    interfaces.filter_map(|interface| address(&interface.path())).min().map(|(_, text)| text)
 }
 
 #[cfg(test)]
@@ -105,20 +107,20 @@ mod tests {
             fs::create_dir_all(dir.path().join(name)).expect("room");
             fs::write(dir.path().join(name).join("address"), address).expect("room");
         };
-        assert_eq!(card(dir.path()), None);
+        assert_eq!(lowest_mac(dir.path()), None);
         put("lo", "00:00:00:00:00:00\n");
-        assert_eq!(card(dir.path()), None);
+        assert_eq!(lowest_mac(dir.path()), None);
         put("docker0", "02:42:00:00:00:01\n");
-        assert_eq!(card(dir.path()), None);
+        assert_eq!(lowest_mac(dir.path()), None);
         put("usb0", "00:11:22:33:44:55\n");
         fs::write(dir.path().join("usb0/addr_assign_type"), "1\n").expect("room");
-        assert_eq!(card(dir.path()), None, "drawn at each boot");
+        assert_eq!(lowest_mac(dir.path()), None, "drawn at each boot");
         put("eth1", "02:00:00:00:00:01\n");
         fs::write(dir.path().join("eth1/addr_assign_type"), "3\n").expect("room");
-        assert_eq!(card(dir.path()).as_deref(), Some("02:00:00:00:00:01"));
+        assert_eq!(lowest_mac(dir.path()).as_deref(), Some("02:00:00:00:00:01"));
         put("wlan0", "dc:a6:32:01:02:04\n");
         put("eth0", "dc:a6:32:01:02:03\n");
-        assert_eq!(card(dir.path()).as_deref(), Some("dc:a6:32:01:02:03"));
+        assert_eq!(lowest_mac(dir.path()).as_deref(), Some("dc:a6:32:01:02:03"));
     }
 
     #[test]
@@ -133,19 +135,19 @@ mod tests {
             ("12\n", None),
         ] {
             fs::write(&path, text).expect("room");
-            assert_eq!(serial(&path).as_deref(), expected, "{text:?}");
+            assert_eq!(read_serial(&path).as_deref(), expected, "{text:?}");
         }
     }
 
     #[test]
     fn marks_and_digits() {
         let board = Hardware("dc:a6:32:01:02:0F".into());
-        assert_eq!(board.digits(), "020f");
-        assert_eq!(board.mark(2380), board.mark(2380));
-        assert_ne!(board.mark(2380), board.mark(2381));
-        assert_eq!(board.mark(1).len(), 16);
+        assert_eq!(board.name_suffix(), "020f");
+        assert_eq!(board.fingerprint(2380), board.fingerprint(2380));
+        assert_ne!(board.fingerprint(2380), board.fingerprint(2381));
+        assert_eq!(board.fingerprint(1).len(), 16);
         let unknown = Hardware(String::new());
-        assert!(unknown.mark(1).is_empty());
-        assert_eq!(unknown.digits().len(), 4);
+        assert!(unknown.fingerprint(1).is_empty());
+        assert_eq!(unknown.name_suffix().len(), 4);
     }
 }

@@ -2,7 +2,7 @@
 
 use ring::digest::{Context, SHA256};
 
-pub(crate) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
+pub(crate) fn derive_id<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let mut hash = Context::new(&SHA256);
     for part in parts {
         hash.update(&(part.len() as u64).to_be_bytes());

@@ -12,8 +12,8 @@ pub struct OpenError(pub(crate) String);
 
 impl OpenError {
     /// There is no store in this directory that could be used.
-    pub(crate) fn no_store(path: &Path, what: &str) -> OpenError {
-        OpenError(format!("{}: {what}", path.display()))
+    pub(crate) fn no_store(path: &Path, problem: &str) -> OpenError {
+        OpenError(format!("{}: {problem}", path.display()))
     }
 }
 
@@ -31,13 +31,13 @@ impl From<WalError> for OpenError {
 
 /// Fails if the cluster's feature level is too new for this version. The member would otherwise fail on the first entry
 /// that it does not support.
-pub(crate) fn check_level(settled: u32) -> Result<(), OpenError> {
-    let known = Command::level_known();
-    if settled <= known {
+pub(crate) fn check_level(cluster_level: u32) -> Result<(), OpenError> {
+    let supported = Command::supported_level();
+    if cluster_level <= supported {
         return Ok(());
     }
     Err(OpenError(format!(
-        "the cluster uses feature level {settled}, and this build supports levels up to {known}: install the build that the \
+        "the cluster uses feature level {cluster_level}, and this build supports levels up to {supported}: install the build that the \
          other members run"
     )))
 }

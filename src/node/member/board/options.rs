@@ -1,11 +1,7 @@
 //! The options of a member, resolved by its caller.
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
 use solder_core::{lease, store, wal};
@@ -29,7 +25,7 @@ pub struct Options {
     pub is_default_name: bool,
     /// The host's name, if the board takes its name from it.
     pub host_name: Option<String>,
-    /// The member that this board replaces once it has joined by URL. See `joining::replacement`.
+    /// The member that this board replaces once it has joined by URL. See `join_autopilot::replacement`.
     pub replaces: Option<String>,
     /// The board has devices. Their keys contain the board's name, so the name does not change with the host name.
     pub has_devices: bool,
@@ -37,14 +33,14 @@ pub struct Options {
     pub cluster_token: String,
     pub peer_urls: Vec<String>,
     /// How a member starts in an empty directory.
-    pub start: Start,
+    pub start: Bootstrap,
     /// Turns this member's data into a new single-member cluster.
     pub force_new_cluster: bool,
     /// `force_new_cluster` comes from the config file or the environment, so it will be there at the next start too.
     pub is_force_persistent: bool,
     pub client_urls: Vec<String>,
     /// The settings for serving clients over HTTPS.
-    pub https: Https,
+    pub https: HttpsOptions,
     /// The maximum number of learners.
     pub learners_max: usize,
     /// The autopilot settings for a cluster that this board founds alone. `None` means that operators choose the
@@ -84,42 +80,42 @@ pub struct Options {
     pub lease: lease::Options,
     pub bugs: Bugs,
     /// How other boards reach this one once they are invited. `None` if the operator has set its URLs and certificates.
-    pub reach: Option<Reach>,
+    pub peer_network: Option<PeerNetwork>,
     /// The board starts with its own keys, because it has joined by URL or has admitted other boards.
-    pub goes_by_keys: bool,
+    pub uses_board_keys: bool,
     /// The initial autopilot settings for a cluster that boards join by URL.
-    pub joining: Autopilot,
+    pub join_autopilot: AutopilotOptions,
     /// How long boards can still join with a discovery URL's token after the cluster has formed.
     pub founding_ttl_s: i64,
     pub hardware: Hardware,
     /// Called after this board has created keys in the given directory, so that other code can add its files.
-    pub has_made_keys: Option<fn(&Path, &Hardware)>,
+    pub on_keys_created: Option<fn(&Path, &Hardware)>,
 }
 
 /// The settings for serving clients over HTTPS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Https {
+pub struct HttpsOptions {
     pub port: u16,
     /// SHA-256 of the CA certificate, if an administrator provides the certificates.
     pub pin: Option<[u8; 32]>,
-    pub policy: solder_base::tls::Policy,
+    pub policy: solder_base::tls::ClientPolicy,
 }
 
 /// Names and their peer URLs.
-pub type Members = BTreeMap<String, Vec<String>>;
+pub type InitialCluster = BTreeMap<String, Vec<String>>;
 
 /// How a member without data starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Start {
+pub enum Bootstrap {
     /// A cluster of this member alone.
     #[default]
     Alone,
     /// A new cluster of these members, this one included. All of them start with the same list.
-    Together(Members),
+    Static(InitialCluster),
     /// A member that the cluster has added already.
     Join { cluster: ClusterId, member: NodeId },
     /// A cluster of this member, which accepts no writes until the others have joined.
-    Formed(Formation),
+    Discovery(Formation),
 }
 
 /// How boards found a cluster together.
@@ -131,8 +127,8 @@ pub struct Formation {
     pub size: u32,
     /// The hash of the founder's public key.
     pub key: Bytes,
-    /// The founder's hardware mark (`Hardware::mark`).
-    pub board: Bytes,
+    /// The founder's hardware mark (`Hardware::fingerprint`).
+    pub hardware_id: Bytes,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,7 +149,7 @@ impl Options {
             cluster_token: "etcd-cluster".into(),
             peer_urls: vec![DEFAULT_PEER_URL.into()],
             client_urls: vec!["http://localhost:2379".into()],
-            https: Https { port: 2379, pin: None, policy: Default::default() },
+            https: HttpsOptions { port: 2379, pin: None, policy: Default::default() },
             learners_max: 1,
             strict_reconfig: true,
             heartbeat: Duration::from_millis(100),
@@ -169,7 +165,7 @@ impl Options {
             tail_bytes_max: 1 << 20,
             slow_request: Duration::from_millis(100),
             founding_ttl_s: limits::DISCOVERY_TTL_S,
-            hardware: Hardware::here(),
+            hardware: Hardware::detect(),
             ..Options::default()
         }
     }
@@ -198,20 +194,20 @@ impl Options {
 
 /// The network settings for peer connections, for a board that has invited others or joined by URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reach {
+pub struct PeerNetwork {
     /// The URLs on which this board listens for peers.
     pub listen: Vec<PeerUrl>,
     /// The URLs to publish. If empty, they are derived from the board's addresses and republished when those change.
     pub fixed_urls: Vec<String>,
     /// The URLs to listen on while the board is alone. Until it invites others, it need not be visible on the network.
-    pub until_then: Vec<PeerUrl>,
+    pub standalone_listen: Vec<PeerUrl>,
     /// Addresses at which members may be found if their known URLs do not work.
     pub hints: Vec<PeerUrl>,
     /// This board answers mDNS queries for members.
     pub is_announced: bool,
 }
 
-impl Reach {
+impl PeerNetwork {
     /// The URLs to publish for a board that others see at this address.
     pub fn urls(&self, address: IpAddr) -> Vec<String> {
         if !self.fixed_urls.is_empty() {
@@ -226,9 +222,9 @@ impl Reach {
 
     /// Returns whether the URLs are independent of the board's current address. That is the case if they are
     /// configured, or if the board listens only on specific addresses.
-    pub fn is_settled(&self) -> bool {
-        let is_one = |url: &PeerUrl| url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified());
-        !self.fixed_urls.is_empty() || self.listen.iter().all(is_one)
+    pub fn has_fixed_urls(&self) -> bool {
+        let is_specific = |url: &PeerUrl| url.host.parse::<IpAddr>().is_ok_and(|host| !host.is_unspecified());
+        !self.fixed_urls.is_empty() || self.listen.iter().all(is_specific)
     }
 
     pub fn port(&self) -> u16 {
@@ -238,19 +234,23 @@ impl Reach {
 
 /// The initial autopilot settings for a cluster that boards join by URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Autopilot {
+pub struct AutopilotOptions {
     pub voters_max: u32,
     pub replace_after_s: u32,
     pub learners_max: u32,
 }
 
-impl Default for Autopilot {
-    fn default() -> Autopilot {
-        Autopilot { voters_max: 5, replace_after_s: 600, learners_max: limits::LEARNERS_WITH_AUTOPILOT }
+impl Default for AutopilotOptions {
+    fn default() -> AutopilotOptions {
+        AutopilotOptions {
+            voters_max: 5,
+            replace_after_s: 600,
+            learners_max: limits::LEARNERS_WITH_AUTOPILOT,
+        }
     }
 }
 
-impl Autopilot {
+impl AutopilotOptions {
     #[must_use]
     pub fn change(self) -> AutopilotChange {
         AutopilotChange {

@@ -3,11 +3,11 @@
 use rustls::crypto::ring;
 
 /// Returns 128 cryptographically secure random bits. Use `fastrand` for numbers that only need to be unique.
-pub fn draw() -> [u8; 16] {
-    let mut drawn = [0; 16];
-    let filled = ring::default_provider().secure_random.fill(&mut drawn);
+pub fn random_secret() -> [u8; 16] {
+    let mut secret = [0; 16];
+    let filled = ring::default_provider().secure_random.fill(&mut secret);
     filled.expect("the system has randomness once it has booted");
-    drawn
+    secret
 }
 
 #[cfg(test)]
@@ -16,7 +16,7 @@ mod tests {
 
     #[test]
     fn never_the_same() {
-        let drawn = draw();
-        assert!(drawn != draw() && drawn != [0; 16], "{drawn:?}");
+        let secret = random_secret();
+        assert!(secret != random_secret() && secret != [0; 16], "{secret:?}");
     }
 }

@@ -15,54 +15,56 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::NodeId;
-use solder_core::replica::DigestOf;
+use solder_core::replica::DigestScope;
 
 /// The maximum number of comparisons of each kind to keep. Compactions are minutes apart and a comparison takes
 /// seconds. A member that lags further behind is compared at the next compaction.
-const SUBJECTS_MAX: usize = 16;
+const COMPARISONS_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The members agree, or too few checksums have arrived to be sure.
-    Nothing,
+    NoMismatch,
     /// A majority agrees, and this member differs from it.
-    WeDiffer,
+    LocalMismatch,
     /// All voters have sent their checksum, and no majority agrees.
-    NobodyKnows,
+    NoMajority,
 }
 
 /// The checksums received so far, by kind, subject and member.
 #[derive(Debug, Default)]
-pub(super) struct Digests {
-    heard: [BTreeMap<DigestOf, BTreeMap<NodeId, u32>>; 2],
+pub(super) struct Checksums {
+    received: [BTreeMap<DigestScope, BTreeMap<NodeId, u32>>; 2],
 }
 
-impl Digests {
-    pub(super) fn hear(&mut self, of: DigestOf, from: NodeId, hash: u32) {
-        let heard = &mut self.heard[kind(of)];
-        heard.entry(of).or_default().insert(from, hash);
-        while heard.len() > SUBJECTS_MAX {
-            heard.pop_first();
+impl Checksums {
+    pub(super) fn record(&mut self, subject: DigestScope, from: NodeId, hash: u32) {
+        let received = &mut self.received[kind(subject)];
+        received.entry(subject).or_default().insert(from, hash);
+        while received.len() > COMPARISONS_MAX {
+            received.pop_first();
         }
     }
 
-    pub(super) fn judge(&self, of: DigestOf, me: NodeId, voters: &BTreeSet<NodeId>) -> Verdict {
-        let Some(heard) = self.heard[kind(of)].get(&of) else { return Verdict::Nothing };
-        let Some(own) = heard.get(&me) else { return Verdict::Nothing };
-        let said: Vec<u32> = voters.iter().filter_map(|voter| heard.get(voter).copied()).collect();
+    pub(super) fn compare(&self, subject: DigestScope, me: NodeId, voters: &BTreeSet<NodeId>) -> Verdict {
+        let Some(received) = self.received[kind(subject)].get(&subject) else { return Verdict::NoMismatch };
+        let Some(own) = received.get(&me) else { return Verdict::NoMismatch };
+        let voter_hashes: Vec<u32> = voters.iter().filter_map(|voter| received.get(voter).copied()).collect();
         let majority = voters.len() / 2 + 1;
-        let agreed = said.iter().find(|hash| said.iter().filter(|other| other == hash).count() >= majority);
+        let agreed = voter_hashes
+            .iter()
+            .find(|hash| voter_hashes.iter().filter(|other| other == hash).count() >= majority);
         match agreed {
-            Some(agreed) if agreed != own => Verdict::WeDiffer,
-            None if said.len() == voters.len() => Verdict::NobodyKnows,
-            _ => Verdict::Nothing,
+            Some(agreed) if agreed != own => Verdict::LocalMismatch,
+            None if voter_hashes.len() == voters.len() => Verdict::NoMajority,
+            _ => Verdict::NoMismatch,
         }
     }
 }
 
-/// The index into `Digests::heard`. Each kind has its own map, so that a burst of one kind cannot evict the other.
-fn kind(of: DigestOf) -> usize {
-    matches!(of, DigestOf::Keys { .. }).into()
+/// The index into `Checksums::received`. Each kind has its own map, so that a burst of one kind cannot evict the other.
+fn kind(subject: DigestScope) -> usize {
+    matches!(subject, DigestScope::Keys { .. }).into()
 }
 
 #[cfg(test)]
@@ -70,40 +72,40 @@ mod tests {
     use super::*;
     use solder_base::types::{EntryId, Revision};
 
-    const AT: DigestOf = DigestOf::Applied(EntryId::new(1, 7));
+    const AT: DigestScope = DigestScope::Applied(EntryId::new(1, 7));
 
-    fn judge(me: u64, voters: impl IntoIterator<Item = u64>, heard: &[(u64, u32)]) -> Verdict {
-        let mut digests = Digests::default();
-        heard.iter().for_each(|(from, hash)| digests.hear(AT, NodeId(*from), *hash));
-        digests.judge(AT, NodeId(me), &voters.into_iter().map(NodeId).collect())
+    fn judge(me: u64, voters: impl IntoIterator<Item = u64>, received: &[(u64, u32)]) -> Verdict {
+        let mut digests = Checksums::default();
+        received.iter().for_each(|(from, hash)| digests.record(AT, NodeId(*from), *hash));
+        digests.compare(AT, NodeId(me), &voters.into_iter().map(NodeId).collect())
     }
 
     #[test]
     fn who_differs_from_a_majority_knows() {
-        assert_eq!(judge(1, 1..=3, &[(1, 5), (2, 6)]), Verdict::Nothing, "it takes a majority");
-        assert_eq!(judge(1, 1..=3, &[(1, 5), (2, 6), (3, 6)]), Verdict::WeDiffer);
-        assert_eq!(judge(2, 1..=3, &[(1, 5), (2, 6), (3, 6)]), Verdict::Nothing);
-        assert_eq!(judge(1, 1..=3, &[(1, 5), (2, 6), (3, 7)]), Verdict::NobodyKnows);
-        assert_eq!(judge(1, 1..=2, &[(1, 5), (2, 6)]), Verdict::NobodyKnows);
-        assert_eq!(judge(9, 1..=3, &[(9, 5), (2, 6), (3, 6)]), Verdict::WeDiffer, "a learner");
-        assert_eq!(judge(1, 1..=3, &[(2, 6), (3, 6)]), Verdict::Nothing, "not there yet");
-        assert_eq!(judge(1, 1..=3, &[(1, 6), (2, 6), (3, 5)]), Verdict::Nothing);
+        assert_eq!(judge(1, 1..=3, &[(1, 5), (2, 6)]), Verdict::NoMismatch, "it takes a majority");
+        assert_eq!(judge(1, 1..=3, &[(1, 5), (2, 6), (3, 6)]), Verdict::LocalMismatch);
+        assert_eq!(judge(2, 1..=3, &[(1, 5), (2, 6), (3, 6)]), Verdict::NoMismatch);
+        assert_eq!(judge(1, 1..=3, &[(1, 5), (2, 6), (3, 7)]), Verdict::NoMajority);
+        assert_eq!(judge(1, 1..=2, &[(1, 5), (2, 6)]), Verdict::NoMajority);
+        assert_eq!(judge(9, 1..=3, &[(9, 5), (2, 6), (3, 6)]), Verdict::LocalMismatch, "a learner");
+        assert_eq!(judge(1, 1..=3, &[(2, 6), (3, 6)]), Verdict::NoMismatch, "not there yet");
+        assert_eq!(judge(1, 1..=3, &[(1, 6), (2, 6), (3, 5)]), Verdict::NoMismatch);
     }
 
     #[test]
     fn what_is_kept_is_bounded() {
-        let mut digests = Digests::default();
+        let mut digests = Checksums::default();
         for revision in 0..100 {
-            let of = DigestOf::Keys { revision: Revision(revision), compacted: Revision(revision) };
-            digests.hear(of, NodeId(1), 0);
+            let subject = DigestScope::Keys { revision: Revision(revision), compacted: Revision(revision) };
+            digests.record(subject, NodeId(1), 0);
         }
-        assert_eq!(digests.heard[1].len(), SUBJECTS_MAX);
-        digests.hear(AT, NodeId(1), 5);
-        digests.hear(AT, NodeId(2), 6);
+        assert_eq!(digests.received[1].len(), COMPARISONS_MAX);
+        digests.record(AT, NodeId(1), 5);
+        digests.record(AT, NodeId(2), 6);
         let voters = [NodeId(1), NodeId(2)].into();
         assert_eq!(
-            digests.judge(AT, NodeId(1), &voters),
-            Verdict::NobodyKnows,
+            digests.compare(AT, NodeId(1), &voters),
+            Verdict::NoMajority,
             "the other kind has its own room"
         );
     }

@@ -8,10 +8,8 @@
 //!
 //! This module does not read the clock. The caller passes in the time.
 
-use std::{
-    collections::VecDeque,
-    time::{Duration, Instant},
-};
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use solder_base::types::Revision;
 
@@ -19,16 +17,16 @@ use crate::member::board::options::AutoCompaction;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// The interval between compactions in revision mode.
-const REVISIONS_EVERY: Duration = Duration::from_secs(300);
+const REVISION_MODE_INTERVAL: Duration = Duration::from_secs(300);
 /// A failed compaction is proposed again at the next sample.
 const SAMPLES_PER_INTERVAL: u32 = 10;
 
 pub(super) struct Compactor {
-    policy: Policy,
+    policy: CompactionPolicy,
     next_at: Option<Instant>,
 }
 
-enum Policy {
+enum CompactionPolicy {
     Periodic {
         sample_every: Duration,
         /// This many samples make one period.
@@ -53,7 +51,7 @@ impl Compactor {
                 let compact_every = period.min(HOUR);
                 let sample_every = (compact_every / SAMPLES_PER_INTERVAL).max(Duration::from_millis(1));
                 let samples_in_period = period.as_nanos().div_ceil(sample_every.as_nanos());
-                Policy::Periodic {
+                CompactionPolicy::Periodic {
                     sample_every,
                     samples_in_period: usize::try_from(samples_in_period).unwrap_or(usize::MAX),
                     compact_every,
@@ -62,7 +60,7 @@ impl Compactor {
                 }
             }
             AutoCompaction::Revisions(keep) if keep <= 0 => return None,
-            AutoCompaction::Revisions(keep) => Policy::Revisions { keep, last: Revision(0) },
+            AutoCompaction::Revisions(keep) => CompactionPolicy::Revisions { keep, last: Revision(0) },
         };
         Some(Compactor { policy, next_at: None })
     }
@@ -74,8 +72,8 @@ impl Compactor {
             return None;
         }
         match &mut self.policy {
-            Policy::Revisions { keep, last } => {
-                let is_first = self.next_at.replace(now + REVISIONS_EVERY).is_none();
+            CompactionPolicy::Revisions { keep, last } => {
+                let is_first = self.next_at.replace(now + REVISION_MODE_INTERVAL).is_none();
                 let revision = Revision(newest.0 - *keep);
                 let is_due = !is_first && is_leader && revision.0 > 0 && revision > *last;
                 is_due.then(|| {
@@ -83,7 +81,13 @@ impl Compactor {
                     revision
                 })
             }
-            Policy::Periodic { sample_every, samples_in_period, compact_every, samples, compacted_at } => {
+            CompactionPolicy::Periodic {
+                sample_every,
+                samples_in_period,
+                compact_every,
+                samples,
+                compacted_at,
+            } => {
                 self.next_at = Some(now + *sample_every);
                 samples.push_back(newest);
                 if samples.len() <= *samples_in_period {

@@ -8,7 +8,7 @@ use std::{cell::Cell, rc::Rc};
 use solder_base::types::{ClusterId, NodeId, Outcome, Revision, Term};
 
 use super::event_loop::Engine;
-use crate::member::threads::pins::Pin;
+use crate::member::threads::pins::HistoryPin;
 
 /// A handle to a running member. It is cheap to clone and cannot leave the main thread.
 #[derive(Clone)]
@@ -16,7 +16,7 @@ pub struct Member {
     pub(crate) engine: Rc<Engine>,
     /// The auth revision at which the client's writes through this handle were authorized. `None` for the cluster's
     /// internal handles.
-    pub(crate) allowed_at: Cell<Option<u64>>,
+    pub(crate) auth_revision: Cell<Option<u64>>,
 }
 
 impl Member {
@@ -36,7 +36,7 @@ impl Member {
         JoiningHandle { member: self, engine: &self.engine }
     }
 
-    pub fn lease_handle(&self) -> LeaseHandle<'_> {
+    pub fn leases(&self) -> LeaseHandle<'_> {
         LeaseHandle { member: self, engine: &self.engine }
     }
 
@@ -113,7 +113,7 @@ pub struct Header {
 pub struct Applied {
     pub outcome: Outcome,
     /// Shared by all commands that were applied together.
-    pub(super) _pin: Option<Rc<Pin>>,
+    pub(super) _pin: Option<Rc<HistoryPin>>,
 }
 
 impl Applied {

@@ -3,14 +3,14 @@
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, NodeId, from_hex};
 
-use crate::member::threads::access_feed::StoredAccess;
+use crate::member::threads::token_feed::TokenRow;
 
 /// The name prefix of these rows.
-pub(crate) const ROW: &str = "~ca";
+pub(crate) const CA_ROW: &str = "~ca";
 
 /// The row `~ca`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Row {
+pub(crate) struct HttpsCaRow {
     pub(crate) cluster: String,
     /// A random number that identifies a pending request for a new CA. Empty if there is no request.
     #[serde(default)]
@@ -23,23 +23,23 @@ pub(crate) struct Row {
 /// The decoded state of all `~ca` rows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HttpsCa {
-    pub(crate) row: Row,
+    pub(crate) row: HttpsCaRow,
     pub(crate) certificate: Bytes,
-    /// For each member id, the request number (`Row::wanted`) that the member has agreed to.
+    /// For each member id, the request number (`HttpsCaRow::wanted`) that the member has agreed to.
     agreed: Vec<(String, Bytes)>,
 }
 
 impl HttpsCa {
     /// Ignores a `~ca` row that was copied along with another cluster's data.
-    pub(crate) fn read(rows: &[StoredAccess], ours: &[String]) -> HttpsCa {
+    pub(crate) fn read(rows: &[TokenRow], cluster_ids: &[String]) -> HttpsCa {
         let row = rows
             .iter()
-            .find(|row| row.name == ROW)
-            .and_then(|row| serde_json::from_slice::<Row>(&row.value).ok());
-        let row = row.filter(|row| ours.contains(&row.cluster)).unwrap_or_default();
+            .find(|row| row.name == CA_ROW)
+            .and_then(|row| serde_json::from_slice::<HttpsCaRow>(&row.value).ok());
+        let row = row.filter(|row| cluster_ids.contains(&row.cluster)).unwrap_or_default();
         let certificate = decode_hex(&row.certificate);
         let agreed = rows.iter().filter_map(|row| {
-            Some((row.name.strip_prefix(ROW)?.strip_prefix('.')?.to_owned(), row.value.clone()))
+            Some((row.name.strip_prefix(CA_ROW)?.strip_prefix('.')?.to_owned(), row.value.clone()))
         });
         HttpsCa { certificate: certificate.unwrap_or_default().into(), agreed: agreed.collect(), row }
     }

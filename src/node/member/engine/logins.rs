@@ -11,74 +11,75 @@
 //! On each use, `AuthState::is_login_valid` checks that the user's password is unchanged and that authentication is
 //! still enabled.
 
-use std::{
-    collections::HashMap,
-    time::{Duration, Instant},
-};
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use solder_base::types::NodeId;
 
-use crate::member::board::secret::draw;
+use crate::member::board::secret::random_secret;
 
 /// The maximum number of tokens, about 150 bytes each. At the limit, the token that expires next is evicted.
-const KNOWN_MAX: usize = 10_000;
+const SESSIONS_MAX: usize = 10_000;
 
 /// The user that a token identifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     pub user: String,
     /// The auth revision under which the password was checked.
-    pub at: u64,
+    pub auth_revision: u64,
 }
 
 /// A stored login and its expiry time.
-struct Known {
+struct LoginSession {
     login: Login,
     ttl: Duration,
-    until: Instant,
+    expires_at: Instant,
 }
 
 #[derive(Default)]
 pub(crate) struct Logins {
-    known: HashMap<String, Known>,
+    sessions: HashMap<String, LoginSession>,
 }
 
 impl Logins {
     /// Adds a login that this member issued or that another member has verified.
     pub(crate) fn add(&mut self, token: String, login: Login, ttl: Duration, now: Instant) {
-        if self.known.len() >= KNOWN_MAX {
-            self.known.retain(|_, known| now < known.until);
+        if self.sessions.len() >= SESSIONS_MAX {
+            self.sessions.retain(|_, session| now < session.expires_at);
         }
-        if self.known.len() >= KNOWN_MAX
-            && let Some(next) =
-                self.known.iter().min_by_key(|(_, known)| known.until).map(|(token, _)| token.clone())
+        if self.sessions.len() >= SESSIONS_MAX
+            && let Some(next) = self
+                .sessions
+                .iter()
+                .min_by_key(|(_, session)| session.expires_at)
+                .map(|(token, _)| token.clone())
         {
-            self.known.remove(&next);
+            self.sessions.remove(&next);
         }
-        self.known.insert(token, Known { login, ttl, until: now + ttl });
+        self.sessions.insert(token, LoginSession { login, ttl, expires_at: now + ttl });
     }
 
     /// Returns the token's login and extends its lifetime.
-    pub(crate) fn used(&mut self, token: &str, now: Instant) -> Option<Login> {
-        let known = self.known.get_mut(token)?;
-        if now >= known.until {
-            self.known.remove(token);
+    pub(crate) fn touch(&mut self, token: &str, now: Instant) -> Option<Login> {
+        let session = self.sessions.get_mut(token)?;
+        if now >= session.expires_at {
+            self.sessions.remove(token);
             return None;
         }
-        known.until = now + known.ttl;
-        Some(known.login.clone())
+        session.expires_at = now + session.ttl;
+        Some(session.login.clone())
     }
 }
 
 /// Generates a new token that is issued by `member`.
-pub(crate) fn make_token(member: NodeId) -> String {
+pub(crate) fn generate_token(member: NodeId) -> String {
     const LETTERS: &[u8; 64] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijkl";
-    let letters = draw().map(|byte| char::from(LETTERS[usize::from(byte % 64)]));
+    let letters = random_secret().map(|byte| char::from(LETTERS[usize::from(byte % 64)]));
     format!("{}.{member}", String::from_iter(letters))
 }
 
 /// The member that issued the token.
-pub(crate) fn maker(token: &str) -> Option<NodeId> {
+pub(crate) fn issuer(token: &str) -> Option<NodeId> {
     let (_, member) = token.rsplit_once('.')?;
     u64::from_str_radix(member, 16).ok().map(NodeId)
 }
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     fn login(user: &str) -> Login {
-        Login { user: user.into(), at: 3 }
+        Login { user: user.into(), auth_revision: 3 }
     }
 
     #[test]
@@ -96,28 +97,31 @@ mod tests {
         let (mut logins, now, ttl) = (Logins::default(), Instant::now(), Duration::from_secs(300));
         let after = |seconds| now + Duration::from_secs(seconds);
         logins.add("t.1".into(), login("a"), ttl, now);
-        assert_eq!(logins.used("t.1", after(299)), Some(login("a")));
-        assert_eq!(logins.used("t.1", after(598)), Some(login("a")));
-        assert_eq!(logins.used("t.1", after(898)), None);
-        assert_eq!(logins.used("t.1", after(0)), None, "it is gone for good");
+        assert_eq!(logins.touch("t.1", after(299)), Some(login("a")));
+        assert_eq!(logins.touch("t.1", after(598)), Some(login("a")));
+        assert_eq!(logins.touch("t.1", after(898)), None);
+        assert_eq!(logins.touch("t.1", after(0)), None, "it is gone for good");
     }
 
     #[test]
     fn memory_is_bounded() {
         let (mut logins, now) = (Logins::default(), Instant::now());
-        for number in 0..KNOWN_MAX as u64 + 10 {
+        for number in 0..SESSIONS_MAX as u64 + 10 {
             let ttl = Duration::from_secs(10 + number);
             logins.add(number.to_string(), login("a"), ttl, now);
         }
-        assert_eq!(logins.known.len(), KNOWN_MAX);
-        assert!(logins.used("0", now).is_none() && logins.used("10", now).is_some());
+        assert_eq!(logins.sessions.len(), SESSIONS_MAX);
+        assert!(logins.touch("0", now).is_none() && logins.touch("10", now).is_some());
     }
 
     #[test]
     fn tokens() {
-        let token = make_token(NodeId(0x1f));
-        assert!(token.len() == 19 && token.ends_with(".1f") && token != make_token(NodeId(0x1f)), "{token}");
-        assert_eq!(maker(&token), Some(NodeId(0x1f)));
-        assert_eq!((maker("x"), maker("x.y"), maker("")), (None, None, None));
+        let token = generate_token(NodeId(0x1f));
+        assert!(
+            token.len() == 19 && token.ends_with(".1f") && token != generate_token(NodeId(0x1f)),
+            "{token}"
+        );
+        assert_eq!(issuer(&token), Some(NodeId(0x1f)));
+        assert_eq!((issuer("x"), issuer("x.y"), issuer("")), (None, None, None));
     }
 }

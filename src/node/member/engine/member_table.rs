@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, mem, rc::Rc};
 
 use solder_base::types::{
-    AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload, USERS,
+    AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload, USERS_ROW,
 };
 
 use super::handle::MemberInfo;
@@ -17,14 +17,14 @@ pub(crate) struct MemberTable {
     pub(crate) cluster: ClusterRow,
     pub(crate) users: Rc<AuthState>,
     /// Members whose addition has not been applied yet. Their votes may be needed to commit it.
-    coming: BTreeMap<NodeId, MemberRow>,
+    pending: BTreeMap<NodeId, MemberRow>,
     /// URLs at which discovery has found members.
     hints: BTreeMap<NodeId, PeerUrl>,
     /// The voters, as reported by one of them. Used by a board that has been admitted but has not yet heard from the
     /// leader.
-    told: BTreeMap<NodeId, MemberRow>,
+    initial_voters: BTreeMap<NodeId, MemberRow>,
     /// Names from `--initial-cluster`, for members that have not published their names yet.
-    given: BTreeMap<NodeId, String>,
+    configured_names: BTreeMap<NodeId, String>,
 }
 
 impl MemberTable {
@@ -34,7 +34,7 @@ impl MemberTable {
         for (id, row) in rows {
             match *id {
                 NodeId(0) => member_table.cluster = ClusterRow::decode(row).unwrap_or_default(),
-                USERS => {
+                USERS_ROW => {
                     member_table.users = Rc::new(AuthState::decode(row).unwrap_or_else(|error| {
                         log::error!(
                             "the users and roles cannot be read, so all clients are refused: {error}"
@@ -51,45 +51,46 @@ impl MemberTable {
     /// Replaces all rows.
     pub(crate) fn update(&mut self, rows: &[(NodeId, Bytes)]) {
         let before = mem::replace(self, MemberTable::new(rows));
-        self.coming.clone_from(&before.coming);
-        self.coming.retain(|id, _| !self.rows.contains_key(id));
+        self.pending.clone_from(&before.pending);
+        self.pending.retain(|id, _| !self.rows.contains_key(id));
         // Drop the discovered URL of a member that has published a new URL.
-        let urls = |table: &MemberTable, id| table.newest(id).map(|row| row.peer_urls.clone());
+        let urls = |table: &MemberTable, id| table.latest_row(id).map(|row| row.peer_urls.clone());
         let mut hints = before.hints.clone();
         hints.retain(|id, _| urls(&before, *id) == urls(self, *id));
-        (self.hints, self.told, self.given) = (hints, before.told, before.given);
+        (self.hints, self.initial_voters, self.configured_names) =
+            (hints, before.initial_voters, before.configured_names);
     }
 
-    pub(crate) fn appended(&mut self, entry: &Entry) {
+    pub(crate) fn on_appended(&mut self, entry: &Entry) {
         if let Payload::Membership {
             change: MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id),
             info,
             ..
         } = &entry.payload
         {
-            self.coming.extend(MemberRow::decode(info).map(|row| (*id, row)));
+            self.pending.extend(MemberRow::decode(info).map(|row| (*id, row)));
         }
     }
 
     /// Records a URL at which a member was found. Returns false if the URL was already known or the member is unknown.
     ///
-    /// This uses `newest` because, after a power cut, a member may exist only in log entries that no leader has
+    /// This uses `latest_row` because, after a power cut, a member may exist only in log entries that no leader has
     /// confirmed as committed yet.
-    pub(crate) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
-        self.newest(id).is_some() && self.hints.insert(id, url.clone()) != Some(url)
+    pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
+        self.latest_row(id).is_some() && self.hints.insert(id, url.clone()) != Some(url)
     }
 
     /// Records the voters in a member list received from `url`. Returns false if nothing changed.
-    pub(crate) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
-        let voters = told.members.into_iter().filter(|entry| !entry.is_learner);
+    pub(crate) fn set_initial_members(&mut self, reported: MemberList, url: PeerUrl) -> bool {
+        let voters = reported.members.into_iter().filter(|entry| !entry.is_learner);
         let rows = voters.filter_map(|entry| Some((entry.id, MemberRow::decode(&entry.row).ok()?)));
         let mut rows: BTreeMap<NodeId, MemberRow> = rows.collect();
-        if let Some(row) = rows.get_mut(&told.member) {
+        if let Some(row) = rows.get_mut(&reported.member) {
             row.peer_urls.insert(0, url.to_string());
         }
-        let is_news = self.told != rows;
-        self.told = rows;
-        is_news
+        let changed = self.initial_voters != rows;
+        self.initial_voters = rows;
+        changed
     }
 
     pub(crate) fn row(&self, id: NodeId) -> Option<&MemberRow> {
@@ -97,52 +98,53 @@ impl MemberTable {
     }
 
     /// Is there a row of another member?
-    pub(super) fn knows_others(&self, me: NodeId) -> bool {
+    pub(super) fn has_other_rows(&self, me: NodeId) -> bool {
         self.rows.keys().any(|id| *id != me)
     }
 
     /// The row of a member, even if its addition has not been applied yet.
-    pub(crate) fn newest(&self, id: NodeId) -> Option<&MemberRow> {
-        self.rows.get(&id).or(self.coming.get(&id))
+    pub(crate) fn latest_row(&self, id: NodeId) -> Option<&MemberRow> {
+        self.rows.get(&id).or(self.pending.get(&id))
     }
 
     /// The peer URLs of a member, even if its addition has not been applied yet.
     pub(crate) fn peer_urls(&self, id: NodeId) -> &[String] {
-        self.newest(id).map_or(&[], |row| &row.peer_urls)
+        self.latest_row(id).map_or(&[], |row| &row.peer_urls)
     }
 
     /// All members, in the order of their ids.
     pub(crate) fn infos(&self, membership: &Membership) -> Vec<MemberInfo> {
         let info = |id| {
-            let MemberRow { name, peer_urls, client_urls, .. } = self.newest(id).cloned().unwrap_or_default();
+            let MemberRow { name, peer_urls, client_urls, .. } =
+                self.latest_row(id).cloned().unwrap_or_default();
             MemberInfo { id, name, peer_urls, client_urls, is_learner: membership.learners.contains(&id) }
         };
         membership.members().map(info).collect()
     }
 
     /// Do the members identify each other by keys?
-    pub(crate) fn goes_by_keys(&self) -> bool {
+    pub(crate) fn uses_board_keys(&self) -> bool {
         self.rows.values().any(|row| !row.key.is_empty())
     }
 
     /// Each member's id in hexadecimal, and its name.
     pub(crate) fn names(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        let ids = self.rows.keys().chain(self.coming.keys().filter(|id| !self.rows.contains_key(id)));
+        let ids = self.rows.keys().chain(self.pending.keys().filter(|id| !self.rows.contains_key(id)));
         ids.map(|id| (id.to_string(), self.name(*id).to_owned()))
     }
 
     /// The member's name, or an empty string if it is unknown.
     pub(crate) fn name(&self, id: NodeId) -> &str {
-        let told = self.newest(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
-        told.or_else(|| self.given.get(&id).map(String::as_str)).unwrap_or_default()
+        let reported = self.latest_row(id).map(|row| row.name.as_str()).filter(|name| !name.is_empty());
+        reported.or_else(|| self.configured_names.get(&id).map(String::as_str)).unwrap_or_default()
     }
 
-    pub(crate) fn give_names(&mut self, names: impl IntoIterator<Item = (NodeId, String)>) {
-        self.given.extend(names);
+    pub(crate) fn set_configured_names(&mut self, names: impl IntoIterator<Item = (NodeId, String)>) {
+        self.configured_names.extend(names);
     }
 
     /// Returns whether a member other than `except` has this name.
-    pub(crate) fn is_called(&self, name: &str, except: NodeId) -> bool {
+    pub(crate) fn is_name_taken(&self, name: &str, except: NodeId) -> bool {
         self.rows.iter().any(|(id, row)| *id != except && row.name == name)
     }
 
@@ -166,7 +168,7 @@ impl MemberTable {
         let entry = |id| ListedMember {
             id,
             is_learner: membership.learners.contains(&id),
-            row: self.newest(id).cloned().unwrap_or_default().encode(),
+            row: self.latest_row(id).cloned().unwrap_or_default().encode(),
         };
         membership.members().map(entry).collect()
     }
@@ -181,51 +183,51 @@ impl MemberTable {
         me: NodeId,
         leader: Option<NodeId>,
     ) -> PeerTable {
-        let votes = |id| membership.voters.contains(&id);
+        let is_voter = |id| membership.voters.contains(&id);
         // A member that replaced one with a lost disk may have its predecessor's URL. This board's own URLs never lead
         // to another member, so skip them.
-        let mine = self.peer_urls(me);
+        let own_urls = self.peer_urls(me);
         let address = |id| MemberAddress {
             id,
             incarnation: self.rows.get(&id).map_or(0, |row| row.incarnation),
             urls: self
-                .newest(id)
+                .latest_row(id)
                 .map_or_else(Vec::new, urls)
                 .into_iter()
                 .chain(self.hints.get(&id).cloned())
-                .filter(|url| !mine.contains(&url.to_string()))
+                .filter(|url| !own_urls.contains(&url.to_string()))
                 .collect(),
             // A member without a leader may have a new address that the voters do not know. It therefore connects to
             // the voters itself, once discovery has found them.
-            is_kept: votes(id) && (votes(me) || leader.is_none() && self.hints.contains_key(&id)),
-            key: self.newest(id).map_or_else(Bytes::new, |row| row.key.clone()),
-            votes: votes(id),
-            fills: false,
+            keep_alive: is_voter(id) && (is_voter(me) || leader.is_none() && self.hints.contains_key(&id)),
+            key: self.latest_row(id).map_or_else(Bytes::new, |row| row.key.clone()),
+            is_voter: is_voter(id),
+            keep_bulk_alive: false,
         };
-        let is_going = |id: &NodeId| self.rows.contains_key(id);
-        let going = membership.removed.iter().copied().filter(is_going);
-        let members = membership.members().chain(going).filter(|id| *id != me).map(address);
-        let told = self.told.iter().filter(|(id, _)| membership.is_blank() && **id != me);
+        let is_leaving = |id: &NodeId| self.rows.contains_key(id);
+        let leaving = membership.removed.iter().copied().filter(is_leaving);
+        let members = membership.members().chain(leaving).filter(|id| *id != me).map(address);
+        let reported = self.initial_voters.iter().filter(|(id, _)| membership.is_unknown() && **id != me);
         PeerTable {
-            members: members.chain(told.map(|(id, row)| only_told(*id, row))).collect(),
-            removed: membership.removed.iter().copied().filter(|id| !is_going(id)).collect(),
+            members: members.chain(reported.map(|(id, row)| initial_voter_address(*id, row))).collect(),
+            removed: membership.removed.iter().copied().filter(|id| !is_leaving(id)).collect(),
             member_list: self.entries(membership),
-            takes_guests: leader != Some(me),
-            is_led: leader.is_some(),
+            accepts_guests: leader != Some(me),
+            has_leader: leader.is_some(),
         }
     }
 }
 
 /// A voter that a newly admitted board connects to, so that the leader notices the board and sends it the membership.
-fn only_told(id: NodeId, row: &MemberRow) -> MemberAddress {
+fn initial_voter_address(id: NodeId, row: &MemberRow) -> MemberAddress {
     MemberAddress {
         id,
         incarnation: row.incarnation,
         urls: urls(row),
-        is_kept: true,
+        keep_alive: true,
         key: row.key.clone(),
-        votes: false,
-        fills: true,
+        is_voter: false,
+        keep_bulk_alive: true,
     }
 }
 
@@ -241,19 +243,21 @@ mod tests {
     #[test]
     fn who_has_no_leader_calls_whom_it_found() {
         let rows = [1, 2, 3].map(|id| (NodeId(id), MemberRow::default().encode()));
-        let members = Membership::of_voters([NodeId(1), NodeId(2)]);
-        let members = members.with(MembershipChange::AddLearner(NodeId(3))).expect("a new one");
+        let members = Membership::from_voters([NodeId(1), NodeId(2)]);
+        let members = members.with_change(MembershipChange::AddLearner(NodeId(3))).expect("a new one");
         let mut member_table = MemberTable::new(&rows);
         let kept = |member_table: &MemberTable, leader| {
             let peer_table = member_table.peer_table(&members, NodeId(3), leader).members.into_iter();
-            peer_table.filter(|member| member.is_kept).map(|member| member.id.0).collect::<Vec<_>>()
+            peer_table.filter(|member| member.keep_alive).map(|member| member.id.0).collect::<Vec<_>>()
         };
         assert_eq!(
             kept(&member_table, None),
             [0; 0],
             "an election is no reason for a hundred learners to call everybody"
         );
-        assert!(member_table.heard_of(NodeId(2), PeerUrl::parse("https://10.0.0.2:2380").expect("a URL")));
+        assert!(
+            member_table.add_url_hint(NodeId(2), PeerUrl::parse("https://10.0.0.2:2380").expect("a URL"))
+        );
         assert_eq!((kept(&member_table, None), kept(&member_table, Some(NodeId(1)))), (vec![2], vec![]));
     }
 
@@ -271,21 +275,24 @@ mod tests {
             removed: Default::default(),
         };
         let (mut member_table, me) = (MemberTable::default(), NodeId(7));
-        assert!(member_table.heard_of_all(call(&[(1, false), (2, false), (3, true), (7, true)]), url("is")));
         assert!(
-            !member_table.heard_of_all(call(&[(1, false), (2, false)]), url("is")),
+            member_table
+                .set_initial_members(call(&[(1, false), (2, false), (3, true), (7, true)]), url("is"))
+        );
+        assert!(
+            !member_table.set_initial_members(call(&[(1, false), (2, false)]), url("is")),
             "learners do not count"
         );
         let blank = member_table.peer_table(&Membership::default(), me, None);
         let called = blank
             .members
             .iter()
-            .map(|member| (member.id.0, member.urls.clone(), member.is_kept && member.fills));
+            .map(|member| (member.id.0, member.urls.clone(), member.keep_alive && member.keep_bulk_alive));
         assert_eq!(
             called.collect::<Vec<_>>(),
             [(1, vec![url("was")], true), (2, vec![url("is"), url("was")], true)]
         );
-        let known = member_table.peer_table(&Membership::of_voters([NodeId(1)]), me, None);
+        let known = member_table.peer_table(&Membership::from_voters([NodeId(1)]), me, None);
         assert_eq!(known.members.len(), 1, "the list of members is there");
     }
 
@@ -296,15 +303,15 @@ mod tests {
             MemberRow { peer_urls: vec![url(host).to_string()], ..MemberRow::default() }.encode()
         };
         let mut member_table = MemberTable::new(&[(NodeId(1), at("me"))]);
-        assert!(!member_table.heard_of(NodeId(2), url("is")), "nobody has heard of such a member");
+        assert!(!member_table.add_url_hint(NodeId(2), url("is")), "nobody has heard of such a member");
         let change = MembershipChange::AddLearner(NodeId(2));
         let payload = Payload::Membership { id: ProposalId::default(), change, info: at("was") };
-        member_table.appended(&Entry { id: EntryId::default(), payload });
-        let two = Membership::of_voters([1, 2].map(NodeId));
+        member_table.on_appended(&Entry { id: EntryId::default(), payload });
+        let two = Membership::from_voters([1, 2].map(NodeId));
         let called = |member_table: &MemberTable| {
             member_table.peer_table(&two, NodeId(1), None).members.remove(0).urls
         };
-        assert!(member_table.heard_of(NodeId(2), url("is")));
+        assert!(member_table.add_url_hint(NodeId(2), url("is")));
         assert_eq!(called(&member_table), [url("was"), url("is")]);
         // Applying the addition keeps the discovered URL. Publishing a new URL replaces it.
         member_table.update(&[(NodeId(1), at("me")), (NodeId(2), at("was"))]);
@@ -318,7 +325,7 @@ mod tests {
         let row = |url: &str| MemberRow { peer_urls: vec![url.into()], ..MemberRow::default() };
         let rows = [(1, "https://a:1"), (2, "https://b:1"), (3, "https://b:1")];
         let member_table = MemberTable::new(&rows.map(|(id, url)| (NodeId(id), row(url).encode())));
-        let members = Membership::of_voters([1, 2, 3].map(NodeId));
+        let members = Membership::from_voters([1, 2, 3].map(NodeId));
         let peer_table = member_table.peer_table(&members, NodeId(3), None).members.into_iter();
         assert_eq!(peer_table.map(|member| member.urls.len()).collect::<Vec<_>>(), [1, 0]);
     }
@@ -328,14 +335,14 @@ mod tests {
         let rows = |ids: &[u64]| -> Vec<(NodeId, Bytes)> {
             ids.iter().map(|id| (NodeId(*id), MemberRow::default().encode())).collect()
         };
-        let three = Membership::of_voters([1, 2, 3].map(NodeId));
-        let two = three.with(MembershipChange::Remove(NodeId(3))).expect("a member");
+        let three = Membership::from_voters([1, 2, 3].map(NodeId));
+        let two = three.with_change(MembershipChange::Remove(NodeId(3))).expect("a member");
         let known =
             |peer_table: &PeerTable| peer_table.members.iter().map(|member| member.id.0).collect::<Vec<_>>();
         let mut member_table = MemberTable::new(&rows(&[1, 2, 3]));
         let peer_table = member_table.peer_table(&two, NodeId(1), None);
         assert_eq!((known(&peer_table), peer_table.removed.len()), (vec![2, 3], 0));
-        assert!(!peer_table.members[1].is_kept, "it does not vote any more");
+        assert!(!peer_table.members[1].keep_alive, "it does not vote any more");
         member_table.update(&rows(&[1, 2]));
         let peer_table = member_table.peer_table(&two, NodeId(1), None);
         assert_eq!((known(&peer_table), peer_table.removed), (vec![2], two.removed));

@@ -3,7 +3,7 @@
 use solder_base::types::{Histogram, Revision};
 
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct MemberMetrics {
     pub has_leader: bool,
     pub is_leader: bool,
     pub leader_changes: u64,
@@ -17,9 +17,9 @@ pub struct Figures {
     pub slow_applies: u64,
     pub slow_requests: u64,
     /// The time to write and sync each WAL batch.
-    pub log_syncs: DiskTimes,
+    pub wal_syncs: DiskLatency,
     /// The time of each transaction that flushes pending changes to the database.
-    pub flushes: DiskTimes,
+    pub flushes: DiskLatency,
     pub watchers: u64,
     /// Watchers that are behind: some events have not been sent to them yet.
     pub slow_watchers: u64,
@@ -37,4 +37,4 @@ pub struct Figures {
 }
 
 /// etcd's buckets: 1 ms to 8.192 s.
-pub type DiskTimes = Histogram<1000, 14>;
+pub type DiskLatency = Histogram<1000, 14>;

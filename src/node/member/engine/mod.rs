@@ -1,6 +1,5 @@
 //! The main thread's event loop, and the member's in-memory state and decisions.
 
-pub(super) mod accesses;
 pub(super) mod checksums;
 pub(super) mod client_urls;
 pub(super) mod compactor;
@@ -13,9 +12,10 @@ pub(super) mod logins;
 pub(super) mod member_table;
 pub(super) mod metrics;
 pub(super) mod opened;
-pub(super) mod questions;
+pub(super) mod peer_rpc;
 pub(super) mod quota;
 pub(super) mod replica_options;
 pub(super) mod revision_times;
 pub(super) mod timeout_advice;
+pub(super) mod token_cache;
 pub(super) mod watches;

@@ -1,26 +1,18 @@
-//! `Opened`: the state that has been loaded from the data directory and is passed to the engine at startup.
+//! `OpenedMember`: the state that has been loaded from the data directory and is passed to the engine at startup.
 
 use std::sync::Arc;
 
-use solder_core::{
-    replica::Replica,
-    store::{Backend, Store},
-};
+use solder_core::replica::Replica;
+use solder_core::store::{Backend, Store};
 
 use super::{leases::Leases, member_table::MemberTable};
-use crate::{
-    member::{
-        board::{
-            data_dir::{DataDir, Identity},
-            options::Options,
-        },
-        threads::wal_thread::Log,
-    },
-    peer::BoardTls,
-};
+use crate::member::board::data_dir::{DataDir, Identity};
+use crate::member::board::options::Options;
+use crate::member::threads::wal_thread::WalRunner;
+use crate::peer::TlsIdentity;
 
 /// A member that is ready to run.
-pub struct Opened {
+pub struct OpenedMember {
     pub(crate) options: Options,
     pub(crate) identity: Identity,
     pub(crate) replica: Replica,
@@ -28,8 +20,8 @@ pub struct Opened {
     pub(crate) member_table: MemberTable,
     pub(crate) leases: Leases,
     pub(crate) backend: Arc<dyn Backend>,
-    pub(crate) log: Log,
-    pub(crate) trust: Option<BoardTls>,
+    pub(crate) wal: WalRunner,
+    pub(crate) board_tls: Option<TlsIdentity>,
     /// Dropped last, because it holds the lock.
     pub(crate) dir: DataDir,
 }

@@ -5,29 +5,29 @@ const WARN_PERCENT: u64 = 80;
 
 /// The percentage of the quota that restricted clients may fill. The rest is reserved for other clients and for device
 /// commands.
-const LIMITED_PERCENT: u64 = 90;
+const RESTRICTED_PERCENT: u64 = 90;
 
 pub(crate) struct Quota {
     quota_bytes: u64,
     used_bytes: u64,
     pending_bytes: u64,
     /// The database has enough free space for the maximum amount of pending changes.
-    has_room: bool,
+    has_disk_space: bool,
     warned: bool,
 }
 
 impl Quota {
     pub(super) fn new(quota_bytes: u64, used_bytes: u64, pending_bytes: u64) -> Quota {
-        Quota { quota_bytes, used_bytes, pending_bytes, has_room: true, warned: false }
+        Quota { quota_bytes, used_bytes, pending_bytes, has_disk_space: true, warned: false }
     }
 
     /// Records a flush. Both values must change together, or the flushed bytes would be counted twice.
-    pub(crate) fn flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
+    pub(crate) fn on_flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
         (self.used_bytes, self.pending_bytes) = (used_bytes, pending_bytes);
         self.warn();
     }
 
-    pub(crate) fn applied(&mut self, pending_bytes: u64) {
+    pub(crate) fn on_applied(&mut self, pending_bytes: u64) {
         self.pending_bytes = pending_bytes;
     }
 
@@ -35,29 +35,30 @@ impl Quota {
         self.pending_bytes
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        self.has_room
+    pub(crate) fn has_disk_space(&self) -> bool {
+        self.has_disk_space
     }
 
     /// Returns true if the value changed.
-    pub(crate) fn set_room(&mut self, has_room: bool) -> bool {
-        std::mem::replace(&mut self.has_room, has_room) != has_room
+    pub(crate) fn set_disk_space(&mut self, has_disk_space: bool) -> bool {
+        std::mem::replace(&mut self.has_disk_space, has_disk_space) != has_disk_space
     }
 
     /// Does the quota allow this many more bytes?
     pub(crate) fn allows(&self, more_bytes: u64) -> bool {
-        let wanted = [self.pending_bytes, more_bytes].into_iter().fold(self.used_bytes, u64::saturating_add);
-        wanted <= self.quota_bytes
+        let total_bytes =
+            [self.pending_bytes, more_bytes].into_iter().fold(self.used_bytes, u64::saturating_add);
+        total_bytes <= self.quota_bytes
     }
 
     /// Returns whether more than 80% of the quota is used.
-    pub(super) fn is_nearly_used_up(&self) -> bool {
+    pub(super) fn is_nearly_full(&self) -> bool {
         self.used_bytes.saturating_add(self.pending_bytes) > self.warn_bytes()
     }
 
-    /// Returns whether restricted clients may still write. See `LIMITED_PERCENT`.
-    pub(crate) fn has_room_for_limited(&self) -> bool {
-        self.used_bytes.saturating_add(self.pending_bytes) < self.quota_bytes / 100 * LIMITED_PERCENT
+    /// Returns whether restricted clients may still write. See `RESTRICTED_PERCENT`.
+    pub(crate) fn allows_restricted_writes(&self) -> bool {
+        self.used_bytes.saturating_add(self.pending_bytes) < self.quota_bytes / 100 * RESTRICTED_PERCENT
     }
 
     fn warn_bytes(&self) -> u64 {
@@ -88,11 +89,11 @@ mod tests {
         let mut quota = Quota::new(1000, 600, 300);
         assert!(quota.allows(100));
         assert!(!quota.allows(101));
-        quota.applied(0);
+        quota.on_applied(0);
         assert!(quota.allows(400));
-        quota.flushed(1000, 0);
+        quota.on_flushed(1000, 0);
         assert!(quota.allows(0));
-        quota.flushed(1001, 0);
+        quota.on_flushed(1001, 0);
         assert!(!quota.allows(0));
         assert!(Quota::new(u64::MAX, 1, 1).allows(u64::MAX));
     }
@@ -100,21 +101,21 @@ mod tests {
     #[test]
     fn little_is_left_of_it() {
         let mut quota = Quota::new(1000, 500, 300);
-        assert!(!quota.is_nearly_used_up());
-        quota.applied(301);
-        assert!(quota.is_nearly_used_up());
-        assert!(!Quota::new(u64::MAX, 1 << 40, 0).is_nearly_used_up());
-        assert!(quota.has_room_for_limited());
-        quota.applied(400);
-        assert!(!quota.has_room_for_limited() && quota.allows(100));
+        assert!(!quota.is_nearly_full());
+        quota.on_applied(301);
+        assert!(quota.is_nearly_full());
+        assert!(!Quota::new(u64::MAX, 1 << 40, 0).is_nearly_full());
+        assert!(quota.allows_restricted_writes());
+        quota.on_applied(400);
+        assert!(!quota.allows_restricted_writes() && quota.allows(100));
     }
 
     #[test]
     fn a_change_of_room_is_told_once() {
         let mut quota = Quota::new(1000, 0, 0);
-        assert!(!quota.set_room(true));
-        assert!(quota.set_room(false));
-        assert!(!quota.set_room(false));
-        assert!(quota.set_room(true));
+        assert!(!quota.set_disk_space(true));
+        assert!(quota.set_disk_space(false));
+        assert!(!quota.set_disk_space(false));
+        assert!(quota.set_disk_space(true));
     }
 }

@@ -9,7 +9,7 @@ use crate::member::board::options::Options;
 
 /// After this long without a write, the WAL gets a write that only records the commit index. The interval is long
 /// because each write wears the SD card.
-const MARK_ALONE_AFTER: Duration = Duration::from_secs(60);
+const COMMIT_MARK_DELAY: Duration = Duration::from_secs(60);
 
 /// How many copies of each entry a small board on Wi-Fi can send. Two voters then reach 144 learners in two hops.
 const RELAY_FANOUT: usize = 8;
@@ -19,7 +19,7 @@ const RELAY_FANOUT: usize = 8;
 const RELAY_BUSY_ENTRIES: u64 = 20;
 
 /// The check also keeps the connection between leader and learner open. It would close after 30 s without a message.
-const RELAY_CHECK_EVERY: Duration = Duration::from_secs(15);
+const RELAY_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options {
     let election_ticks = options.ticks(options.election);
@@ -36,19 +36,19 @@ pub(crate) fn replica_options(options: &Options, id: NodeId) -> replica::Options
             apply_bytes_max: options.unapplied_bytes_max,
             reads_max: options.requests_max,
             relay_fanout: RELAY_FANOUT,
-            relay_check_ticks: options.ticks(RELAY_CHECK_EVERY),
+            relay_check_ticks: options.ticks(RELAY_CHECK_INTERVAL),
             relay_busy_entries: RELAY_BUSY_ENTRIES,
             bugs: options.bugs,
         },
-        mark_alone_ticks: options.ticks(MARK_ALONE_AFTER).into(),
+        mark_idle_ticks: options.ticks(COMMIT_MARK_DELAY).into(),
         request_timeout_ticks: options.ticks(options.request_timeout).into(),
         requests_max: options.requests_max,
         transfers_max: 2,
-        transfer_piece_bytes: TRANSFER_PIECE_BYTES,
+        transfer_chunk_bytes: TRANSFER_CHUNK_BYTES,
         transfer_resend_ticks: u64::from(election_ticks),
         transfer_give_up_ticks: u64::from(election_ticks) * 60,
     }
 }
 
 /// The chunk size for transferring the store to another member. Each side holds one chunk in memory.
-pub(crate) const TRANSFER_PIECE_BYTES: u64 = 256 << 10;
+pub(crate) const TRANSFER_CHUNK_BYTES: u64 = 256 << 10;

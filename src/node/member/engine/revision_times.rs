@@ -4,11 +4,8 @@
 //! monotonic clock. Revisions from before startup have no time. Neither do revisions that this member received late,
 //! after a lost connection or a pause.
 
-use std::{
-    collections::VecDeque,
-    ops::RangeInclusive,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{collections::VecDeque, ops::RangeInclusive};
 
 use solder_base::types::Revision;
 
@@ -19,13 +16,13 @@ const PRECISION: Duration = Duration::from_secs(10);
 const SPANS_MAX: usize = 512;
 
 /// A follower that has had a leader for this long is assumed to have caught up.
-const SETTLES_WITHIN: Duration = Duration::from_secs(5);
+const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 /// Whether the member is applying revisions as they are created, or is catching up.
 #[derive(Clone, Copy)]
 pub(super) enum Freshness {
-    Leads,
-    Follows,
+    Leader,
+    Follower,
     Behind,
 }
 
@@ -44,12 +41,12 @@ impl RevisionTimes {
         if last.is_none() {
             self.since = Some(now);
         }
-        let is_settled = match freshness {
-            Freshness::Leads => true,
-            Freshness::Follows => self.since.is_some_and(|since| now - since >= SETTLES_WITHIN),
+        let is_caught_up = match freshness {
+            Freshness::Leader => true,
+            Freshness::Follower => self.since.is_some_and(|since| now - since >= CATCH_UP_TIME),
             Freshness::Behind => return self.last = None,
         };
-        let Some((before, _)) = last.filter(|(before, _)| is_settled && *before < revision) else { return };
+        let Some((before, _)) = last.filter(|(before, _)| is_caught_up && *before < revision) else { return };
         match self.spans.back_mut() {
             Some((span, at)) if *span.end() == before && now - *at < PRECISION => {
                 *span = *span.start()..=revision;
@@ -63,7 +60,7 @@ impl RevisionTimes {
         }
     }
 
-    pub(crate) fn of(&self, revision: Revision) -> Option<Instant> {
+    pub(crate) fn time_of(&self, revision: Revision) -> Option<Instant> {
         self.spans.iter().rev().find(|(span, _)| span.contains(&revision)).map(|(_, at)| *at)
     }
 }
@@ -78,27 +75,27 @@ mod tests {
         for (second, revision, freshness) in ticks {
             times.tick(start + Duration::from_secs(*second), Revision(*revision), *freshness);
         }
-        [1, 2, 3, 4, 5, 6].map(|revision| Some((times.of(Revision(revision))? - start).as_secs()))
+        [1, 2, 3, 4, 5, 6].map(|revision| Some((times.time_of(Revision(revision))? - start).as_secs()))
     }
 
     #[test]
     fn revisions_since_the_start_have_times() {
-        let ticks = [(0, 2, Leads), (1, 3, Leads), (9, 4, Leads), (15, 5, Leads)];
+        let ticks = [(0, 2, Leader), (1, 3, Leader), (9, 4, Leader), (15, 5, Leader)];
         assert_eq!(seconds(&ticks), [None, None, Some(1), Some(1), Some(15), None]);
     }
 
     #[test]
     fn revisions_that_arrive_late_have_none() {
         let cut_off = [
-            (0, 1, Follows),
-            (6, 2, Follows),
+            (0, 1, Follower),
+            (6, 2, Follower),
             (7, 2, Behind),
-            (8, 3, Follows),
-            (9, 5, Follows),
-            (14, 6, Follows),
+            (8, 3, Follower),
+            (9, 5, Follower),
+            (14, 6, Follower),
         ];
         assert_eq!(seconds(&cut_off), [None, Some(6), None, None, None, Some(14)]);
-        let paused = [(0, 1, Follows), (6, 2, Follows), (600, 3, Follows), (601, 6, Follows)];
+        let paused = [(0, 1, Follower), (6, 2, Follower), (600, 3, Follower), (601, 6, Follower)];
         assert_eq!(seconds(&paused), [None, Some(6), None, None, None, None]);
     }
 }

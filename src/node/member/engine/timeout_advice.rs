@@ -22,12 +22,12 @@ const STEP_MS: u128 = 50;
 
 /// The two longest measurements of a window.
 #[derive(Clone, Copy, Debug, Default)]
-struct Longest {
+struct SampleWindow {
     samples: u32,
     longest: [Duration; 2],
 }
 
-impl Longest {
+impl SampleWindow {
     fn add(&mut self, took: Duration) {
         self.samples = self.samples.saturating_add(1);
         let [first, second] = self.longest;
@@ -35,7 +35,7 @@ impl Longest {
     }
 
     /// The second longest of two windows.
-    fn with(self, other: Longest) -> Option<Duration> {
+    fn second_longest(self, other: SampleWindow) -> Option<Duration> {
         if self.samples + other.samples < SAMPLES_MIN {
             return None;
         }
@@ -47,42 +47,42 @@ impl Longest {
 
 /// The measurements of this window and the one before.
 #[derive(Debug)]
-pub(super) struct Advice {
-    begun: Instant,
-    links: [Longest; 2],
-    syncs: [Longest; 2],
+pub(super) struct TimeoutAdvisor {
+    window_start: Instant,
+    round_trips: [SampleWindow; 2],
+    syncs: [SampleWindow; 2],
     /// When the round trips were last read, which is as often as peers are pinged.
     pub(super) sampled_at: Instant,
     /// When advice was last logged.
     pub(super) logged_at: Option<Instant>,
 }
 
-impl Advice {
-    pub(super) fn new(now: Instant) -> Advice {
-        let (links, syncs) = Default::default();
-        Advice { begun: now, links, syncs, sampled_at: now, logged_at: None }
+impl TimeoutAdvisor {
+    pub(super) fn new(now: Instant) -> TimeoutAdvisor {
+        let (round_trips, syncs) = Default::default();
+        TimeoutAdvisor { window_start: now, round_trips, syncs, sampled_at: now, logged_at: None }
     }
 
-    pub(super) fn round_trip(&mut self, took: Duration) {
-        self.links[0].add(took);
+    pub(super) fn record_round_trip(&mut self, took: Duration) {
+        self.round_trips[0].add(took);
     }
 
-    pub(crate) fn sync(&mut self, took: Duration) {
+    pub(crate) fn record_sync(&mut self, took: Duration) {
         self.syncs[0].add(took);
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
-        if now.saturating_duration_since(self.begun) >= WINDOW {
-            self.begun = now;
-            self.links = [Longest::default(), self.links[0]];
-            self.syncs = [Longest::default(), self.syncs[0]];
+        if now.saturating_duration_since(self.window_start) >= WINDOW {
+            self.window_start = now;
+            self.round_trips = [SampleWindow::default(), self.round_trips[0]];
+            self.syncs = [SampleWindow::default(), self.syncs[0]];
         }
     }
 
     /// If the current timeouts are too short, returns a condition with the measurements and suitable timeouts.
     pub(super) fn suggest(&self, heartbeat: Duration, election: Duration) -> Option<Condition> {
-        let round_trip = self.links[0].with(self.links[1])?;
-        let sync = self.syncs[0].with(self.syncs[1]).unwrap_or_default();
+        let round_trip = self.round_trips[0].second_longest(self.round_trips[1])?;
+        let sync = self.syncs[0].second_longest(self.syncs[1]).unwrap_or_default();
         let needed_heartbeat = round_up(round_trip);
         let needed_election = round_up((10 * round_trip).max(3 * (round_trip + 2 * sync)));
         if needed_heartbeat <= heartbeat && needed_election <= election {
@@ -111,9 +111,9 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn suggest(round_trips: &[u32], syncs: &[u32]) -> Option<String> {
-        let mut advice = Advice::new(Instant::now());
-        round_trips.iter().for_each(|ms| advice.round_trip(*ms * MS));
-        syncs.iter().for_each(|ms| advice.sync(*ms * MS));
+        let mut advice = TimeoutAdvisor::new(Instant::now());
+        round_trips.iter().for_each(|ms| advice.record_round_trip(*ms * MS));
+        syncs.iter().for_each(|ms| advice.record_sync(*ms * MS));
         advice.suggest(100 * MS, 1000 * MS).map(|condition| condition.fix)
     }
 
@@ -140,12 +140,12 @@ mod tests {
     #[test]
     fn what_was_long_ago_is_forgotten() {
         let begun = Instant::now();
-        let mut advice = Advice::new(begun);
-        (0..9).for_each(|_| advice.round_trip(500 * MS));
+        let mut advice = TimeoutAdvisor::new(begun);
+        (0..9).for_each(|_| advice.record_round_trip(500 * MS));
         advice.tick(begun + WINDOW);
         assert!(advice.suggest(100 * MS, 1000 * MS).is_some());
         advice.tick(begun + 2 * WINDOW);
-        (0..9).for_each(|_| advice.round_trip(MS));
+        (0..9).for_each(|_| advice.record_round_trip(MS));
         assert_eq!(advice.suggest(100 * MS, 1000 * MS), None);
     }
 }

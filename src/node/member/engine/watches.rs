@@ -1,23 +1,16 @@
 //! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch messages.
 
-use std::{
-    cell::OnceCell,
-    ops::Deref,
-    rc::Rc,
-    task::{Context, Poll, Waker},
-    time::Duration,
+use std::task::{Context, Poll, Waker};
+use std::{cell::OnceCell, ops::Deref, rc::Rc, time::Duration};
+
+use solder_base::budget::BudgetPermit;
+use solder_base::types::{Bytes, KeyRev, Revision};
+use solder_core::store::RevRecord;
+use solder_core::watch::{
+    Hub, HubEvent, HubMessage, HubPayload as HubNews, Options, Scan, ScanSlice, StreamId,
 };
 
-use solder_base::{
-    budget::Share,
-    types::{Bytes, KeyRev, Revision},
-};
-use solder_core::{
-    store::RevRecord,
-    watch::{Event, Hub, Message, News as HubNews, Options, Scan, Slice, StreamId},
-};
-
-use crate::member::threads::watch_feed::{Found, News, Scanned};
+use crate::member::threads::watch_feed::{EventBatch, RawEvent, ScanResult};
 
 /// One change.
 pub struct WatchEvent {
@@ -28,7 +21,7 @@ pub struct WatchEvent {
     /// is with it.
     pub encoded: [OnceCell<Box<[u8]>>; 2],
     /// The memory reserved for the large message that contains this event.
-    share: OnceCell<Rc<Share>>,
+    share: OnceCell<Rc<BudgetPermit>>,
 }
 
 impl WatchEvent {
@@ -44,17 +37,17 @@ pub struct SharedEvent(Rc<WatchEvent>);
 
 impl SharedEvent {
     /// Returns whether a watcher has already reserved memory for this event.
-    pub(crate) fn has_share(&self) -> bool {
+    pub(crate) fn has_reservation(&self) -> bool {
         self.share.get().is_some()
     }
 
     #[cfg(feature = "grpc")]
-    pub fn share(&self) -> Option<Rc<Share>> {
+    pub fn share(&self) -> Option<Rc<BudgetPermit>> {
         self.share.get().cloned()
     }
 
     /// Attaches a memory reservation to the event. It is released once the event has been sent to its last watcher.
-    pub(crate) fn keep(&self, share: &Rc<Share>) {
+    pub(crate) fn attach_reservation(&self, share: &Rc<BudgetPermit>) {
         let _ = self.share.set(share.clone());
     }
 }
@@ -67,7 +60,7 @@ impl Deref for SharedEvent {
     }
 }
 
-impl Event for SharedEvent {
+impl HubEvent for SharedEvent {
     fn rev(&self) -> KeyRev {
         self.record.rev
     }
@@ -87,9 +80,9 @@ impl Event for SharedEvent {
 }
 
 /// The next message of a watch stream.
-pub type WatchMessage = Message<SharedEvent>;
+pub type WatchMessage = HubMessage<SharedEvent>;
 
-pub type WatchNews = HubNews<SharedEvent>;
+pub type WatchUpdate = HubNews<SharedEvent>;
 
 /// The watch hub and the wakers of its waiting tasks.
 pub(crate) struct Watches {
@@ -103,16 +96,16 @@ impl Watches {
         Watches { hub: Hub::new(Options::default(), revision, compacted), wakers: Vec::new() }
     }
 
-    pub(crate) fn applied(&mut self, news: News, revision: Revision, compacted: Revision) {
-        self.hub.publish(shared(news.events), news.told, revision);
+    pub(crate) fn on_applied(&mut self, batch: EventBatch, revision: Revision, compacted: Revision) {
+        self.hub.publish(shared(batch.events), batch.complete_to, revision);
         if compacted > self.hub.compacted() {
             self.hub.compact(compacted);
         }
     }
 
-    pub(crate) fn scanned(&mut self, scanned: Scanned) {
-        let slice = scanned.map(|(events, next)| Slice { events: shared(events), next });
-        self.hub.scanned(slice);
+    pub(crate) fn on_scanned(&mut self, scanned: ScanResult) {
+        let slice = scanned.map(|(events, next)| ScanSlice { events: shared(events), next });
+        self.hub.on_scan_result(slice);
     }
 
     /// Called at the end of a turn: wakes the streams that have a message, and returns the next scan for the store.
@@ -134,29 +127,29 @@ impl Watches {
         if self.hub.is_ready(stream) {
             return Poll::Ready(());
         }
-        let place = stream.0 as usize;
-        if self.wakers.len() <= place {
-            self.wakers.resize(place + 1, None);
+        let index = stream.0 as usize;
+        if self.wakers.len() <= index {
+            self.wakers.resize(index + 1, None);
         }
-        match &mut self.wakers[place] {
-            Some(known) => known.clone_from(context.waker()),
+        match &mut self.wakers[index] {
+            Some(waker) => waker.clone_from(context.waker()),
             none => *none = Some(context.waker().clone()),
         }
         Poll::Pending
     }
 
     /// Records that the stream's task is no longer waiting for a message.
-    pub(crate) fn rest(&mut self, stream: StreamId) {
-        self.hub.rest(stream);
+    pub(crate) fn stop_waiting(&mut self, stream: StreamId) {
+        self.hub.stop_waiting(stream);
         if let Some(waker) = self.wakers.get_mut(stream.0 as usize) {
             *waker = None;
         }
     }
 }
 
-fn shared(events: Vec<Found>) -> Vec<SharedEvent> {
+fn shared(events: Vec<RawEvent>) -> Vec<SharedEvent> {
     events
         .into_iter()
-        .map(|Found { record, prev }| SharedEvent::from(WatchEvent::new(record, prev)))
+        .map(|RawEvent { record, prev }| SharedEvent::from(WatchEvent::new(record, prev)))
         .collect()
 }

@@ -6,35 +6,32 @@
 //!   member   compares them and deletes the file, so the digits are valid for one request
 //! ```
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read as _, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
-    path::Path,
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::Path;
 
 use solder_base::types::hex;
 
-use crate::member::{
-    board::{data_dir::unless_missing, secret::draw},
-    engine::handle::AuthHandle,
-};
+use crate::member::board::{data_dir::ignore_not_found, secret::random_secret};
+use crate::member::engine::handle::AuthHandle;
 
 const FILE: &str = "console";
 
-const BYTES: usize = 32;
+const PROOF_BYTES: usize = 32;
 
 /// The `Authorization` header scheme that carries the digits.
 pub const SCHEME: &str = "Console";
 
 impl AuthHandle<'_> {
     /// Returns whether `digits` match the file in the data directory. On a match, the file is deleted.
-    pub async fn is_from_console(self, digits: &[u8]) -> bool {
+    pub async fn verify_console_proof(self, digits: &[u8]) -> bool {
         let (path, digits) = (self.engine.options.data_dir.join(FILE), digits.to_vec());
         smol::unblock(move || {
-            let mut known = Vec::new();
-            let read = File::open(&path).and_then(|file| file.take(BYTES as u64 + 1).read_to_end(&mut known));
-            read.is_ok() && known.len() == BYTES && known == digits && fs::remove_file(&path).is_ok()
+            let mut stored = Vec::new();
+            let read =
+                File::open(&path).and_then(|file| file.take(PROOF_BYTES as u64 + 1).read_to_end(&mut stored));
+            read.is_ok() && stored.len() == PROOF_BYTES && stored == digits && fs::remove_file(&path).is_ok()
         })
         .await
     }
@@ -46,8 +43,8 @@ pub fn prove(data_dir: &Path) -> io::Result<String> {
     let owner = fs::metadata(data_dir)?;
     let path = data_dir.join(FILE);
     // A leftover file may have different permissions.
-    unless_missing(fs::remove_file(&path))?;
-    let digits = hex(draw());
+    ignore_not_found(fs::remove_file(&path))?;
+    let digits = hex(random_secret());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     file.write_all(digits.as_bytes())?;
     // Use the descriptor, not the path. The service could swap in a symlink, and root would then chown its target.
@@ -69,7 +66,7 @@ mod tests {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let first = prove(dir.path()).expect("it is ours");
         let second = prove(dir.path()).expect("it is ours");
-        assert!(first.len() == BYTES && first != second);
+        assert!(first.len() == PROOF_BYTES && first != second);
         assert_eq!(fs::read_to_string(dir.path().join(FILE)).expect("it is there"), second);
         withdraw(dir.path());
         assert!(!dir.path().join(FILE).exists());

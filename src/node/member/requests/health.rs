@@ -7,21 +7,14 @@
 use std::time::Duration;
 
 use async_io::Timer;
-use solder_base::{
-    logging::with_names,
-    signal::{join_all, within},
-    types::NodeId,
-};
+use solder_base::signal::{join_all, within};
+use solder_base::{logging::with_member_names, types::NodeId};
 use solder_client::rpc::{Condition, conditions::Code};
-use solder_core::replica::{Question, Reply};
+use solder_core::replica::{PeerRequest, PeerResponse};
 
-use crate::{
-    member::{
-        engine::{handle::HealthHandle, metrics::Figures},
-        threads::liveness::Pulse,
-    },
-    peer::PeerFigures,
-};
+use crate::member::engine::{handle::HealthHandle, metrics::MemberMetrics};
+use crate::member::threads::liveness::Liveness;
+use crate::peer::PeerMetrics;
 
 /// The leader must respond within a second, so it does not wait longer than this for each member.
 const COLLECT_TIMEOUT: Duration = Duration::from_millis(700);
@@ -31,7 +24,7 @@ const CONDITIONS_MAX: usize = 500;
 
 /// The file system that holds this member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Disk {
+pub struct DiskUsage {
     pub free_bytes: u64,
     pub size_bytes: u64,
 }
@@ -42,12 +35,12 @@ const LEADERLESS_ELECTIONS: u32 = 3;
 impl HealthHandle<'_> {
     /// Tells whether this member receives and applies the cluster's changes.
     pub fn is_current(self) -> bool {
-        self.engine.look(|core| core.is_current())
+        self.engine.with_core(|core| core.is_current())
     }
 
     /// Adds a condition of this board, or replaces the one with the same code.
     pub fn report(self, condition: Condition) {
-        self.engine.look(|core| core.health.reported.insert(condition.code.clone(), condition));
+        self.engine.with_core(|core| core.health.reported.insert(condition.code.clone(), condition));
     }
 
     /// Reports a condition, and logs it.
@@ -57,103 +50,104 @@ impl HealthHandle<'_> {
     }
 
     pub fn clear(self, code: Code) {
-        self.engine.look(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
+        self.engine.with_core(|core| core.health.reported.retain(|_, condition| !condition.is(code)));
     }
 
     /// The conditions that this member knows of locally.
     pub fn conditions(self) -> Vec<Condition> {
-        let voters = self.why_no_leader().or_else(|| self.missing_voters());
+        let voters = self.explain_no_leader().or_else(|| self.missing_voters());
         let named = |mut condition: Condition| {
-            (condition.details, condition.fix) = (with_names(condition.details), with_names(condition.fix));
+            (condition.details, condition.fix) =
+                (with_member_names(condition.details), with_member_names(condition.fix));
             condition
         };
-        voters.into_iter().chain(self.engine.look(|core| core.conditions())).map(named).collect()
+        voters.into_iter().chain(self.engine.with_core(|core| core.conditions())).map(named).collect()
     }
 
     /// This member's conditions, followed by those of all members that the leader reaches. The list may have duplicates.
     pub async fn cluster_conditions(self) -> Vec<Condition> {
-        let others = match self.engine.look(|core| core.leader()) {
+        let others = match self.engine.with_core(|core| core.leader()) {
             Some(leader) if leader != self.member.id() => self.conditions_of(leader, true).await,
             _ => self.collect_from_followers().await,
         };
         [self.conditions(), others].concat()
     }
 
-    pub(super) async fn reply_with_conditions(self, of_all: bool) -> Reply {
+    pub(super) async fn reply_with_conditions(self, include_followers: bool) -> PeerResponse {
         let mut all = self.conditions();
-        if of_all {
+        if include_followers {
             all.extend(self.collect_from_followers().await);
         }
         all.truncate(CONDITIONS_MAX);
-        Reply::Conditions(serde_json::to_string(&all).expect("conditions are text"))
+        PeerResponse::Conditions(serde_json::to_string(&all).expect("conditions are text"))
     }
 
     /// Returns nothing unless this member leads.
     async fn collect_from_followers(self) -> Vec<Condition> {
-        let online: Vec<NodeId> = self
-            .engine
-            .look(|core| core.membership().members().filter(|id| core.replica.node().hears(*id)).collect());
+        let online: Vec<NodeId> = self.engine.with_core(|core| {
+            core.membership().members().filter(|id| core.replica.node().is_responsive(*id)).collect()
+        });
         let replies =
             join_all(online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, false))))
                 .await;
         replies.into_iter().flatten().flatten().collect()
     }
 
-    async fn conditions_of(self, id: NodeId, of_all: bool) -> Vec<Condition> {
-        match self.engine.ask_of(id, Question::Conditions { of_all }).await {
-            Some(Reply::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
+    async fn conditions_of(self, id: NodeId, include_followers: bool) -> Vec<Condition> {
+        match self.engine.call_peer(id, PeerRequest::Conditions { of_all: include_followers }).await {
+            Some(PeerResponse::Conditions(json)) => serde_json::from_str(&json).unwrap_or_default(),
             _ => Vec::new(),
         }
     }
 
     /// Describes the progress of the log replay, or returns `None` once it is complete.
-    pub fn starting(self) -> Option<String> {
-        self.engine.look(|core| core.starting()).map(|condition| condition.details)
+    pub fn replay_status(self) -> Option<String> {
+        self.engine.with_core(|core| core.replay_condition()).map(|condition| condition.details)
     }
 
     /// Returns whether less than 90% of the quota is used. Restricted clients cannot write beyond that.
-    pub fn has_room_for_limited(self) -> bool {
-        self.engine.look(|core| core.storage.quota.has_room_for_limited())
+    pub fn allows_restricted_writes(self) -> bool {
+        self.engine.with_core(|core| core.storage.quota.allows_restricted_writes())
     }
 
-    pub fn figures(self) -> Figures {
-        self.engine.look(|core| core.figures())
+    pub fn metrics(self) -> MemberMetrics {
+        self.engine.with_core(|core| core.metrics())
     }
 
     /// How long ago each thread completed a turn, for a watchdog.
-    pub fn pulse(self) -> Pulse {
-        self.engine.beats.pulse()
+    pub fn liveness(self) -> Liveness {
+        self.engine.liveness.snapshot()
     }
 
     /// The size and free space of the data directory's file system, or `None` if `statvfs` fails.
-    pub fn disk(self) -> Option<Disk> {
+    pub fn disk_usage(self) -> Option<DiskUsage> {
         let found = rustix::fs::statvfs(&self.engine.options.data_dir).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Some(Disk { free_bytes: bytes(found.f_bavail), size_bytes: bytes(found.f_blocks) })
+        Some(DiskUsage { free_bytes: bytes(found.f_bavail), size_bytes: bytes(found.f_blocks) })
     }
 
     /// Does this member's data differ from the majority's, so that it refuses all requests?
     pub fn is_corrupt(self) -> bool {
-        self.engine.look(|core| core.alarms.is_corrupt)
+        self.engine.with_core(|core| core.alarms.is_corrupt)
     }
 
     /// Tells whether this member knows a leader. Its data may still be stale: see `is_current`.
     pub fn has_leader(self) -> bool {
-        self.engine.look(|core| core.leader().is_some())
+        self.engine.with_core(|core| core.leader().is_some())
     }
 
     /// Waits until this member has not been current for three election timeouts, as etcd does for streams that require
     /// a leader. It polls, because thousands of streams may wait.
-    pub async fn leader_lost(self) {
+    pub async fn wait_leader_lost(self) {
         let mut missed = 0;
         while missed < LEADERLESS_ELECTIONS {
-            Timer::after(self.engine.look(|core| core.options.election)).await;
+            Timer::after(self.engine.with_core(|core| core.options.election)).await;
             missed = if self.is_current() { 0 } else { missed + 1 };
         }
     }
 
     /// Counters of the connections to the other members, in the order of their ids.
-    pub fn peer_figures(self) -> Vec<PeerFigures> {
-        self.engine.peer_figures()
+    pub fn peer_metrics(self) -> Vec<PeerMetrics> {
+        self.engine.peer_metrics()
     }
 }

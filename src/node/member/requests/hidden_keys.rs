@@ -11,24 +11,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::{
     Command, Compare, CompareResult, CompareValue, DeleteOutcome, DeleteRangeRequest, Error, KeyRange,
-    LeaseId, Outcome, PRIVATE, RangeAt, RangeRequest, Seen, TxnOp, TxnOutcome, TxnPart, TxnRequest,
-    is_private,
+    LeaseId, OpOutcome, Outcome, PRIVATE_PREFIX, RangeAt, RangeRequest, TxnOp, TxnOutcome, TxnRequest,
+    VisibleRange, is_private,
 };
 use solder_core::store::RangeCursor;
 
 use super::range::RangeReader;
-use crate::member::{
-    engine::handle::{Applied, Member},
-    threads::store_thread::StoreThread,
-};
+use crate::member::engine::handle::{Applied, Member};
+use crate::member::threads::store_thread::StoreThread;
 
 /// The maximum number of attempts to propose a transaction. When a compared range is split in two, the rewritten
 /// comparison can depend on which part has keys. If that changes concurrently, the transaction is rewritten and
 /// retried.
-const TRIES: usize = 20;
+const ATTEMPTS_MAX: usize = 20;
 
 /// Whether each range is empty.
-type Empty = BTreeMap<KeyRange, bool>;
+type EmptyRanges = BTreeMap<KeyRange, bool>;
 
 impl Member {
     /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Refused`, because a
@@ -39,50 +37,50 @@ impl Member {
     /// - `PrivateKeys`: the command targets keys that are hidden from clients.
     /// - `LeaseNotFound`: the command uses a lease that belongs to hidden keys.
     pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
-        for lease in leases_of(&command) {
+        for lease in referenced_leases(&command) {
             self.check_lease(lease).await?;
         }
         match command {
             Command::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
             Command::DeleteRange(delete) => {
-                let whole = TxnOp::DeleteRange(delete.clone());
-                match seen_op(&whole, &Empty::new())? {
+                let original = TxnOp::DeleteRange(delete.clone());
+                match rewrite_op(&original, &EmptyRanges::new())? {
                     TxnOp::Txn(txn) => {
-                        let applied = self.propose_for_client(&Command::Txn(*txn)).await?;
-                        Ok(applied.map(|outcome| Outcome::Delete(one_delete(&delete, txn_of(outcome).parts))))
+                        let applied = self.propose_as_client(&Command::Txn(*txn)).await?;
+                        Ok(applied.map(|outcome| {
+                            Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts))
+                        }))
                     }
-                    TxnOp::DeleteRange(delete) => {
-                        self.propose_for_client(&Command::DeleteRange(delete)).await
-                    }
+                    TxnOp::DeleteRange(delete) => self.propose_as_client(&Command::DeleteRange(delete)).await,
                     op => unreachable!("a delete became {op:?}"),
                 }
             }
             Command::Txn(txn) => self.propose_txn(&txn).await,
-            command => self.propose_for_client(&command).await,
+            command => self.propose_as_client(&command).await,
         }
     }
 
     async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
-        let mut doubtful = Vec::new();
-        find_doubtful(txn, &mut doubtful)?;
-        for _ in 0..TRIES {
-            let mut empty = Empty::new();
-            for range in &doubtful {
+        let mut ambiguous = Vec::new();
+        find_ambiguous_ranges(txn, &mut ambiguous)?;
+        for _ in 0..ATTEMPTS_MAX {
+            let mut empty = EmptyRanges::new();
+            for range in &ambiguous {
                 empty.insert(range.clone(), self.is_empty(range).await?);
             }
-            let seen = seen_txn(txn, &empty)?;
+            let rewritten = rewrite_txn(txn, &empty)?;
             if empty.is_empty() {
-                let applied = self.propose_for_client(&Command::Txn(seen)).await?;
-                return Ok(applied.map(|outcome| joined(txn, outcome)));
+                let applied = self.propose_as_client(&Command::Txn(rewritten)).await?;
+                return Ok(applied.map(|outcome| merge_outcome(txn, outcome)));
             }
             let guard = TxnRequest {
-                compare: empty.iter().map(|(range, is_empty)| stays(range, *is_empty)).collect(),
-                success: vec![TxnOp::Txn(Box::new(seen))],
+                compare: empty.iter().map(|(range, is_empty)| emptiness_guard(range, *is_empty)).collect(),
+                success: vec![TxnOp::Txn(Box::new(rewritten))],
                 failure: Vec::new(),
             };
-            let applied = self.propose_for_client(&Command::Txn(guard)).await?;
+            let applied = self.propose_as_client(&Command::Txn(guard)).await?;
             if matches!(&applied.outcome, Outcome::Txn(outcome) if outcome.succeeded) {
-                return Ok(applied.map(|outcome| joined(txn, inner(outcome))));
+                return Ok(applied.map(|outcome| merge_outcome(txn, unwrap_guard(outcome))));
             }
         }
         Err(Error::TooManyRequests)
@@ -91,13 +89,13 @@ impl Member {
     async fn is_empty(&self, range: &KeyRange) -> Result<bool, Error> {
         let request =
             RangeRequest { range: range.clone(), limit: 1, keys_only: true, ..RangeRequest::default() };
-        let mut reader = self.range_of_all(request).await?;
+        let mut reader = self.range_with_hidden(request).await?;
         Ok(reader.next().await?.rows.iter().next().is_none())
     }
 
     /// The leases of the cluster's own keys: see `Store::is_private_lease`.
-    pub(super) async fn unseen_leases(&self) -> Result<BTreeSet<LeaseId>, Error> {
-        let range = KeyRange::prefix(PRIVATE);
+    pub(super) async fn hidden_leases(&self) -> Result<BTreeSet<LeaseId>, Error> {
+        let range = KeyRange::prefix(PRIVATE_PREFIX);
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
         // Read from the local store.
         let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
@@ -125,14 +123,14 @@ impl Member {
 }
 
 /// The leases that the command's puts refer to.
-fn leases_of(command: &Command) -> Vec<LeaseId> {
-    fn of_txn(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
+fn referenced_leases(command: &Command) -> Vec<LeaseId> {
+    fn collect_from(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
         for op in txn.success.iter().chain(&txn.failure) {
             match op {
                 TxnOp::Put(put) if !put.lease.is_none() && !found.contains(&put.lease) => {
                     found.push(put.lease)
                 }
-                TxnOp::Txn(inner) => of_txn(inner, found),
+                TxnOp::Txn(nested) => collect_from(nested, found),
                 _ => {}
             }
         }
@@ -140,7 +138,7 @@ fn leases_of(command: &Command) -> Vec<LeaseId> {
     let mut found = Vec::new();
     match command {
         Command::Put(put) if !put.lease.is_none() => found.push(put.lease),
-        Command::Txn(txn) => of_txn(txn, &mut found),
+        Command::Txn(txn) => collect_from(txn, &mut found),
         _ => {}
     }
     found
@@ -148,51 +146,51 @@ fn leases_of(command: &Command) -> Vec<LeaseId> {
 
 /// Collects the parts of split comparison ranges whose emptiness affects the rewrite. If a comparison fails for a
 /// missing key, an empty part must be omitted, unless both parts are empty.
-fn find_doubtful(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
+fn find_ambiguous_ranges(txn: &TxnRequest, found: &mut Vec<KeyRange>) -> Result<(), Error> {
     for compare in &txn.compare {
-        if let Seen::Parts(low, high) = compare.range.seen()?
+        if let VisibleRange::Split(low, high) = compare.range.visible()?
             && !compare.holds_without_key()
         {
             found.extend([low, high]);
         }
     }
     txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
-        TxnOp::Txn(inner) => find_doubtful(inner, found),
+        TxnOp::Txn(nested) => find_ambiguous_ranges(nested, found),
         _ => Ok(()),
     })
 }
 
 /// Rewrites a transaction so that it covers only the keys that clients can see.
-fn seen_txn(txn: &TxnRequest, empty: &Empty) -> Result<TxnRequest, Error> {
+fn rewrite_txn(txn: &TxnRequest, empty: &EmptyRanges) -> Result<TxnRequest, Error> {
     let mut compare = Vec::with_capacity(txn.compare.len());
-    for given in &txn.compare {
-        let with = |range| Compare { range, ..given.clone() };
-        match given.range.seen()? {
-            Seen::Whole => compare.push(given.clone()),
-            Seen::Part(part) => compare.push(with(part)),
-            Seen::Parts(low, high) => match (empty.get(&low), empty.get(&high)) {
+    for original in &txn.compare {
+        let with = |range| Compare { range, ..original.clone() };
+        match original.range.visible()? {
+            VisibleRange::All => compare.push(original.clone()),
+            VisibleRange::Trimmed(part) => compare.push(with(part)),
+            VisibleRange::Split(low, high) => match (empty.get(&low), empty.get(&high)) {
                 (Some(true), _) => compare.push(with(high)),
                 (_, Some(true)) => compare.push(with(low)),
                 _ => compare.extend([with(low), with(high)]),
             },
         }
     }
-    let ops = |ops: &[TxnOp]| ops.iter().map(|op| seen_op(op, empty)).collect::<Result<_, _>>();
+    let ops = |ops: &[TxnOp]| ops.iter().map(|op| rewrite_op(op, empty)).collect::<Result<_, _>>();
     Ok(TxnRequest { compare, success: ops(&txn.success)?, failure: ops(&txn.failure)? })
 }
 
-fn seen_op(op: &TxnOp, empty: &Empty) -> Result<TxnOp, Error> {
+fn rewrite_op(op: &TxnOp, empty: &EmptyRanges) -> Result<TxnOp, Error> {
     match op {
         TxnOp::Put(put) if is_private(&put.key) => Err(Error::PrivateKeys),
         TxnOp::Put(_) => Ok(op.clone()),
-        TxnOp::Range(request) => request.range.seen().map(|_| op.clone()),
-        TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(seen_txn(txn, empty)?))),
+        TxnOp::Range(request) => request.range.visible().map(|_| op.clone()),
+        TxnOp::Txn(txn) => Ok(TxnOp::Txn(Box::new(rewrite_txn(txn, empty)?))),
         TxnOp::DeleteRange(delete) => {
             let with = |range| TxnOp::DeleteRange(DeleteRangeRequest { range, prev_kv: delete.prev_kv });
-            Ok(match delete.range.seen()? {
-                Seen::Whole => op.clone(),
-                Seen::Part(part) => with(part),
-                Seen::Parts(low, high) => TxnOp::Txn(Box::new(TxnRequest {
+            Ok(match delete.range.visible()? {
+                VisibleRange::All => op.clone(),
+                VisibleRange::Trimmed(part) => with(part),
+                VisibleRange::Split(low, high) => TxnOp::Txn(Box::new(TxnRequest {
                     success: vec![with(low), with(high)],
                     ..TxnRequest::default()
                 })),
@@ -202,21 +200,21 @@ fn seen_op(op: &TxnOp, empty: &Empty) -> Result<TxnOp, Error> {
 }
 
 /// A comparison that fails if the range's emptiness no longer matches `is_empty`.
-fn stays(range: &KeyRange, is_empty: bool) -> Compare {
+fn emptiness_guard(range: &KeyRange, is_empty: bool) -> Compare {
     let result = if is_empty { CompareResult::Equal } else { CompareResult::Greater };
     Compare { range: range.clone(), result, value: CompareValue::Version(0) }
 }
 
 /// Extracts the outcome of the nested transaction from a guard transaction that succeeded.
-fn inner(outcome: Outcome) -> Outcome {
-    let TxnOutcome { revision, mut parts, .. } = txn_of(outcome);
+fn unwrap_guard(outcome: Outcome) -> Outcome {
+    let TxnOutcome { revision, mut parts, .. } = expect_txn(outcome);
     match parts.pop() {
-        Some(TxnPart::Txn { succeeded, parts }) => Outcome::Txn(TxnOutcome { revision, succeeded, parts }),
+        Some(OpOutcome::Txn { succeeded, parts }) => Outcome::Txn(TxnOutcome { revision, succeeded, parts }),
         part => unreachable!("a nested transaction led to {part:?}"),
     }
 }
 
-pub(crate) fn txn_of(outcome: Outcome) -> TxnOutcome {
+pub(crate) fn expect_txn(outcome: Outcome) -> TxnOutcome {
     match outcome {
         Outcome::Txn(txn) => txn,
         outcome => unreachable!("a transaction led to {outcome:?}"),
@@ -224,32 +222,32 @@ pub(crate) fn txn_of(outcome: Outcome) -> TxnOutcome {
 }
 
 /// Reshapes the outcome to match the client's command, by merging the results of each delete that was split in two.
-fn joined(txn: &TxnRequest, outcome: Outcome) -> Outcome {
-    let TxnOutcome { revision, succeeded, parts } = txn_of(outcome);
-    Outcome::Txn(TxnOutcome { revision, succeeded, parts: joined_parts(txn, succeeded, parts) })
+fn merge_outcome(txn: &TxnRequest, outcome: Outcome) -> Outcome {
+    let TxnOutcome { revision, succeeded, parts } = expect_txn(outcome);
+    Outcome::Txn(TxnOutcome { revision, succeeded, parts: merge_parts(txn, succeeded, parts) })
 }
 
-fn joined_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<TxnPart>) -> Vec<TxnPart> {
+fn merge_parts(txn: &TxnRequest, succeeded: bool, parts: Vec<OpOutcome>) -> Vec<OpOutcome> {
     let ops = if succeeded { &txn.success } else { &txn.failure };
-    let join = |(op, part): (&TxnOp, TxnPart)| match (op, part) {
-        (TxnOp::DeleteRange(delete), TxnPart::Txn { parts, .. }) => {
-            TxnPart::Delete(one_delete(delete, parts))
+    let merge = |(op, part): (&TxnOp, OpOutcome)| match (op, part) {
+        (TxnOp::DeleteRange(delete), OpOutcome::Txn { parts, .. }) => {
+            OpOutcome::Delete(merge_deletes(delete, parts))
         }
-        (TxnOp::Txn(inner), TxnPart::Txn { succeeded, parts }) => {
-            TxnPart::Txn { succeeded, parts: joined_parts(inner, succeeded, parts) }
+        (TxnOp::Txn(nested), OpOutcome::Txn { succeeded, parts }) => {
+            OpOutcome::Txn { succeeded, parts: merge_parts(nested, succeeded, parts) }
         }
         (_, part) => part,
     };
-    ops.iter().zip(parts).map(join).collect()
+    ops.iter().zip(parts).map(merge).collect()
 }
 
 /// Merges two delete results. The previous values of both can be read at the revision before the first.
-fn one_delete(delete: &DeleteRangeRequest, parts: Vec<TxnPart>) -> DeleteOutcome {
+fn merge_deletes(delete: &DeleteRangeRequest, parts: Vec<OpOutcome>) -> DeleteOutcome {
     let parts = parts.into_iter().map(|part| match part {
-        TxnPart::Delete(part) => part,
+        OpOutcome::Delete(part) => part,
         part => unreachable!("a delete led to {part:?}"),
     });
-    let join = |first: DeleteOutcome, second: DeleteOutcome| {
+    let merge = |first: DeleteOutcome, second: DeleteOutcome| {
         let at = first.prev.or(second.prev).map(|prev| prev.at);
         let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
         DeleteOutcome {
@@ -258,5 +256,5 @@ fn one_delete(delete: &DeleteRangeRequest, parts: Vec<TxnPart>) -> DeleteOutcome
             prev: at.map(|at| RangeAt { request, at }),
         }
     };
-    parts.reduce(join).expect("a delete has two parts where it became a transaction")
+    parts.reduce(merge).expect("a delete has two parts where it became a transaction")
 }

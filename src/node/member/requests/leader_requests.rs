@@ -15,101 +15,110 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use smol::LocalExecutor;
-use solder_base::{
-    signal::within,
-    types::{Error, NodeId},
-};
-use solder_core::replica::{PeerMessage, Question, Reply};
+use solder_base::signal::within;
+use solder_base::types::{Error, NodeId};
+use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse};
 
-use crate::member::engine::{event_loop::Ask, handle::Member};
+use crate::member::engine::{event_loop::EngineRequest, handle::Member};
 
 /// The delay before a retry.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Member {
     /// Sends a request to the leader, or handles it locally if this member is the leader. Fails with `Error::Timeout`
     /// if no leader responds.
-    pub(super) async fn ask_leader(&self, question: Question) -> Result<Reply, Error> {
+    pub(super) async fn call_leader(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader);
         }
-        let asking = async {
+        let attempts = async {
             loop {
-                let leader = self.engine.leader().await;
+                let leader = self.engine.wait_for_leader().await;
                 let reply = if leader == self.engine.identity.member {
-                    self.answer_as_leader(question.clone()).await
+                    self.handle_request(request.clone()).await
                 } else {
-                    self.engine.ask_of(leader, question.clone()).await.ok_or(Error::NotLeader)
+                    self.engine.call_peer(leader, request.clone()).await.ok_or(Error::NotLeader)
                 };
-                if !is_worth_another(&reply) {
+                if !is_retryable(&reply) {
                     return reply;
                 }
-                Timer::after(PAUSE).await;
+                Timer::after(RETRY_DELAY).await;
             }
         };
-        within(self.engine.request_timeout(), asking).await.unwrap_or(Err(Error::Timeout))
+        within(self.engine.request_timeout(), attempts).await.unwrap_or(Err(Error::Timeout))
     }
 
     /// Handles a request for the leader. Requests that need leadership check for it first.
-    async fn answer_as_leader(&self, question: Question) -> Result<Reply, Error> {
-        match question {
-            Question::KeepAlive(id) => self.lease_handle().keep_alive_here(id).await.map(Reply::KeptAlive),
-            Question::TimeLeft(id) => self.lease_handle().time_left_here(id).await.map(Reply::TimeLeft),
-            Question::Leases => {
-                self.lease_handle().leads().await?;
-                Ok(Reply::Leases(self.engine.look(|core| core.leases.lessor.ids())))
+    async fn handle_request(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
+        match request {
+            PeerRequest::KeepAlive(id) => {
+                self.leases().keep_alive_as_leader(id).await.map(PeerResponse::KeptAlive)
             }
-            Question::Roles => {
-                Ok(self.engine.look(|core| core.whys()).map_or(Reply::NotLeading, Reply::Roles))
+            PeerRequest::TimeLeft(id) => {
+                self.leases().time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
             }
-            Question::Positions => {
-                let positions =
-                    self.engine.look(|core| core.is_leader().then(|| core.replica.node().positions()));
-                Ok(positions.map_or(Reply::NotLeading, Reply::Positions))
+            PeerRequest::Leases => {
+                self.leases().confirm_leadership().await?;
+                Ok(PeerResponse::Leases(self.engine.with_core(|core| core.leases.lessor.ids())))
+            }
+            PeerRequest::Roles => Ok(self
+                .engine
+                .with_core(|core| core.role_reasons())
+                .map_or(PeerResponse::NotLeading, PeerResponse::Roles)),
+            PeerRequest::Positions => {
+                let positions = self
+                    .engine
+                    .with_core(|core| core.is_leader().then(|| core.replica.node().replication_statuses()));
+                Ok(positions.map_or(PeerResponse::NotLeading, PeerResponse::Positions))
             }
             // A learner without the key requests it from the leader automatically.
-            Question::CaKey => Ok(Reply::CaKey(self.engine.has_ca_key())),
-            Question::Conditions { of_all } => Ok(self.health().reply_with_conditions(of_all).await),
-            Question::Login(token) => Ok(self.auth().reply_of_login(&token)),
+            PeerRequest::CaKey => Ok(PeerResponse::CaKey(self.engine.has_ca_key())),
+            PeerRequest::Conditions { of_all } => Ok(self.health().reply_with_conditions(of_all).await),
+            PeerRequest::Login(token) => Ok(self.auth().login_reply(&token)),
         }
     }
 }
 
-fn is_worth_another(reply: &Result<Reply, Error>) -> bool {
+fn is_retryable(reply: &Result<PeerResponse, Error>) -> bool {
     matches!(
         reply,
-        Ok(Reply::NotLeading)
+        Ok(PeerResponse::NotLeading)
             | Err(Error::NotLeader | Error::NoLeader | Error::LeaderChanged | Error::Timeout)
     )
 }
 
 /// A background task that handles requests from other members.
-pub(crate) async fn answer_questions<T>(member: Member) -> T {
+pub(crate) async fn serve_peer_requests<T>(member: Member) -> T {
     let executor = LocalExecutor::new();
-    let arrived = member.engine.questions.borrow().arrived.clone();
-    let taking = async {
+    let arrived = member.engine.rpcs.borrow().arrived.clone();
+    let accept_loop = async {
         loop {
-            let next = member.engine.questions.borrow_mut().coming.pop_front();
-            let Some((from, number, question)) = next else {
-                arrived.raised().await;
+            let next = member.engine.rpcs.borrow_mut().incoming.pop_front();
+            let Some((from, request_id, request)) = next else {
+                arrived.notified().await;
                 continue;
             };
-            member.engine.questions.borrow_mut().at_work += 1;
-            executor.spawn(answer(member.clone(), from, number, question)).detach();
+            member.engine.rpcs.borrow_mut().in_progress += 1;
+            executor.spawn(serve_request(member.clone(), from, request_id, request)).detach();
         }
     };
-    executor.run(taking).await
+    executor.run(accept_loop).await
 }
 
-async fn answer(member: Member, to: NodeId, number: u64, question: Question) {
-    let begun = Instant::now();
-    let reply = match question {
-        Question::CaKey => Reply::CaKey(member.certificates().takes_ca_key(to).await),
-        question => member.answer_as_leader(question).await.unwrap_or(Reply::NotLeading),
+async fn serve_request(member: Member, to: NodeId, request_id: u64, request: PeerRequest) {
+    let started_at = Instant::now();
+    let response = match request {
+        PeerRequest::CaKey => PeerResponse::CaKey(member.certificates().prepare_for_promotion(to).await),
+        request => member.handle_request(request).await.unwrap_or(PeerResponse::NotLeading),
     };
-    member.engine.questions.borrow_mut().at_work -= 1;
-    if begun.elapsed() < member.engine.request_timeout() {
+    member.engine.rpcs.borrow_mut().in_progress -= 1;
+    if started_at.elapsed() < member.engine.request_timeout() {
         let from = member.engine.identity.member;
-        member.engine.ask(Ask::Say(PeerMessage::Reply { from, to, number, reply }));
+        member.engine.submit(EngineRequest::SendToPeer(PeerMessage::Response {
+            from,
+            to,
+            number: request_id,
+            response,
+        }));
     }
 }

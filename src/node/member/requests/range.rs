@@ -6,43 +6,37 @@
 //! large value is discarded and read again once the share is granted, so large values never sit in memory while they
 //! wait.
 
-use std::{
-    rc::Rc,
-    time::{Duration, Instant},
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use solder_base::budget::{Budget, BudgetPermit};
+use solder_base::signal::within;
+use solder_base::types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision};
+use solder_core::store::{
+    RangeCursor, RangeSlice, ReadError, RecordRef, RevRecord, RevisionHash, SliceLimits,
 };
 
-use solder_base::{
-    budget::{Budget, Share},
-    signal::within,
-    types::{Error, KeyRange, KeyRev, RangeAt, RangeRequest, Revision},
-};
-use solder_core::store::{HashAt, RangeCursor, RangeSlice, ReadError, Record, RevRecord, SliceLimits};
-
-use crate::member::{
-    engine::{
-        event_loop::Engine,
-        handle::{MaintenanceHandle, Member},
-    },
-    threads::{pins::Pin, store_thread::StoreThread},
-};
+use crate::member::engine::event_loop::Engine;
+use crate::member::engine::handle::{MaintenanceHandle, Member};
+use crate::member::threads::{pins::HistoryPin, store_thread::StoreThread};
 
 /// The size of a slice: small enough that applying never waits long for it, and that a thousand of them fit in memory.
-const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// A slice up to this size needs no share, so typical responses never wait behind large ones.
-const FREE_BYTES: u64 = 8 << 10;
+const UNRESERVED_BYTES: u64 = 8 << 10;
 
 /// The memory that a response needs in addition to its slice, for one chunk of JSON output.
-const PIECE_BYTES: u64 = 128 << 10;
+const CHUNK_BYTES: u64 = 128 << 10;
 
 /// A slice above this size contains a value that is too large to hold in memory without a share.
-const HELD_BYTES: u64 = 2 * SLICE.bytes;
+const EAGER_BYTES_MAX: u64 = 2 * SLICE_LIMITS.bytes;
 
 /// Only this many reads at a time may return a slice before they have a share for it.
 const EAGER_READS_MAX: usize = 16;
 
 /// The timeout for getting a share. No proxy or client waits longer for a response.
-const SHARE_PATIENCE: Duration = Duration::from_secs(60);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A range that is being read, in slices of at most 64 KiB.
 pub struct RangeReader {
@@ -53,32 +47,32 @@ pub struct RangeReader {
     revision: Revision,
     first: Option<RangeSlice>,
     /// `None` after the last slice, after an error, or if a `next` future was dropped.
-    rest: Option<Rest>,
+    remaining: Option<PinnedRangeCursor>,
     /// Keeps the pin after the last of several slices, so that the range can be read again while the reader exists.
-    _read: Option<Rest>,
+    _finished: Option<PinnedRangeCursor>,
     /// The memory share for the most recent slice, if that slice is large.
-    share: Option<Share>,
+    share: Option<BudgetPermit>,
 }
 
 /// The part that is still to be read.
-struct Rest {
+struct PinnedRangeCursor {
     cursor: RangeCursor,
-    pin: Pin,
+    pin: HistoryPin,
 }
 
 /// The result of reading a slice.
-struct Sliced<T> {
+struct SliceRead<T> {
     bytes: u64,
     /// `None` if the slice is too large to hold without a share. It must then be read again.
-    read: Option<T>,
+    data: Option<T>,
 }
 
 /// The first slice, as it comes from the store.
-struct Begun {
+struct FirstSlice {
     range: RangeAt,
     revision: Revision,
     slice: RangeSlice,
-    rest: Option<Rest>,
+    remaining: Option<PinnedRangeCursor>,
 }
 
 impl RangeReader {
@@ -88,35 +82,36 @@ impl RangeReader {
         serializable: bool,
         cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
     ) -> Result<RangeReader, Error> {
-        let asked_at = Instant::now();
+        let started_at = Instant::now();
         // Copied because it may be read twice. It is cheap: a range is two reference counts.
-        let begin = |allowed: u64| {
+        let begin = |bytes_max: u64| {
             let request = request.clone();
             move |store_thread: &mut StoreThread| {
                 let at = store_thread.store().range_at(&request)?;
-                begin_at(store_thread, at, cursor, allowed)
+                read_first(store_thread, at, cursor, bytes_max)
             }
         };
-        let first = begin(allowed_without_share(engine));
-        let begun = if serializable { engine.query(first).await } else { engine.query_newest(first).await };
-        name_if_slow(engine, asked_at, &request.range);
+        let first = begin(unreserved_limit(engine));
+        let initial =
+            if serializable { engine.query(first).await } else { engine.query_linearizable(first).await };
+        log_if_slow(engine, started_at, &request.range);
         // A second read needs no barrier, because the first read has already waited for the store to catch up.
-        RangeReader::new(engine, begun?, async || engine.query(begin(u64::MAX)).await).await
+        RangeReader::new(engine, initial?, async || engine.query(begin(u64::MAX)).await).await
     }
 
-    /// `again` reads the first slice once more, however large it is.
+    /// `reread` reads the first slice once more, however large it is.
     async fn new(
         engine: &Rc<Engine>,
-        mut begun: Sliced<Begun>,
-        again: impl AsyncFnOnce() -> Result<Sliced<Begun>, Error>,
+        mut initial: SliceRead<FirstSlice>,
+        reread: impl AsyncFnOnce() -> Result<SliceRead<FirstSlice>, Error>,
     ) -> Result<RangeReader, Error> {
-        let share = share_for(engine, begun.bytes).await?;
-        if begun.read.is_none() {
-            begun = again().await?;
+        let share = reserve_response(engine, initial.bytes).await?;
+        if initial.data.is_none() {
+            initial = reread().await?;
         }
-        let Begun { range, revision, slice, rest } = begun.read.expect("any size was allowed");
+        let FirstSlice { range, revision, slice, remaining } = initial.data.expect("any size was allowed");
         let engine = engine.clone();
-        Ok(RangeReader { engine, range, revision, first: Some(slice), rest, _read: None, share })
+        Ok(RangeReader { engine, range, revision, first: Some(slice), remaining, _finished: None, share })
     }
 
     /// The store's newest revision when the read began, for the response header.
@@ -132,7 +127,7 @@ impl RangeReader {
 
     /// Takes the most recent slice's memory share, for a response that still holds part of the slice after the reader
     /// is dropped.
-    pub fn take_share(&mut self) -> Option<Share> {
+    pub fn take_share(&mut self) -> Option<BudgetPermit> {
         self.share.take()
     }
 
@@ -147,22 +142,25 @@ impl RangeReader {
         }
         self.share = None;
         // Return an error, so that the caller cannot mistake a partial result for a complete one.
-        let rest = self.rest.take().ok_or(Error::Timeout)?;
-        let go_on = |rest, allowed| self.engine.query(move |store_thread| go_on(store_thread, rest, allowed));
-        let (mut sliced, mut rest) = go_on(rest, allowed_without_share(&self.engine)).await?;
-        self.share = share_for(&self.engine, sliced.bytes).await?;
-        if sliced.read.is_none() {
-            (sliced, rest) = go_on(rest, u64::MAX).await?;
+        let remaining = self.remaining.take().ok_or(Error::Timeout)?;
+        let go_on = |remaining, bytes_max| {
+            self.engine.query(move |store_thread| read_next(store_thread, remaining, bytes_max))
+        };
+        let (mut result, mut remaining) = go_on(remaining, unreserved_limit(&self.engine)).await?;
+        self.share = reserve_response(&self.engine, result.bytes).await?;
+        if result.data.is_none() {
+            (result, remaining) = go_on(remaining, u64::MAX).await?;
         }
-        let slice = sliced.read.expect("any size was allowed");
-        (self.rest, self._read) = if slice.end.is_none() { (Some(rest), None) } else { (None, Some(rest)) };
+        let slice = result.data.expect("any size was allowed");
+        (self.remaining, self._finished) =
+            if slice.end.is_none() { (Some(remaining), None) } else { (None, Some(remaining)) };
         Ok(slice)
     }
 
     /// Reads all remaining slices, and collects what `select` returns for their rows.
     pub async fn filter_map<T, C: Default + Extend<T>>(
         mut self,
-        select: impl Fn(Record<'_>) -> Option<T>,
+        select: impl Fn(RecordRef<'_>) -> Option<T>,
     ) -> Result<C, Error> {
         let mut selected = C::default();
         loop {
@@ -177,76 +175,76 @@ impl RangeReader {
 
 /// The largest slice that a read may return before it has a share. Returning the slice immediately saves a second read,
 /// but under load hundreds of slices would sit in memory while they wait for their shares.
-fn allowed_without_share(engine: &Engine) -> u64 {
-    let is_busy = engine.queries.used() >= EAGER_READS_MAX || engine.answers.is_wanted();
-    if is_busy { FREE_BYTES } else { HELD_BYTES }
+fn unreserved_limit(engine: &Engine) -> u64 {
+    let is_busy = engine.query_budget.used() >= EAGER_READS_MAX || engine.response_budget.has_waiters();
+    if is_busy { UNRESERVED_BYTES } else { EAGER_BYTES_MAX }
 }
 
 /// Reserves memory for a response of this size. Returns `None` if the response is too small to count.
-async fn share_for(engine: &Engine, bytes: u64) -> Result<Option<Share>, Error> {
-    if bytes <= FREE_BYTES {
+async fn reserve_response(engine: &Engine, bytes: u64) -> Result<Option<BudgetPermit>, Error> {
+    if bytes <= UNRESERVED_BYTES {
         return Ok(None);
     }
-    share_of(&engine.answers, bytes + PIECE_BYTES).await.map(Some)
+    reserve(&engine.response_budget, bytes + CHUNK_BYTES).await.map(Some)
 }
 
-/// Waits for a share of a budget, for at most `SHARE_PATIENCE`.
-pub(super) async fn share_of(budget: &Rc<Budget>, bytes: u64) -> Result<Share, Error> {
+/// Waits for a share of a budget, for at most `RESERVE_TIMEOUT`.
+pub(super) async fn reserve(budget: &Rc<Budget>, bytes: u64) -> Result<BudgetPermit, Error> {
     let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-    within(SHARE_PATIENCE, budget.share(bytes)).await.ok_or(Error::TooManyRequests)
+    within(RESERVE_TIMEOUT, budget.acquire(bytes)).await.ok_or(Error::TooManyRequests)
 }
 
-fn bytes_of(slice: &RangeSlice) -> u64 {
+fn slice_bytes(slice: &RangeSlice) -> u64 {
     slice.rows.iter().map(|row| row.weight_bytes()).sum()
 }
 
-fn begin_at(
+fn read_first(
     store_thread: &mut StoreThread,
     range: RangeAt,
     cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
-    allowed: u64,
-) -> Result<Sliced<Begun>, ReadError> {
+    bytes_max: u64,
+) -> Result<SliceRead<FirstSlice>, ReadError> {
     let mut cursor = cursor(range.clone())?;
     let revision = store_thread.store().revision();
-    let slice = store_thread.store().range(&mut cursor, SLICE)?;
-    let bytes = bytes_of(&slice);
-    if bytes > allowed {
-        return Ok(Sliced { bytes, read: None });
+    let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
+    let bytes = slice_bytes(&slice);
+    if bytes > bytes_max {
+        return Ok(SliceRead { bytes, data: None });
     }
-    let rest = slice.end.is_none().then(|| {
-        let pin = store_thread.pin(pinned_for(cursor.at()));
-        Rest { cursor, pin }
+    let remaining = slice.end.is_none().then(|| {
+        let pin = store_thread.pin(revision_to_pin(cursor.at()));
+        PinnedRangeCursor { cursor, pin }
     });
-    Ok(Sliced { bytes, read: Some(Begun { range, revision, slice, rest }) })
+    Ok(SliceRead { bytes, data: Some(FirstSlice { range, revision, slice, remaining }) })
 }
 
-fn go_on(
+fn read_next(
     store_thread: &mut StoreThread,
-    mut rest: Rest,
-    allowed: u64,
-) -> Result<(Sliced<RangeSlice>, Rest), ReadError> {
-    store_thread.touch(&rest.pin)?;
-    let mut cursor = rest.cursor.clone();
-    let slice = store_thread.store().range(&mut cursor, SLICE)?;
-    let bytes = bytes_of(&slice);
-    if bytes > allowed {
-        return Ok((Sliced { bytes, read: None }, rest));
+    mut remaining: PinnedRangeCursor,
+    bytes_max: u64,
+) -> Result<(SliceRead<RangeSlice>, PinnedRangeCursor), ReadError> {
+    store_thread.touch(&remaining.pin)?;
+    let mut cursor = remaining.cursor.clone();
+    let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
+    let bytes = slice_bytes(&slice);
+    if bytes > bytes_max {
+        return Ok((SliceRead { bytes, data: None }, remaining));
     }
-    rest.cursor = cursor;
-    Ok((Sliced { bytes, read: Some(slice) }, rest))
+    remaining.cursor = cursor;
+    Ok((SliceRead { bytes, data: Some(slice) }, remaining))
 }
 
 /// The revision to pin for a read at `at`. A read in the middle of a revision sees values that later changes in that
 /// revision replace, so the previous revision must stay readable.
-fn pinned_for(at: KeyRev) -> Revision {
+fn revision_to_pin(at: KeyRev) -> Revision {
     if at == KeyRev::end_of(at.main) { at.main } else { Revision(at.main.0 - 1) }
 }
 
-fn name_if_slow(engine: &Engine, asked_at: Instant, range: &KeyRange) {
-    let took = asked_at.elapsed();
-    if let Some(left_out) = engine.look(|core| core.is_to_be_named(took)) {
+fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
+    let took = started_at.elapsed();
+    if let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) {
         log::warn!(
-            "slow request: range {:?} to {:?} took {} ms to its first slice{left_out}",
+            "slow request: range {:?} to {:?} took {} ms to its first slice{suppressed}",
             range.key,
             range.range_end,
             took.as_millis()
@@ -257,52 +255,54 @@ fn name_if_slow(engine: &Engine, asked_at: Instant, range: &KeyRange) {
 impl Member {
     /// Reads a range that an outcome refers to. Call it while the `Applied` exists.
     pub async fn range_at(&self, at: RangeAt) -> Result<RangeReader, Error> {
-        let begin = |allowed: u64| {
+        let begin = |bytes_max: u64| {
             let at = at.clone();
-            move |store_thread: &mut StoreThread| begin_at(store_thread, at, RangeCursor::of_client, allowed)
+            move |store_thread: &mut StoreThread| {
+                read_first(store_thread, at, RangeCursor::for_client, bytes_max)
+            }
         };
-        let begun = self.engine.query(begin(allowed_without_share(&self.engine))).await?;
-        RangeReader::new(&self.engine, begun, async || self.engine.query(begin(u64::MAX)).await).await
+        let initial = self.engine.query(begin(unreserved_limit(&self.engine))).await?;
+        RangeReader::new(&self.engine, initial, async || self.engine.query(begin(u64::MAX)).await).await
     }
 
     /// Reads the record at exactly `at`, which an outcome refers to. A large record is returned with its memory share.
     /// Call it while the `Applied` exists.
-    pub async fn record(&self, at: KeyRev) -> Result<(RevRecord, Option<Share>), Error> {
-        let read = |allowed: u64| {
+    pub async fn record(&self, at: KeyRev) -> Result<(RevRecord, Option<BudgetPermit>), Error> {
+        let read = |bytes_max: u64| {
             self.engine.query(move |store_thread| {
                 let found = store_thread.store().record(at)?;
                 let bytes = found.as_ref().map_or(0, RevRecord::weight_bytes);
-                Ok(Sliced { bytes, read: (bytes <= allowed).then_some(found) })
+                Ok(SliceRead { bytes, data: (bytes <= bytes_max).then_some(found) })
             })
         };
-        let mut sliced = read(allowed_without_share(&self.engine)).await?;
-        let share = share_for(&self.engine, sliced.bytes).await?;
-        if sliced.read.is_none() {
-            sliced = read(u64::MAX).await?;
+        let mut result = read(unreserved_limit(&self.engine)).await?;
+        let share = reserve_response(&self.engine, result.bytes).await?;
+        if result.data.is_none() {
+            result = read(u64::MAX).await?;
         }
         // If it is missing, the caller has dropped its `Applied`, or waited too long.
-        sliced.read.flatten().map(|found| (found, share)).ok_or(Error::Timeout)
+        result.data.flatten().map(|found| (found, share)).ok_or(Error::Timeout)
     }
 }
 
 impl MaintenanceHandle<'_> {
     /// The hash of all keys at `revision`, or at the current revision if it is 0. The revision is pinned and read in
     /// slices.
-    pub async fn hash_kv(self, revision: Revision) -> Result<HashAt, Error> {
-        let begin = self.engine.query_newest(move |store_thread| {
+    pub async fn hash_kv(self, revision: Revision) -> Result<RevisionHash, Error> {
+        let begin = self.engine.query_linearizable(move |store_thread| {
             let cursor = store_thread.store().hash_at(revision)?;
             let pin = store_thread.pin(cursor.pinned());
             Ok((cursor, pin))
         });
         let (mut cursor, mut pin) = begin.await?;
         loop {
-            let go_on = self.engine.query(move |store_thread| {
+            let read_next = self.engine.query(move |store_thread| {
                 store_thread.touch(&pin)?;
-                let hash = store_thread.store().hash(&mut cursor, SLICE)?;
+                let hash = store_thread.store().hash(&mut cursor, SLICE_LIMITS)?;
                 Ok((cursor, pin, hash))
             });
             let hash;
-            (cursor, pin, hash) = go_on.await?;
+            (cursor, pin, hash) = read_next.await?;
             if let Some(hash) = hash {
                 return Ok(hash);
             }

@@ -28,32 +28,38 @@ pub struct MemberRole {
 }
 
 impl ClusterSettingsChange {
-    pub(super) fn timeouts_ms(&self, known: &ClusterRow) -> Option<(u32, u32)> {
+    pub(super) fn timeouts_ms(&self, current: &ClusterRow) -> Option<(u32, u32)> {
         let is_given = self.heartbeat_ms.is_some() || self.election_ms.is_some();
-        let heartbeat_ms = self.heartbeat_ms.unwrap_or(known.heartbeat_ms);
-        is_given.then(|| (heartbeat_ms, self.election_ms.unwrap_or(known.election_ms)))
+        let heartbeat_ms = self.heartbeat_ms.unwrap_or(current.heartbeat_ms);
+        is_given.then(|| (heartbeat_ms, self.election_ms.unwrap_or(current.election_ms)))
     }
 
     /// The change for autopilot. When it is switched on, its other settings get their defaults.
-    pub(super) fn autopilot(&self, known: &ClusterRow) -> Result<Option<AutopilotChange>, Error> {
+    pub(super) fn autopilot(&self, current: &ClusterRow) -> Result<Option<AutopilotChange>, Error> {
         let Self { voters_max, replace_after_s, learners_max, .. } = *self;
-        within("voters", voters_max, 0, limits::VOTERS_MAX)?;
-        within("replaceAfter", replace_after_s, limits::REPLACE_AFTER_S_MIN, limits::REPLACE_AFTER_S_MAX)?;
-        within("maxLearners", learners_max, 1, limits::LEARNERS_MAX)?;
-        let begins = voters_max.is_some_and(|voters| voters > 0);
-        let or_else =
-            |given: Option<u32>, known: u32, usual: u32| given.or((begins && known == 0).then_some(usual));
+        check_range("voters", voters_max, 0, limits::VOTERS_MAX)?;
+        check_range(
+            "replaceAfter",
+            replace_after_s,
+            limits::REPLACE_AFTER_S_MIN,
+            limits::REPLACE_AFTER_S_MAX,
+        )?;
+        check_range("maxLearners", learners_max, 1, limits::LEARNERS_MAX)?;
+        let is_enabling = voters_max.is_some_and(|voters| voters > 0);
+        let with_default = |given: Option<u32>, current: u32, default_value: u32| {
+            given.or((is_enabling && current == 0).then_some(default_value))
+        };
         let change = AutopilotChange {
             voters_max,
-            replace_after_s: or_else(replace_after_s, known.replace_after_s, REPLACE_AFTER_S),
-            learners_max: or_else(learners_max, known.learners_max, limits::LEARNERS_WITH_AUTOPILOT),
+            replace_after_s: with_default(replace_after_s, current.replace_after_s, REPLACE_AFTER_S),
+            learners_max: with_default(learners_max, current.learners_max, limits::LEARNERS_WITH_AUTOPILOT),
             forming: None,
         };
         Ok((change != AutopilotChange::default()).then_some(change))
     }
 }
 
-fn within(name: &'static str, given: Option<u32>, least: u32, most: u32) -> Result<(), Error> {
+fn check_range(name: &'static str, given: Option<u32>, least: u32, most: u32) -> Result<(), Error> {
     match given {
         Some(given) if !(least..=most).contains(&given) => {
             Err(Error::OutOfRange { name, given, least, most })
@@ -63,10 +69,10 @@ fn within(name: &'static str, given: Option<u32>, least: u32, most: u32) -> Resu
 }
 
 pub(super) fn check_timeouts_ms(heartbeat: u32, election: u32) -> Result<(), Error> {
-    let fits = heartbeat > 0
+    let is_valid = heartbeat > 0
         && (1..=limits::ELECTION_MS_MAX).contains(&election)
-        && u64::from(election) >= u64::from(limits::HEARTBEATS_AN_ELECTION) * u64::from(heartbeat);
-    if fits { Ok(()) } else { Err(Error::BadTimeouts { heartbeat, election }) }
+        && u64::from(election) >= u64::from(limits::ELECTION_HEARTBEATS_MIN) * u64::from(heartbeat);
+    if is_valid { Ok(()) } else { Err(Error::BadTimeouts { heartbeat, election }) }
 }
 
 #[cfg(test)]
@@ -95,7 +101,7 @@ mod tests {
 
     #[test]
     fn what_a_cluster_that_chooses_its_voters_gets() {
-        let known = ClusterRow::default();
+        let current = ClusterRow::default();
         let change = ClusterSettingsChange { voters_max: Some(5), ..ClusterSettingsChange::default() };
         let all = AutopilotChange {
             voters_max: Some(5),
@@ -103,14 +109,14 @@ mod tests {
             learners_max: Some(100),
             forming: None,
         };
-        assert_eq!(change.autopilot(&known), Ok(Some(all)));
-        let known = ClusterRow { replace_after_s: 60, learners_max: 7, ..known };
+        assert_eq!(change.autopilot(&current), Ok(Some(all)));
+        let current = ClusterRow { replace_after_s: 60, learners_max: 7, ..current };
         let voters = AutopilotChange { voters_max: Some(5), ..AutopilotChange::default() };
-        assert_eq!(change.autopilot(&known), Ok(Some(voters)));
+        assert_eq!(change.autopilot(&current), Ok(Some(voters)));
         let off = ClusterSettingsChange { voters_max: Some(0), ..change };
-        assert_eq!(off.autopilot(&known), Ok(Some(AutopilotChange { voters_max: Some(0), ..voters })));
-        assert_eq!(ClusterSettingsChange::default().autopilot(&known), Ok(None));
-        let text = |change: ClusterSettingsChange| change.autopilot(&known).unwrap_err().to_string();
+        assert_eq!(off.autopilot(&current), Ok(Some(AutopilotChange { voters_max: Some(0), ..voters })));
+        assert_eq!(ClusterSettingsChange::default().autopilot(&current), Ok(None));
+        let text = |change: ClusterSettingsChange| change.autopilot(&current).unwrap_err().to_string();
         let default = ClusterSettingsChange::default();
         assert_eq!(
             text(ClusterSettingsChange { voters_max: Some(10), ..default }),

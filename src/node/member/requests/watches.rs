@@ -2,33 +2,28 @@
 
 use std::{future::poll_fn, rc::Rc, task::Poll};
 
+use solder_base::budget::BudgetPermit;
 #[cfg(feature = "grpc")]
 use solder_base::types::KeyRev;
-use solder_base::{
-    budget::Share,
-    types::{Error, Revision},
-};
-use solder_core::watch::{Event, News, StreamId};
+use solder_base::types::{Error, Revision};
+use solder_core::watch::{HubEvent, HubPayload, StreamId};
 #[cfg(feature = "grpc")]
-use solder_core::{store::RevRecord, watch::Interest};
+use solder_core::{store::RevRecord, watch::KeyInterest};
 
-use crate::member::engine::{
-    event_loop::Engine,
-    handle::Member,
-    watches::{WatchMessage, Watches},
-};
+use crate::member::engine::watches::{WatchMessage, Watches};
+use crate::member::engine::{event_loop::Engine, handle::Member};
 #[cfg(feature = "grpc")]
-use crate::member::threads::watch_feed::read_owed;
+use crate::member::threads::watch_feed::read_remaining;
 
 pub use solder_core::watch::{WatchId, WatchRequest};
 
 /// A message with fewer event bytes than this needs no share of the memory budget for events.
-const FREE_BYTES: u64 = 16 << 10;
+const UNRESERVED_BYTES: u64 = 16 << 10;
 
 impl Member {
     /// Opens a stream for the watches of one connection.
     pub fn watch_stream(&self) -> WatchStream {
-        let stream = self.engine.look(|core| core.watches.hub.open());
+        let stream = self.engine.with_core(|core| core.watches.hub.open_stream());
         WatchStream { engine: self.engine.clone(), stream }
     }
 }
@@ -44,30 +39,30 @@ impl WatchStream {
     /// must have been taken. A `start` of 0 means the next revision. Fails with `PrivateKeys` if the whole range is
     /// hidden from clients.
     pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
-        request.range.seen()?;
+        request.range.visible()?;
         let has_timer = request.progress_notify.is_some();
-        self.engine.look(|core| core.watches.hub.create(self.stream, id, request));
+        self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
         if has_timer {
-            self.engine.nudge();
+            self.engine.schedule_turn();
         }
         Ok(())
     }
 
     /// Cancels a watch. Returns whether it existed.
     pub fn cancel(&mut self, id: WatchId) -> bool {
-        self.act(|watches| watches.hub.cancel(self.stream, id))
+        self.with_watches(|watches| watches.hub.cancel(self.stream, id))
     }
 
     /// Requests a progress notification, which arrives once all watches on the stream have received all events. The
     /// notification has the id `watch`, which must not be in use on this stream.
     pub fn request_progress(&mut self, watch: WatchId) {
-        self.engine.look(|core| core.watches.hub.request_progress(self.stream, watch));
+        self.engine.with_core(|core| core.watches.hub.request_progress(self.stream, watch));
     }
 
     /// Returns the current revision if all watches have received all events up to it. Returns `None` while messages are
     /// waiting, so call it again after taking each message.
     pub fn synced(&self) -> Option<Revision> {
-        self.engine.look(|core| core.watches.hub.synced(self.stream))
+        self.engine.with_core(|core| core.watches.hub.synced_revision(self.stream))
     }
 
     /// Returns once there may be a message. Cancel-safe. History is read only for streams that are being polled here, so a
@@ -75,42 +70,42 @@ impl WatchStream {
     ///
     /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
     pub async fn ready(&mut self) -> Result<(), Error> {
-        let waits = Waits(self);
-        poll_fn(|context| match waits.0.engine.look(|core| core.alarms.is_corrupt) {
+        let guard = WaitingGuard(self);
+        poll_fn(|context| match guard.0.engine.with_core(|core| core.alarms.is_corrupt) {
             true => Poll::Ready(Err(Error::Corrupt)),
-            false => waits.0.act(|watches| watches.poll(waits.0.stream, context)).map(Ok),
+            false => guard.0.with_watches(|watches| watches.poll(guard.0.stream, context)).map(Ok),
         })
         .await
     }
 
     /// The next message, if there is one now.
     pub fn take(&mut self) -> Option<WatchMessage> {
-        self.act(|watches| watches.hub.take(self.stream))
+        self.with_watches(|watches| watches.hub.next_message(self.stream))
     }
 
     /// Returns true if `share` covers the next message. Otherwise waits for a large enough share and returns false.
     /// Call it after `ready`, and repeat until it returns true before calling `take_with`, because the next message can
     /// change during the wait.
-    pub async fn has_memory(&self, share: &mut Option<Share>) -> bool {
-        let (held, needed) = (share.as_ref().map_or(0, Share::bytes), self.needed_bytes());
+    pub async fn reserve_next(&self, share: &mut Option<BudgetPermit>) -> bool {
+        let (held, needed) = (share.as_ref().map_or(0, BudgetPermit::bytes), self.needed_bytes());
         if needed <= held {
             return true;
         }
         // A task that holds a share must not wait for another one.
         *share = None;
-        *share = Some(self.engine.events.share(needed).await);
+        *share = Some(self.engine.event_budget.acquire(needed).await);
         false
     }
 
     /// Returns whether the next message is large enough that it should wait while clients have a backlog to read.
     pub fn is_next_large(&self) -> bool {
-        let events = self.engine.look(|core| core.watches.hub.peek(self.stream));
-        events.iter().map(Event::weight_bytes).sum::<u64>() > FREE_BYTES / 8
+        let events = self.engine.with_core(|core| core.watches.hub.peek(self.stream));
+        events.iter().map(HubEvent::weight_bytes).sum::<u64>() > UNRESERVED_BYTES / 8
     }
 
     /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one slice is in memory at a time.
     #[cfg(feature = "grpc")]
-    pub async fn measure_rest(
+    pub async fn measure_remaining(
         &self,
         watch: &WatchRequest,
         last: KeyRev,
@@ -119,11 +114,11 @@ impl WatchStream {
         let (mut from, mut bytes) = (KeyRev { sub: last.sub + 1, ..last }, 0);
         while from.main == last.main {
             // Hundreds of watchers must not fill the store's queue.
-            let (_turn, watch) = (self.engine.measuring.share(1).await, watch.clone());
+            let (_permit, watch) = (self.engine.measure_budget.acquire(1).await, watch.clone());
             let measure = self.engine.query(move |store_thread| {
                 let range = Some(watch.range.clone());
-                let interest = Interest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
-                let (mut events, next) = read_owed(store_thread.store(), &interest, from)?;
+                let interest = KeyInterest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
+                let (mut events, next) = read_remaining(store_thread.store(), &interest, from)?;
                 events.retain(|event| {
                     let is_filtered = if event.record.tombstone { watch.no_delete } else { watch.no_put };
                     event.record.rev.main == last.main
@@ -144,23 +139,25 @@ impl WatchStream {
     /// The memory to reserve for the next message. Excludes events that another watcher has already reserved memory
     /// for.
     fn needed_bytes(&self) -> usize {
-        let bytes = self.engine.look(|core| {
+        let bytes = self.engine.with_core(|core| {
             let hub = &mut core.watches.hub;
-            if hub.held_bytes() < FREE_BYTES {
+            if hub.held_bytes() < UNRESERVED_BYTES {
                 return 0;
             }
             let events = hub.peek(self.stream);
-            events.iter().filter(|event| !event.has_share()).map(Event::weight_bytes).sum()
+            events.iter().filter(|event| !event.has_reservation()).map(HubEvent::weight_bytes).sum()
         });
-        if bytes < FREE_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
+        if bytes < UNRESERVED_BYTES { 0 } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
     }
 
     /// Like `take`, but attaches the memory share to the message's events.
-    pub fn take_with(&mut self, share: &mut Option<Share>) -> Option<WatchMessage> {
+    pub fn take_with(&mut self, share: &mut Option<BudgetPermit>) -> Option<WatchMessage> {
         let message = self.take()?;
-        if let (News::Events(events) | News::Part(events), Some(share)) = (&message.what, share.take()) {
+        if let (HubPayload::Events(events) | HubPayload::Fragment(events), Some(share)) =
+            (&message.payload, share.take())
+        {
             let share = Rc::new(share);
-            events.iter().for_each(|event| event.keep(&share));
+            events.iter().for_each(|event| event.attach_reservation(&share));
         }
         Some(message)
     }
@@ -175,12 +172,12 @@ impl WatchStream {
         }
     }
 
-    /// Calls `act`, and wakes the engine if the hub now needs to read history.
-    fn act<T>(&self, act: impl FnOnce(&mut Watches) -> T) -> T {
+    /// Calls `action`, and wakes the engine if the hub now needs to read history.
+    fn with_watches<T>(&self, action: impl FnOnce(&mut Watches) -> T) -> T {
         let (result, has_scan) =
-            self.engine.look(|core| (act(&mut core.watches), core.watches.hub.has_scan()));
+            self.engine.with_core(|core| (action(&mut core.watches), core.watches.hub.has_scan()));
         if has_scan {
-            self.engine.nudge();
+            self.engine.schedule_turn();
         }
         result
     }
@@ -188,18 +185,18 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.act(|watches| {
-            watches.rest(self.stream);
-            watches.hub.close(self.stream);
+        self.with_watches(|watches| {
+            watches.stop_waiting(self.stream);
+            watches.hub.close_stream(self.stream);
         });
     }
 }
 
 /// A guard that marks the stream as no longer waiting for a message when it is dropped.
-struct Waits<'a>(&'a WatchStream);
+struct WaitingGuard<'a>(&'a WatchStream);
 
-impl Drop for Waits<'_> {
+impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
-        self.0.engine.look(|core| core.watches.rest(self.0.stream));
+        self.0.engine.with_core(|core| core.watches.stop_waiting(self.0.stream));
     }
 }

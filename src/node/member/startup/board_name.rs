@@ -11,40 +11,36 @@
 //!
 //! The cluster learns of a new name through `Publish`. Ids never change.
 
-use crate::member::{
-    board::{
-        data_dir::{DataDir, Identity},
-        options::{DEFAULT_NAME, Options},
-    },
-    engine::member_table::MemberTable,
-};
+use crate::member::board::data_dir::{DataDir, Identity};
+use crate::member::board::options::{DEFAULT_NAME, Options};
+use crate::member::engine::member_table::MemberTable;
 
 /// The identity with its name for this start. `member.toml` is written only if something changes.
-pub(super) fn settle(
+pub(super) fn resolve_name(
     options: &Options,
     dir: &DataDir,
     identity: Identity,
     member_table: &MemberTable,
 ) -> Identity {
-    let is_taken = |name: &str| member_table.is_called(name, identity.member);
-    if let Some(host) = kept_from(options, &identity) {
+    let is_taken = |name: &str| member_table.is_name_taken(name, identity.member);
+    if let Some(host) = ignored_host_name(options, &identity) {
         log::info!(
             "the host is called {host} now, and this board is still called {0}, because the commands and wires of its devices have \
              that name: --name={host} renames it with them",
             identity.name
         );
     }
-    let Some((name, host_name)) = renamed(options, &identity, is_taken) else { return identity };
+    let Some((name, host_name)) = new_name(options, &identity, is_taken) else { return identity };
     if name != identity.name {
         log::info!("this board's name is {name} from now on, not {}", identity.name);
         if is_taken(&name) {
             log::warn!("another member has the name {name}, too: commands that name it will ask for an id");
         }
     }
-    let former_name = former(options, &identity, &name);
+    let former_name = former_name_after(options, &identity, &name);
     let identity = Identity { name, host_name, former_name, ..identity };
     // The member serves even if the disk is full.
-    dir.keep(identity.clone()).unwrap_or_else(|error| {
+    dir.save_identity(identity.clone()).unwrap_or_else(|error| {
         log::warn!("cannot save this board's new name: {error}");
         identity
     })
@@ -52,19 +48,19 @@ pub(super) fn settle(
 
 /// The old name under which the board's device keys are stored after it is renamed to `name`. After two renames without
 /// a quorum in between, the keys are still under the first name.
-fn former(options: &Options, identity: &Identity, name: &str) -> Option<String> {
+fn former_name_after(options: &Options, identity: &Identity, name: &str) -> Option<String> {
     let before = identity.former_name.as_ref().unwrap_or(&identity.name);
     Some(before.clone()).filter(|before| options.has_devices && before != name)
 }
 
 /// The new host name, if the board keeps its old name because it has devices.
-fn kept_from<'a>(options: &'a Options, identity: &Identity) -> Option<&'a String> {
-    let is_other = |now: &&String| identity.host_name.as_ref().is_some_and(|before| before != *now);
-    options.host_name.as_ref().filter(is_other).filter(|_| options.has_devices)
+fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'a String> {
+    let has_changed = |host: &&String| identity.host_name.as_ref().is_some_and(|before| before != *host);
+    options.host_name.as_ref().filter(has_changed).filter(|_| options.has_devices)
 }
 
 /// The new name and `Identity::host_name`, if one of them changes.
-fn renamed(
+fn new_name(
     options: &Options,
     identity: &Identity,
     is_taken: impl Fn(&str) -> bool,
@@ -72,22 +68,22 @@ fn renamed(
     // Options without a chosen name hold etcd's default, whatever name the member has.
     let is_chosen = !options.is_default_name && options.name != DEFAULT_NAME;
     if is_chosen {
-        let is_news = options.name != identity.name || identity.host_name.is_some();
-        return is_news.then(|| (options.name.clone(), None));
+        let changed = options.name != identity.name || identity.host_name.is_some();
+        return changed.then(|| (options.name.clone(), None));
     }
-    let now = options.host_name.as_ref()?;
+    let host = options.host_name.as_ref()?;
     // As when joining by URL, digits are appended if another board already has the name.
-    let other = format!("{now}-{}", options.hardware.digits());
+    let suffixed = format!("{host}-{}", options.hardware.name_suffix());
     match &identity.host_name {
-        Some(before) if before == now || options.has_devices => None,
+        Some(before) if before == host || options.has_devices => None,
         Some(_) => {
-            let name = if is_taken(now) { other } else { now.clone() };
-            Some((name, Some(now.clone())))
+            let name = if is_taken(host) { suffixed } else { host.clone() };
+            Some((name, Some(host.clone())))
         }
         // Data directories from early builds of 0.1.0 do not have this field.
         None => {
-            let goes_by_host = [now, &other].contains(&&identity.name);
-            goes_by_host.then(|| (identity.name.clone(), Some(now.clone())))
+            let is_named_after_host = [host, &suffixed].contains(&&identity.name);
+            is_named_after_host.then(|| (identity.name.clone(), Some(host.clone())))
         }
     }
 }
@@ -95,7 +91,7 @@ fn renamed(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::{Hardware, claim};
+    use crate::member::{Hardware, lock_data_dir};
     use solder_base::types::{ClusterId, NodeId};
 
     #[test]
@@ -108,20 +104,20 @@ mod tests {
             former_name: None,
             replaces: None,
             incarnation: 3,
-            becomes: None,
+            converting_to: None,
             is_forced: false,
             founded_s: 0,
-            starts: solder_base::types::Starts::default(),
+            starts: solder_base::types::StartHistory::default(),
         };
         let started = |chosen: Option<&str>, host: &str| Options {
             name: chosen.unwrap_or(host).into(),
             is_default_name: chosen.is_none(),
             host_name: chosen.is_none().then(|| host.to_owned()),
-            hardware: Hardware::called("00005081"),
+            hardware: Hardware::with_id("00005081"),
             ..Options::new("")
         };
         let of = |options: &Options, identity: &Identity| {
-            renamed(options, identity, |name| name == "hall")
+            new_name(options, identity, |name| name == "hall")
                 .map(|(name, host)| (name, host.unwrap_or_default()))
         };
         let is = |name: &str, host: &str| Some((name.to_owned(), host.to_owned()));
@@ -143,10 +139,10 @@ mod tests {
     #[test]
     fn a_board_with_devices_is_renamed_by_its_operator_alone() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
-        let dir = claim(dir.path()).expect("room");
+        let dir = lock_data_dir(dir.path()).expect("room");
         let founded = Identity {
             host_name: Some("hall".into()),
-            ..super::super::open::founder_as(ClusterId(1), NodeId(2), "hall".into())
+            ..super::super::open::new_identity(ClusterId(1), NodeId(2), "hall".into())
         };
         let start = |identity: Identity, chosen: Option<&str>, host: &str, has_devices| {
             let options = Options {
@@ -156,11 +152,11 @@ mod tests {
                 has_devices,
                 ..Options::new("")
             };
-            settle(&options, &dir, identity, &MemberTable::default())
+            resolve_name(&options, &dir, identity, &MemberTable::default())
         };
         let names =
             |identity: &Identity| (identity.name.clone(), identity.former_name.clone().unwrap_or_default());
-        let is = |name: &str, former: &str| (name.to_owned(), former.to_owned());
+        let is = |name: &str, former_name_after: &str| (name.to_owned(), former_name_after.to_owned());
         let kept = start(founded.clone(), None, "corridor", true);
         assert_eq!(kept, founded);
         assert_eq!(
@@ -174,7 +170,7 @@ mod tests {
         // The keys have not been moved yet.
         let twice = start(chosen, Some("attic"), "pi", true);
         assert_eq!(names(&twice), is("attic", "hall"));
-        assert_eq!(dir.identity(|| unreachable!("it was written")).expect("it is good"), twice);
+        assert_eq!(dir.ensure_identity(|| unreachable!("it was written")).expect("it is good"), twice);
         assert_eq!(names(&start(twice, Some("hall"), "pi", true)), is("hall", ""));
     }
 }

@@ -8,43 +8,41 @@ use std::collections::BTreeSet;
 
 use solder_base::types::{MemberRow, NodeId};
 
-use super::open::founder;
-use crate::{
-    member::board::options::{Members, Options, Start},
-    peer::{ListedMember, MemberList, PeerUrl},
-};
+use super::open::initial_identity;
+use crate::member::board::options::{Bootstrap, InitialCluster, Options};
+use crate::peer::{ListedMember, MemberList, PeerUrl};
 
 /// Checks that this board may start as a founding member, given another founding board's member list.
 ///
 /// The error is one line that says what to do.
-pub fn check_founding(options: &Options, told: &MemberList) -> Result<(), String> {
-    let me = founder(options);
-    if told.members.is_empty() {
+pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), String> {
+    let me = initial_identity(options);
+    if list.members.is_empty() {
         return Ok(());
     }
     let id = me.member;
-    if told.cluster != me.cluster {
+    if list.cluster != me.cluster {
         return Err(format!(
             "cluster ID mismatch: member {} belongs to cluster {}, but --initial-cluster and --initial-cluster-token here make \
              cluster {}: to found a cluster, give all boards the same; to join that one, add this board with `solder \
              member add {} --peer-urls={}` and start it with --initial-cluster-state existing",
-            told.member,
-            told.cluster,
+            list.member,
+            list.cluster,
             me.cluster,
             me.name,
             options.peer_urls.join(",")
         ));
     }
-    match told.members.iter().find(|entry| entry.id == id) {
+    match list.members.iter().find(|entry| entry.id == id) {
         Some(entry) => match row(entry)? {
-            row if row.has_served() => Err(already(id, &row.name)),
+            row if row.has_served() => Err(already_bootstrapped(id, &row.name)),
             _ => Ok(()),
         },
         None => Err(format!(
             "member {} ({id}) was removed from the cluster, as member {} says: to bring this board back, add it with `solder member \
              add {} --peer-urls={}` and start it with --initial-cluster-state existing",
             me.name,
-            told.member,
+            list.member,
             me.name,
             options.peer_urls.join(",")
         )),
@@ -55,15 +53,20 @@ pub fn check_founding(options: &Options, told: &MemberList) -> Result<(), String
 /// `None` if the responding member has no list yet.
 ///
 /// The error is one line that says what to do.
-pub fn join(options: &Options, members: &Members, told: &MemberList) -> Result<Option<Start>, String> {
-    if told.members.is_empty() {
+pub fn find_own_member(
+    options: &Options,
+    members: &InitialCluster,
+    list: &MemberList,
+) -> Result<Option<Bootstrap>, String> {
+    if list.members.is_empty() {
         return Ok(None);
     }
     let rows =
-        told.members.iter().map(|entry| Ok((entry.id, row(entry)?))).collect::<Result<Vec<_>, String>>()?;
-    let mine = plain(&options.peer_urls);
-    let invalid = |what: String| format!("error validating peerURLs of cluster {}: {what}", told.cluster);
-    let Some((me, my_row)) = rows.iter().find(|(_, row)| plain(&row.peer_urls) == mine) else {
+        list.members.iter().map(|entry| Ok((entry.id, row(entry)?))).collect::<Result<Vec<_>, String>>()?;
+    let own_urls = normalize_urls(&options.peer_urls);
+    let invalid =
+        |problem: String| format!("error validating peerURLs of cluster {}: {problem}", list.cluster);
+    let Some((me, my_row)) = rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls) else {
         return Err(invalid(format!(
             "no member has those of this board: add it with `solder member add {} --peer-urls={}` first",
             options.name,
@@ -71,7 +74,7 @@ pub fn join(options: &Options, members: &Members, told: &MemberList) -> Result<O
         )));
     };
     if my_row.has_served() {
-        return Err(already(*me, &my_row.name));
+        return Err(already_bootstrapped(*me, &my_row.name));
     }
     if rows.len() != members.len() {
         return Err(invalid(format!(
@@ -80,18 +83,20 @@ pub fn join(options: &Options, members: &Members, told: &MemberList) -> Result<O
             members.len()
         )));
     }
-    let named: BTreeSet<_> = members.values().map(|urls| plain(urls)).collect();
-    if let Some((id, row)) = rows.iter().find(|(_, row)| !named.contains(&plain(&row.peer_urls))) {
+    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).collect();
+    if let Some((id, row)) =
+        rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)))
+    {
         return Err(invalid(format!(
             "unmatched member while checking PeerURLs: --initial-cluster names no member at {}, the URL of member {id}",
             row.peer_urls.join(",")
         )));
     }
-    Ok(Some(Start::Join { cluster: told.cluster, member: *me }))
+    Ok(Some(Bootstrap::Join { cluster: list.cluster, member: *me }))
 }
 
 /// The error for a member that has lost its data. If it rejoined under its old id, it could vote twice in one term.
-fn already(id: NodeId, name: &str) -> String {
+fn already_bootstrapped(id: NodeId, name: &str) -> String {
     format!(
         "member {name} ({id}) has already been bootstrapped, and its data is not here: what it voted for is lost with it, so it must \
          not come back under its old id; remove it with `solder member remove {id}`, add this board with `solder member add`, and \
@@ -107,9 +112,9 @@ fn row(entry: &ListedMember) -> Result<MemberRow, String> {
 }
 
 /// Normalizes URLs, so that they can be compared regardless of order and spelling.
-pub(super) fn plain(urls: &[String]) -> BTreeSet<String> {
-    let one = |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
-    urls.iter().map(one).collect()
+pub(super) fn normalize_urls(urls: &[String]) -> BTreeSet<String> {
+    let normalize = |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
+    urls.iter().map(normalize).collect()
 }
 
 #[cfg(test)]
@@ -117,12 +122,12 @@ mod tests {
     use super::*;
     use solder_base::types::ClusterId;
 
-    fn members(names: &[&str]) -> Members {
+    fn members(names: &[&str]) -> InitialCluster {
         let url = |name: &&str| ((*name).to_owned(), vec![format!("http://{name}:2380")]);
         names.iter().map(url).collect()
     }
 
-    fn options(name: &str, start: Start) -> Options {
+    fn options(name: &str, start: Bootstrap) -> Options {
         let peer_urls = vec![format!("http://{name}:2380")];
         Options { name: name.to_owned(), peer_urls, start, ..Options::new("") }
     }
@@ -149,8 +154,8 @@ mod tests {
 
     #[test]
     fn who_founds() {
-        let options = options("b", Start::Together(members(&["a", "b"])));
-        let me = founder(&options);
+        let options = options("b", Bootstrap::Static(members(&["a", "b"])));
+        let me = initial_identity(&options);
         let of = |names: &[(u64, &str)]| check_founding(&options, &told(me.cluster, names));
         let id = me.member.0;
         assert_eq!(of(&[]), Ok(()), "who answers knows nothing yet");
@@ -166,11 +171,11 @@ mod tests {
     #[test]
     fn who_joins() {
         let cluster = ClusterId(5);
-        let options = options("c", Start::Alone);
-        let named = members(&["a", "b", "c"]);
-        let of = |names: &[(u64, &str)]| join(&options, &named, &told(cluster, names));
+        let options = options("c", Bootstrap::Alone);
+        let configured = members(&["a", "b", "c"]);
+        let of = |names: &[(u64, &str)]| find_own_member(&options, &configured, &told(cluster, names));
         assert_eq!(of(&[]), Ok(None));
-        let start = Start::Join { cluster, member: NodeId(3) };
+        let start = Bootstrap::Join { cluster, member: NodeId(3) };
         assert_eq!(of(&[(1, "A"), (2, "B"), (3, "c")]), Ok(Some(start)));
         let text = refusal(of(&[(1, "A"), (2, "B")]));
         assert!(text.contains("`solder member add c --peer-urls=http://c:2380` first"), "{text}");
@@ -185,7 +190,7 @@ mod tests {
         assert!(text.starts_with("member C (3) has already been bootstrapped"), "{text}");
         let mut newer = told(cluster, &[(1, "A")]);
         newer.members[0].row = vec![9].into();
-        let text = refusal(join(&options, &named, &newer));
+        let text = refusal(find_own_member(&options, &configured, &newer));
         assert!(text.contains("member 1 cannot be read"), "{text}");
     }
 }

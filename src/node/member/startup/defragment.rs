@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use solder_core::store::{self, Defragmented, Lmdb, LmdbOptions, Store};
 
-use crate::member::board::{data_dir::claim, open_error::OpenError};
+use crate::member::board::{data_dir::lock_data_dir, open_error::OpenError};
 
 /// Defragments the database. WAL entries that are not in the database yet stay in the WAL, and are applied at the next
 /// start.
@@ -15,7 +15,7 @@ pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
     if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
         return Err(OpenError::no_store(path, "there is no store here: is it a data directory?"));
     }
-    let dir = claim(path)?;
+    let dir = lock_data_dir(path)?;
     // The next server allocates its reserve again.
     let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
     let backend = Arc::new(Lmdb::open(&dir.db(), &options)?);

@@ -15,34 +15,23 @@
 
 use std::{fs, sync::Arc};
 
-use solder_base::{
-    system::sync_directory,
-    types::{
-        Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
-        Payload, ProposalId,
-    },
+use solder_base::system::sync_directory;
+use solder_base::types::{
+    Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
+    Payload, ProposalId,
 };
-use solder_control::device::{Action, DEVICES, DeviceName, Level, Part};
-use solder_core::{
-    snapshot::{self, SnapshotError},
-    store::{Applying, Backend, Lmdb, RevRecord, Store},
-};
+use solder_control::device::{Action, DEVICES, DeviceName, KeyPart, Level};
+use solder_core::snapshot::{self, SnapshotError};
+use solder_core::store::{ApplyStatus, Backend, Lmdb, RevRecord, Store};
 
-use super::{
-    inherited::carry_over_tokens,
-    open::{founder, open_disk, open_log},
+use super::inherited::carry_over_tokens;
+use super::open::{initial_identity, open_disk, open_wal};
+use crate::member::board::data_dir::{
+    DataDir, Identity, ignore_not_found, io_error, lock_data_dir, random_id,
 };
-use crate::{
-    member::{
-        board::{
-            data_dir::{DataDir, Identity, claim, draw, io_error, unless_missing},
-            open_error::OpenError,
-            options::Options,
-        },
-        engine::member_table::MemberTable,
-    },
-    peer::BoardTls,
-};
+use crate::member::board::{open_error::OpenError, options::Options};
+use crate::member::engine::member_table::MemberTable;
+use crate::peer::TlsIdentity;
 
 /// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual suggests the same number.
 const RECOVERY_BUMP: i64 = 1_000_000_000;
@@ -50,26 +39,31 @@ const RECOVERY_BUMP: i64 = 1_000_000_000;
 /// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as in etcd, this also bumps and compacts
 /// the revision. Only the named access tokens stay valid. The directory must be a copy, because an interrupted call is not resumed.
 pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
-    let dir = claim(&options.data_dir)?;
-    let identity = dir.identity(|| founder(options))?;
-    convert(options, &dir, Identity { becomes: Some(ClusterId(draw())), ..identity }, Some(tokens)).map(drop)
+    let dir = lock_data_dir(&options.data_dir)?;
+    let identity = dir.ensure_identity(|| initial_identity(options))?;
+    convert(options, &dir, Identity { converting_to: Some(ClusterId(random_id())), ..identity }, Some(tokens))
+        .map(drop)
 }
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes an interrupted conversion.
-pub(super) fn refound(options: &Options, dir: &DataDir, identity: Identity) -> Result<Identity, OpenError> {
+pub(super) fn maybe_convert(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+) -> Result<Identity, OpenError> {
     // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict the other boards.
-    let is_spent = options.is_force_persistent && identity.is_forced;
-    if identity.becomes.is_some() {
+    let already_applied = options.is_force_persistent && identity.is_forced;
+    if identity.converting_to.is_some() {
         convert(options, dir, identity, None)
     } else if options.force_new_cluster
-        && !is_spent
-        && let Some(begun) = begin(options, dir, identity.clone())?
+        && !already_applied
+        && let Some(converting) = begin_conversion(options, dir, identity.clone())?
     {
-        convert(options, dir, begun, None)
+        convert(options, dir, converting, None)
     } else if identity.is_forced != options.is_force_persistent {
         // The board must start even if its disk is full.
         Ok(dir
-            .keep(Identity { is_forced: options.is_force_persistent, ..identity.clone() })
+            .save_identity(Identity { is_forced: options.is_force_persistent, ..identity.clone() })
             .unwrap_or(identity))
     } else {
         Ok(identity)
@@ -83,12 +77,16 @@ fn convert(
     identity: Identity,
     tokens: Option<&[String]>,
 ) -> Result<Identity, OpenError> {
-    let cluster = identity.becomes.expect("it was begun");
+    let cluster = identity.converting_to.expect("it was begun");
     let (backend, mut store) = open_store(options, dir)?;
     if store.cluster() != cluster {
-        let entries = read_log(options, dir, &identity, &store)?;
+        let entries = read_wal(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
-        store.refound(cluster, identity.member, if tokens.is_some() { RECOVERY_BUMP } else { 0 })?;
+        store.force_new_cluster(
+            cluster,
+            identity.member,
+            if tokens.is_some() { RECOVERY_BUMP } else { 0 },
+        )?;
     }
     let failed = |error: SnapshotError| OpenError(error.to_string());
     let mut commands = carry_over_tokens(&store, identity.cluster, tokens).map_err(failed)?;
@@ -104,20 +102,25 @@ fn convert(
         payload: Payload::Command { id: ProposalId::default(), data: command.encode() },
     });
     apply(&mut store, &*backend, entries.collect())?;
-    make_log(options, dir, identity.member, &store)?;
-    let goes_by_keys = found_ca(dir, &store, identity.member)?;
+    create_wal(options, dir, identity.member, &store)?;
+    let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
     log::warn!(
         "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, revision {}; boards of \
          the old one are to join it with empty data directories: {}",
         store.applied().index,
         store.revision(),
-        if goes_by_keys {
+        if uses_board_keys {
             "with a new URL of `solder invite`; older URLs are not valid any more"
         } else {
             "`solder member add`"
         }
     );
-    dir.keep(Identity { cluster, becomes: None, is_forced: options.is_force_persistent, ..identity })
+    dir.save_identity(Identity {
+        cluster,
+        converting_to: None,
+        is_forced: options.is_force_persistent,
+        ..identity
+    })
 }
 
 /// Deletes device commands that no board has acknowledged, so that nothing switches on long after the request. "Off"
@@ -125,11 +128,11 @@ fn convert(
 fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
     let rows = snapshot::read_prefix(store, DEVICES.as_bytes())?;
     let revision =
-        |key: &Bytes| rows.binary_search_by(|row| row.key.cmp(key)).ok().map(|place| rows[place].rev.main);
+        |key: &Bytes| rows.binary_search_by(|row| row.key.cmp(key)).ok().map(|index| rows[index].rev.main);
     let is_pending = |row: &&RevRecord| {
         let is_off = Action::parse(&String::from_utf8_lossy(&row.value)) == Ok(Action::Level(Level::OFF));
-        let device = DeviceName::of_key(&row.key).filter(|(_, part)| *part == Part::Set && !is_off);
-        device.is_some_and(|(device, _)| Some(row.rev.main) > revision(&device.key(&Part::Reason)))
+        let device = DeviceName::from_key(&row.key).filter(|(_, part)| *part == KeyPart::Set && !is_off);
+        device.is_some_and(|(device, _)| Some(row.rev.main) > revision(&device.key(&KeyPart::Reason)))
     };
     let delete =
         |row: &RevRecord| DeleteRangeRequest { range: KeyRange::single(row.key.clone()), prev_kv: false };
@@ -137,12 +140,16 @@ fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
 }
 
 /// Records the start of the conversion in `member.toml`. Returns `None` if this is already the only member.
-fn begin(options: &Options, dir: &DataDir, identity: Identity) -> Result<Option<Identity>, OpenError> {
+fn begin_conversion(
+    options: &Options,
+    dir: &DataDir,
+    identity: Identity,
+) -> Result<Option<Identity>, OpenError> {
     let (_, store) = open_store(options, dir)?;
-    let entries = read_log(options, dir, &identity, &store)?;
+    let entries = read_wal(options, dir, &identity, &store)?;
     if is_alone(store.membership(), &entries, identity.member) {
         log::info!("--force-new-cluster has nothing to do: this board is the only member of its cluster");
-        found_ca(dir, &store, identity.member)?;
+        ensure_ca(dir, &store, identity.member)?;
         return Ok(None);
     }
     let last = entries.last().map_or(store.applied(), |entry| entry.id);
@@ -154,23 +161,23 @@ fn begin(options: &Options, dir: &DataDir, identity: Identity) -> Result<Option<
         entries.len(),
         store.revision()
     );
-    dir.keep(Identity { becomes: Some(ClusterId(draw())), ..identity }).map(Some)
+    dir.save_identity(Identity { converting_to: Some(ClusterId(random_id())), ..identity }).map(Some)
 }
 
 /// Creates a new CA if the cluster uses keys and this board does not have the CA key. Boards must be able to join even
 /// if all voters with the key are lost. Returns whether the cluster uses keys.
-fn found_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
+fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError> {
     let member_table = MemberTable::new(&store.members()?);
     if member_table.row(me).is_none_or(|row| row.key.is_empty()) {
         return Ok(false);
     }
-    let Some(mut tls) = BoardTls::open(&dir.tls_dir()).map_err(OpenError)? else { return Ok(false) };
+    let Some(mut tls) = TlsIdentity::open(&dir.tls_dir()).map_err(OpenError)? else { return Ok(false) };
     if !tls.has_ca_key() {
         log::warn!(
             "--force-new-cluster: this board does not have the old cluster's CA key: making a new CA. Browsers and curl must trust it"
         );
     }
-    tls.found_anew().map_err(OpenError)?;
+    tls.refound_cluster().map_err(OpenError)?;
     Ok(true)
 }
 
@@ -180,16 +187,16 @@ fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
 }
 
 fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), OpenError> {
-    let none = |what| OpenError::no_store(dir.path(), what);
+    let no_store = |what| OpenError::no_store(dir.path(), what);
     let backend = Arc::new(Lmdb::open(&dir.db(), &options.lmdb)?);
     let store = Store::open(backend.clone(), options.store)?;
-    if !store.is_initialised() || store.membership().is_blank() {
-        return Err(none(
+    if !store.is_initialised() || store.membership().is_unknown() {
+        return Err(no_store(
             "this board has not received its cluster's data yet: use --force-new-cluster on a board that has served",
         ));
     }
     if store.receive_mark().is_some() {
-        return Err(none(
+        return Err(no_store(
             "the store was catching up and is not whole: use --force-new-cluster on another board",
         ));
     }
@@ -197,20 +204,20 @@ fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), Op
 }
 
 /// The WAL entries that the store does not have yet.
-fn read_log(
+fn read_wal(
     options: &Options,
     dir: &DataDir,
     identity: &Identity,
     store: &Store,
 ) -> Result<Vec<Entry>, OpenError> {
     let disk = open_disk(&dir.wal())?;
-    let (_, boot) = open_log(options, identity, store, disk, &mut fastrand::Rng::new())?;
+    let (_, boot) = open_wal(options, identity, store, disk, &mut fastrand::Rng::new())?;
     Ok(boot.restored.entries)
 }
 
 fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Result<(), OpenError> {
     for entry in entries {
-        while let Applying::Paused = store.apply(&entry)? {
+        while let ApplyStatus::Paused = store.apply(&entry)? {
             flush(store, backend)?;
         }
         if store.pending_full() {
@@ -231,13 +238,14 @@ fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn make_log(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> Result<(), OpenError> {
+fn create_wal(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> Result<(), OpenError> {
     let (path, cluster) = (dir.wal(), store.cluster());
-    unless_missing(fs::remove_dir_all(&path))
+    ignore_not_found(fs::remove_dir_all(&path))
         .map_err(|error| io_error(&path, "cannot be removed", &error))?;
     sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
     let wal = options.wal(cluster, member);
     let applied: EntryId = store.applied();
-    let made = snapshot::make_log(open_disk(&path)?, wal, store.membership(), applied, fastrand::Rng::new());
-    Ok(made?)
+    let created =
+        snapshot::create_wal(open_disk(&path)?, wal, store.membership(), applied, fastrand::Rng::new());
+    Ok(created?)
 }

@@ -9,41 +9,39 @@ use std::path::Path;
 
 use serde_json::Value;
 use solder_base::types::{
-    AuthState, Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest, USERS,
+    AuthState, Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
+    USERS_ROW,
 };
-use solder_core::{
-    snapshot::{self, Looked, OwnKey, OwnKeys, SnapshotError},
-    store::Store,
-};
+use solder_core::snapshot::{self, InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
+use solder_core::store::Store;
 
-use crate::{
-    auth::BROWSER,
-    member::{board::data_dir::tls_dir, engine::accesses::BOARD, threads::access_feed::ACCESSES},
-    peer::CaCopy,
-};
+use crate::member::board::data_dir::tls_dir;
+use crate::member::engine::token_cache::BOARD_PREFIX;
+use crate::member::threads::token_feed::ACCESS_PREFIX;
+use crate::{auth::BROWSER_PREFIX, peer::CaBackup};
 
 /// The key prefix of invitations.
-const JOIN: &str = "/_solder/join/";
+const INVITATION_PREFIX: &str = "/_solder/join/";
 
 /// The access tokens and invitations of one cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Inherited {
-    keys: OwnKeys,
+pub struct InheritedTokens {
+    keys: InternalKeys,
 }
 
 /// The cluster whose data is in an existing data directory.
 pub struct Predecessor {
     pub cluster: ClusterId,
     /// The cluster that it was restored from, if the restore kept that cluster's CA. Otherwise 0.
-    follows: ClusterId,
-    pub inherited: Inherited,
+    restored_from: ClusterId,
+    pub inherited: InheritedTokens,
     /// Its users and roles in encoded form. Empty if there are none.
     pub users: Bytes,
 }
 
 /// The user names stored in a snapshot's member table.
-pub fn users_of(members: &[(NodeId, Bytes)]) -> Vec<String> {
-    let row = members.iter().find(|(id, _)| *id == USERS);
+pub fn snapshot_users(members: &[(NodeId, Bytes)]) -> Vec<String> {
+    let row = members.iter().find(|(id, _)| *id == USERS_ROW);
     row.map_or_else(Vec::new, |(_, row)| user_names(row))
 }
 
@@ -51,52 +49,58 @@ fn user_names(row: &[u8]) -> Vec<String> {
     AuthState::decode(row).map(|state| state.users.into_keys().collect()).unwrap_or_default()
 }
 
-impl Inherited {
-    pub fn of_snapshot(looked: &Looked) -> Inherited {
-        let rows = looked.keys.values().filter(|record| solder_base::types::is_private(&record.key));
-        let rows = rows.map(|record| OwnKey {
+impl InheritedTokens {
+    pub fn from_snapshot(summary: &SnapshotExtract) -> InheritedTokens {
+        let rows = summary.keys.values().filter(|record| solder_base::types::is_private(&record.key));
+        let rows = rows.map(|record| InternalKey {
             key: record.key.clone(),
             value: record.value.clone(),
             lease: record.lease,
         });
-        let ours = [looked.head.cluster, follows(&looked.members)];
-        Inherited::of(OwnKeys::of(rows.collect(), looked.leases.clone()), ours)
+        let cluster_ids = [summary.head.cluster, restored_from(&summary.members)];
+        InheritedTokens::issued_by(InternalKeys::new(rows.collect(), summary.leases.clone()), cluster_ids)
     }
 
-    /// Keeps only the tokens and invitations issued by the clusters in `ours`. Those of other clusters were copied
+    /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of other clusters were copied
     /// along with their data and are invalid. The records of which boards used an invitation are dropped too, because
     /// the boards must join again.
-    fn of<const N: usize>(mut keys: OwnKeys, ours: [ClusterId; N]) -> Inherited {
-        let ours = ours.map(|cluster| cluster.to_string());
+    fn issued_by<const N: usize>(mut keys: InternalKeys, cluster_ids: [ClusterId; N]) -> InheritedTokens {
+        let cluster_ids = cluster_ids.map(|cluster| cluster.to_string());
         keys.rows.retain(|row| {
-            let is_known = [ACCESSES, JOIN].iter().any(|start| row.key.starts_with(start.as_bytes()));
-            is_known && named_cluster(&row.value).is_some_and(|cluster| ours.contains(&cluster))
+            let is_token =
+                [ACCESS_PREFIX, INVITATION_PREFIX].iter().any(|start| row.key.starts_with(start.as_bytes()));
+            is_token && issuing_cluster(&row.value).is_some_and(|cluster| cluster_ids.contains(&cluster))
         });
-        Inherited { keys }
+        InheritedTokens { keys }
     }
 
     /// The names of the access tokens that operators have created.
-    pub fn accesses(&self) -> Vec<String> {
-        let names = self.keys.rows.iter().filter_map(|row| access(row));
-        names.filter(|name| !name.starts_with(BOARD)).map(str::to_owned).collect()
+    pub fn token_names(&self) -> Vec<String> {
+        let names = self.keys.rows.iter().filter_map(|row| token_name(row));
+        names.filter(|name| !name.starts_with(BOARD_PREFIX)).map(str::to_owned).collect()
     }
 
     /// The ids of invitations.
     pub fn invitations(&self) -> Vec<String> {
-        self.keys.rows.iter().filter_map(|row| name_below(JOIN, row)).map(str::to_owned).collect()
+        self.keys
+            .rows
+            .iter()
+            .filter_map(|row| name_after_prefix(INVITATION_PREFIX, row))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Keeps only the named access tokens. All others are dropped, including those of the old cluster's boards.
-    pub fn keep_accesses(&mut self, names: &[String]) {
+    pub fn retain_tokens(&mut self, names: &[String]) {
         let is_kept =
-            |name: &str| names.iter().any(|kept| kept == name.strip_prefix(BROWSER).unwrap_or(name));
+            |name: &str| names.iter().any(|kept| kept == name.strip_prefix(BROWSER_PREFIX).unwrap_or(name));
         let rows = std::mem::take(&mut self.keys.rows);
-        let rows = rows.into_iter().filter(|row| access(row).is_none_or(is_kept)).collect();
-        self.keys = OwnKeys::of(rows, std::mem::take(&mut self.keys.leases));
+        let rows = rows.into_iter().filter(|row| token_name(row).is_none_or(is_kept)).collect();
+        self.keys = InternalKeys::new(rows, std::mem::take(&mut self.keys.leases));
     }
 
     /// The keys, rewritten to belong to `cluster`.
-    pub(super) fn given_to(&self, cluster: ClusterId) -> OwnKeys {
+    pub(super) fn reassigned_to(&self, cluster: ClusterId) -> InternalKeys {
         let mut keys = self.keys.clone();
         for row in &mut keys.rows {
             if let Ok(mut value) = serde_json::from_slice::<Value>(&row.value) {
@@ -115,34 +119,38 @@ pub(super) fn carry_over_tokens(
     old: ClusterId,
     kept: Option<&[String]>,
 ) -> Result<Vec<Command>, SnapshotError> {
-    let all = OwnKeys::of_store(store)?;
-    let mut inherited = Inherited::of(all.clone(), [old, follows(&store.members()?), store.cluster()]);
-    inherited.keep_accesses(&kept.map_or_else(|| inherited.accesses(), <[_]>::to_vec));
-    let kept = inherited.given_to(store.cluster()).rows;
-    let change =
-        |OwnKey { key, lease, .. }| match kept.iter().find(|row| row.key == key && access(row).is_some()) {
-            Some(row) => {
-                Command::Put(PutRequest { key, value: row.value.clone(), lease, ..PutRequest::default() })
-            }
-            None => Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
-        };
-    let is_secret = |row: &OwnKey| access(row).or(name_below(JOIN, row)).is_some();
+    let all = InternalKeys::from_store(store)?;
+    let mut inherited =
+        InheritedTokens::issued_by(all.clone(), [old, restored_from(&store.members()?), store.cluster()]);
+    inherited.retain_tokens(&kept.map_or_else(|| inherited.token_names(), <[_]>::to_vec));
+    let kept = inherited.reassigned_to(store.cluster()).rows;
+    let change = |InternalKey { key, lease, .. }| match kept
+        .iter()
+        .find(|row| row.key == key && token_name(row).is_some())
+    {
+        Some(row) => {
+            Command::Put(PutRequest { key, value: row.value.clone(), lease, ..PutRequest::default() })
+        }
+        None => Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
+    };
+    let is_secret =
+        |row: &InternalKey| token_name(row).or(name_after_prefix(INVITATION_PREFIX, row)).is_some();
     Ok(all.rows.into_iter().filter(is_secret).map(change).collect())
 }
 
 impl Predecessor {
     /// Reads the data directory of a stopped member. Returns `None` if it has no complete store.
-    pub fn of(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
-        let Some(mut store) = snapshot::stored(data_dir)? else { return Ok(None) };
+    pub fn read(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
+        let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
         if store.receive_mark().is_some() {
             return Ok(None);
         }
         snapshot::replay(&mut store, &data_dir.join("wal"))?;
         let members = store.members()?;
-        let (cluster, follows) = (store.cluster(), follows(&members));
-        let inherited = Inherited::of(OwnKeys::of_store(&store)?, [cluster, follows]);
-        let users = members.into_iter().find(|(id, _)| *id == USERS).map(|(_, row)| row);
-        Ok(Some(Predecessor { cluster, follows, inherited, users: users.unwrap_or_default() }))
+        let (cluster, follows) = (store.cluster(), restored_from(&members));
+        let inherited = InheritedTokens::issued_by(InternalKeys::from_store(&store)?, [cluster, follows]);
+        let users = members.into_iter().find(|(id, _)| *id == USERS_ROW).map(|(_, row)| row);
+        Ok(Some(Predecessor { cluster, restored_from: follows, inherited, users: users.unwrap_or_default() }))
     }
 
     pub fn user_names(&self) -> Vec<String> {
@@ -150,30 +158,30 @@ impl Predecessor {
     }
 
     /// Returns whether `cluster` is this cluster or the one that it was restored from.
-    pub fn is_of(&self, cluster: ClusterId) -> bool {
-        cluster == self.cluster || cluster == self.follows
+    pub fn matches_cluster(&self, cluster: ClusterId) -> bool {
+        cluster == self.cluster || cluster == self.restored_from
     }
 
     /// A copy of the CA, labelled with `cluster`, the id of the snapshot's cluster. Fails if this member does not have
     /// the CA.
-    pub fn ca(&self, data_dir: &Path, cluster: ClusterId) -> Result<CaCopy, String> {
-        CaCopy::of(&tls_dir(data_dir), cluster).map(|(copy, _)| copy)
+    pub fn ca(&self, data_dir: &Path, cluster: ClusterId) -> Result<CaBackup, String> {
+        CaBackup::from_key_dir(&tls_dir(data_dir), cluster).map(|(copy, _)| copy)
     }
 }
 
-fn access(row: &OwnKey) -> Option<&str> {
-    name_below(ACCESSES, row)
+fn token_name(row: &InternalKey) -> Option<&str> {
+    name_after_prefix(ACCESS_PREFIX, row)
 }
 
-fn name_below<'a>(prefix: &str, row: &'a OwnKey) -> Option<&'a str> {
+fn name_after_prefix<'a>(prefix: &str, row: &'a InternalKey) -> Option<&'a str> {
     str::from_utf8(row.key.strip_prefix(prefix.as_bytes())?).ok()
 }
 
-fn named_cluster(value: &[u8]) -> Option<String> {
+fn issuing_cluster(value: &[u8]) -> Option<String> {
     Some(serde_json::from_slice::<Value>(value).ok()?.get("cluster")?.as_str()?.to_owned())
 }
 
-fn follows(members: &[(NodeId, Bytes)]) -> ClusterId {
+fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
     let row = members.iter().find(|(id, _)| *id == NodeId(0));
     ClusterId(row.and_then(|(_, row)| ClusterRow::decode(row).ok()).map_or(0, |row| row.follows))
 }
@@ -183,8 +191,8 @@ mod tests {
     use super::*;
     use solder_base::types::LeaseId;
 
-    fn row(key: &str, value: &str) -> OwnKey {
-        OwnKey { key: key.into(), value: value.into(), lease: LeaseId::NONE }
+    fn row(key: &str, value: &str) -> InternalKey {
+        InternalKey { key: key.into(), value: value.into(), lease: LeaseId::NONE }
     }
 
     #[test]
@@ -199,14 +207,15 @@ mod tests {
             row("/_solder/join/x", r#"{"public":"06","cluster":"7"}"#),
             row("/_solder/joined/x/key", "1f"),
         ];
-        let mut inherited = Inherited::of(OwnKeys::of(rows, Vec::new()), [ClusterId(7), ClusterId(0)]);
-        assert_eq!(inherited.accesses(), ["phone", "laptop"]);
-        inherited.keep_accesses(&["phone".to_owned()]);
-        let keys = inherited.given_to(ClusterId(9));
+        let mut inherited =
+            InheritedTokens::issued_by(InternalKeys::new(rows, Vec::new()), [ClusterId(7), ClusterId(0)]);
+        assert_eq!(inherited.token_names(), ["phone", "laptop"]);
+        inherited.retain_tokens(&["phone".to_owned()]);
+        let keys = inherited.reassigned_to(ClusterId(9));
         let kept: Vec<String> =
             keys.rows.iter().map(|row| String::from_utf8_lossy(&row.key).into_owned()).collect();
         assert_eq!(kept, ["/_solder/access/phone", "/_solder/access/~browser.phone", "/_solder/join/x"]);
-        assert_eq!(named_cluster(&keys.rows[0].value).as_deref(), Some("9"));
+        assert_eq!(issuing_cluster(&keys.rows[0].value).as_deref(), Some("9"));
         assert_eq!(inherited.invitations(), ["x"]);
     }
 }

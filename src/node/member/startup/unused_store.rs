@@ -17,16 +17,14 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use solder_base::types::{Revision, is_private};
-use solder_control::device::{DEVICES, DeviceName, Part};
-use solder_core::{
-    snapshot::{self, SnapshotError},
-    store::{ReadError, RevRecord, SliceLimits, Store},
-};
+use solder_control::device::{DEVICES, DeviceName, KeyPart};
+use solder_core::snapshot::{self, SnapshotError};
+use solder_core::store::{ReadError, RevRecord, SliceLimits, Store};
 
-use crate::member::board::data_dir::resident;
+use crate::member::board::data_dir::member_name;
 
 /// Prefixes of the client-visible keys that Solder writes for discovery tokens.
-const TOKENS: &[u8] = b"/_etcd/tokens/";
+const DISCOVERY_TOKENS: &[u8] = b"/_etcd/tokens/";
 const REGISTRY: &[u8] = b"/_etcd/registry/";
 
 /// `services/web/kitchen` is written by the board kitchen.
@@ -34,122 +32,123 @@ const SERVICES: &[u8] = b"services/";
 
 /// Leases without keys are ignored up to this TTL. Such a lease either held this board's devices or services, or will
 /// expire before the board has joined.
-const BRIEF_S: i64 = 60;
+const SHORT_TTL_S: i64 = 60;
 
-const SLICE: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
 
 /// The revision of a new store. Clients' changes have later ones.
-const FOUNDING: Revision = Revision(1);
+const INITIAL_REVISION: Revision = Revision(1);
 
 /// Why a store counts as used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum StoreUse {
     /// The cluster has, or had, other members.
-    Members,
+    OtherMembers,
     /// This board was always the only member. Holds the evidence of use, as a sentence fragment.
-    Alone(String),
+    Standalone(String),
 }
 
 /// Returns why the store counts as used, or `None` if it is unused. `token` comes from the discovery URL that the board
 /// will join with. Does not modify the directory.
-pub fn use_of(data_dir: &Path, token: &str) -> Result<Option<Use>, SnapshotError> {
+pub fn find_store_use(data_dir: &Path, token: &str) -> Result<Option<StoreUse>, SnapshotError> {
     if let Some(file) = foreign_file(data_dir) {
-        return Ok(Some(Use::Alone(format!("there are other files in it ({file})"))));
+        return Ok(Some(StoreUse::Standalone(format!("there are other files in it ({file})"))));
     }
     // Power failed during the first start.
-    let Some(mut store) = snapshot::stored(data_dir)? else { return Ok(None) };
-    let store_of = Own { token, board: &resident(data_dir).unwrap_or_default() };
-    if let Some(found) = in_store(&store, store_of)? {
+    let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
+    let own = OwnKeyFilter { token, board: &member_name(data_dir).unwrap_or_default() };
+    if let Some(found) = use_in_store(&store, own)? {
         return Ok(Some(found));
     }
     // The WAL can have changes that are not in the database yet.
-    let is_whole = snapshot::replay(&mut store, &data_dir.join("wal"))?;
-    let found = in_store(&store, store_of)?;
+    let is_complete = snapshot::replay(&mut store, &data_dir.join("wal"))?;
+    let found = use_in_store(&store, own)?;
     // Entries that were not replayed may add a member.
-    Ok(found.or_else(|| (!is_whole).then_some(Use::Members)))
+    Ok(found.or_else(|| (!is_complete).then_some(StoreUse::OtherMembers)))
 }
 
 /// A file in the directory that Solder did not make.
 fn foreign_file(data_dir: &Path) -> Option<String> {
     let files = fs::read_dir(data_dir).ok()?.filter_map(Result::ok);
     let mut names = files.map(|file| file.file_name().to_string_lossy().into_owned());
-    names.find(|name| !crate::member::board::data_dir::is_ours(name))
+    names.find(|name| !crate::member::board::data_dir::is_known_file(name))
 }
 
 /// Identifies the keys that belong to this board and its discovery token.
 #[derive(Clone, Copy)]
-struct Own<'a> {
+struct OwnKeyFilter<'a> {
     token: &'a str,
     /// The name of this board.
     board: &'a str,
 }
 
-fn in_store(store: &Store, own: Own<'_>) -> Result<Option<Use>, ReadError> {
+fn use_in_store(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<StoreUse>, ReadError> {
     let members = store.membership();
     if store.receive_mark().is_some() || members.members().count() != 1 || !members.removed.is_empty() {
-        return Ok(Some(Use::Members));
+        return Ok(Some(StoreUse::OtherMembers));
     }
-    let long = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > BRIEF_S);
+    let long = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > SHORT_TTL_S);
     let lease = long.map(|(id, _)| store.lease_keys(id, None, 1));
     if lease.collect::<Result<Vec<_>, _>>()?.iter().any(Vec::is_empty) {
-        return Ok(Some(Use::Alone("a client has a lease there".into())));
+        return Ok(Some(StoreUse::Standalone("a client has a lease there".into())));
     }
-    Ok(in_history(store, own)?.map(Use::Alone))
+    Ok(use_in_history(store, own)?.map(StoreUse::Standalone))
 }
 
 /// Searches the history for a change made by a client, and describes it as a sentence fragment.
-fn in_history(store: &Store, own: Own<'_>) -> Result<Option<String>, ReadError> {
+fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>, ReadError> {
     let (_, mut cursor) = store.export()?;
-    let mut known = BTreeSet::from([FOUNDING]);
+    let mut own_revisions = BTreeSet::from([INITIAL_REVISION]);
     loop {
-        let slice = store.export_slice(&mut cursor, SLICE)?;
+        let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
-            if let Some(found) = in_record(record, own) {
+            if let Some(found) = use_in_record(record, own) {
                 let keys = format!("{found} (revision {})", store.revision());
                 return Ok(Some(keys));
             }
-            known.extend([record.rev.main, record.create]);
+            own_revisions.extend([record.rev.main, record.create]);
         }
         if slice.done {
             break;
         }
     }
-    let is_known = |revision: i64| known.contains(&Revision(revision));
-    let is_all_known = (FOUNDING.0..=store.revision().0).all(is_known);
+    let is_own = |revision: i64| own_revisions.contains(&Revision(revision));
+    let all_own = (INITIAL_REVISION.0..=store.revision().0).all(is_own);
     let compacted =
         || format!("it may have had keys of clients before it was compacted (revision {})", store.revision());
-    Ok((!is_all_known).then(compacted))
+    Ok((!all_own).then(compacted))
 }
 
-fn in_record(record: &RevRecord, own: Own<'_>) -> Option<String> {
+fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
     let key = &record.key[..];
-    if is_private(key) || key.starts_with(TOKENS) || is_report(key, own.board) {
+    if is_private(key) || key.starts_with(DISCOVERY_TOKENS) || is_self_description(key, own.board) {
         return None;
     }
-    let Some(place) = key.strip_prefix(REGISTRY) else {
+    let Some(suffix) = key.strip_prefix(REGISTRY) else {
         return Some("clients have written keys there".into());
     };
-    if !own.token.is_empty() && place.starts_with(own.token.as_bytes()) {
+    if !own.token.is_empty() && suffix.starts_with(own.token.as_bytes()) {
         return Some("this board itself is the discovery service of that URL, for other boards".into());
     }
-    let is_of_a_board = place.windows(MEMBERS.len()).any(|part| part == MEMBERS);
-    is_of_a_board.then(|| "other boards find each other by a discovery token there".into())
+    let is_registration = suffix.windows(MEMBERS_SEGMENT.len()).any(|part| part == MEMBERS_SEGMENT);
+    is_registration.then(|| "other boards find each other by a discovery token there".into())
 }
 
 /// Returns whether this board writes the key automatically, to describe its devices or services.
-fn is_report(key: &[u8], board: &str) -> bool {
-    if let Some(place) = key.strip_prefix(SERVICES) {
-        return place.rsplit(|byte| *byte == b'/').next() == Some(board.as_bytes());
+fn is_self_description(key: &[u8], board: &str) -> bool {
+    if let Some(suffix) = key.strip_prefix(SERVICES) {
+        return suffix.rsplit(|byte| *byte == b'/').next() == Some(board.as_bytes());
     }
     let is_list = || key.strip_prefix(DEVICES.as_bytes()) == Some(board.as_bytes());
-    let is_of_device = |(device, part): (DeviceName, Part)| {
-        device.board == board && matches!(part, Part::State | Part::Info | Part::Reason | Part::Saved)
+    let is_of_device = |(device, part): (DeviceName, KeyPart)| {
+        device.board == board
+            && matches!(part, KeyPart::State | KeyPart::Info | KeyPart::Reason | KeyPart::Saved)
     };
-    is_list() || DeviceName::of_key(key).is_some_and(is_of_device)
+    is_list() || DeviceName::from_key(key).is_some_and(is_of_device)
 }
 
 /// Part of a registry key, between the token and the board's id.
-const MEMBERS: &[u8] = b"/members/";
+const MEMBERS_SEGMENT: &[u8] = b"/members/";
 
 #[cfg(test)]
 mod tests {
@@ -168,7 +167,7 @@ mod tests {
                 lease: LeaseId::NONE,
                 tombstone: false,
             };
-            in_record(&record, Own { token: "0123", board: "hall" })
+            use_in_record(&record, OwnKeyFilter { token: "0123", board: "hall" })
         };
         for own in [
             "/_solder/join/89ab",

@@ -12,25 +12,25 @@
 use std::time::Duration;
 
 /// No batch waits longer than this, even on a slow disk.
-const PATIENCE_MAX: Duration = Duration::from_millis(5);
+const WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// The latest sync has a weight of 1 / `WEIGHT` in the moving average.
 const WEIGHT: u32 = 8;
 
 /// Predicts whether more entries are about to arrive.
 #[derive(Debug, Default)]
-pub(super) struct Gather {
+pub(super) struct GroupCommit {
     /// The number of entries that are likely to arrive soon.
     expected: usize,
     /// The moving average of the time that a sync takes.
-    sync: Duration,
+    average_sync: Duration,
 }
 
-impl Gather {
+impl GroupCommit {
     /// Called after a batch is synced. `waiting` is the number of entries that arrived during the sync.
-    pub(crate) fn synced(&mut self, entries: usize, waiting: usize, took: Duration) {
+    pub(crate) fn on_synced(&mut self, entries: usize, waiting: usize, took: Duration) {
         self.expected = entries + waiting;
-        self.sync = self.sync - self.sync / WEIGHT + took / WEIGHT;
+        self.average_sync = self.average_sync - self.average_sync / WEIGHT + took / WEIGHT;
     }
 
     /// Are more entries likely to come than are waiting?
@@ -40,7 +40,7 @@ impl Gather {
 
     /// How long it is worth waiting for more entries.
     pub(super) fn timeout(&self) -> Duration {
-        self.sync.min(PATIENCE_MAX)
+        self.average_sync.min(WAIT_MAX)
     }
 }
 
@@ -50,35 +50,35 @@ mod tests {
 
     #[test]
     fn one_client_never_waits() {
-        let mut gather = Gather::default();
-        assert!(!gather.expects_more(1));
+        let mut group = GroupCommit::default();
+        assert!(!group.expects_more(1));
         for _ in 0..10 {
-            gather.synced(1, 0, Duration::from_millis(10));
-            assert!(!gather.expects_more(1));
+            group.on_synced(1, 0, Duration::from_millis(10));
+            assert!(!group.expects_more(1));
         }
     }
 
     #[test]
     fn those_who_were_answered_are_waited_for_once() {
-        let mut gather = Gather::default();
-        gather.synced(3, 5, Duration::from_millis(4));
-        assert!(gather.expects_more(7) && !gather.expects_more(8));
+        let mut group = GroupCommit::default();
+        group.on_synced(3, 5, Duration::from_millis(4));
+        assert!(group.expects_more(7) && !group.expects_more(8));
         // The expected clients did not write again.
-        gather.synced(5, 0, Duration::from_millis(4));
-        assert!(!gather.expects_more(5));
+        group.on_synced(5, 0, Duration::from_millis(4));
+        assert!(!group.expects_more(5));
     }
 
     #[test]
     fn patience_follows_the_disk_and_has_an_end() {
-        let mut gather = Gather::default();
-        assert_eq!(gather.timeout(), Duration::ZERO);
+        let mut group = GroupCommit::default();
+        assert_eq!(group.timeout(), Duration::ZERO);
         for _ in 0..100 {
-            gather.synced(1, 1, Duration::from_micros(400));
+            group.on_synced(1, 1, Duration::from_micros(400));
         }
-        assert!((390..=400).contains(&gather.timeout().as_micros()), "{gather:?}");
+        assert!((390..=400).contains(&group.timeout().as_micros()), "{group:?}");
         for _ in 0..100 {
-            gather.synced(1, 1, Duration::from_secs(1));
+            group.on_synced(1, 1, Duration::from_secs(1));
         }
-        assert_eq!(gather.timeout(), PATIENCE_MAX);
+        assert_eq!(group.timeout(), WAIT_MAX);
     }
 }

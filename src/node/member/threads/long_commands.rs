@@ -5,43 +5,43 @@ use std::time::{Duration, Instant};
 use solder_core::store::Store;
 
 /// The time between two messages.
-const TELL_EVERY: Duration = Duration::from_secs(3);
+const LOG_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Tracks the partly applied command, if there is one.
 #[derive(Default)]
-pub(crate) struct Parts(Option<UnderWay>);
+pub(crate) struct LongCommandLog(Option<RunningCommand>);
 
-struct UnderWay {
-    since: Instant,
-    told_at: Instant,
+struct RunningCommand {
+    started_at: Instant,
+    logged_at: Instant,
 }
 
-impl Parts {
+impl LongCommandLog {
     /// When that command began.
-    pub(crate) fn since(&self) -> Option<Instant> {
-        self.0.as_ref().map(|under_way| under_way.since)
+    pub(crate) fn started_at(&self) -> Option<Instant> {
+        self.0.as_ref().map(|running| running.started_at)
     }
 
-    pub(super) fn paused(&mut self, store: &Store, now: Instant) {
-        let under_way = self.0.get_or_insert(UnderWay { since: now, told_at: now });
-        if now.saturating_duration_since(under_way.told_at) < TELL_EVERY {
+    pub(super) fn on_paused(&mut self, store: &Store, now: Instant) {
+        let running = self.0.get_or_insert(RunningCommand { started_at: now, logged_at: now });
+        if now.saturating_duration_since(running.logged_at) < LOG_INTERVAL {
             return;
         }
-        under_way.told_at = now;
-        if let Some((entry, changes)) = store.unfinished() {
+        running.logged_at = now;
+        if let Some((entry, changes)) = store.partly_applied() {
             log::info!(
                 "entry {entry} changes many keys: {changes} are done after {} s; until all are, readers see the data as it was \
                  before, and other writes wait",
-                now.saturating_duration_since(under_way.since).as_secs()
+                now.saturating_duration_since(running.started_at).as_secs()
             );
         }
     }
 
-    pub(crate) fn done(&mut self, store: &Store, now: Instant) {
-        if let Some(UnderWay { since, told_at }) = self.0.take()
-            && told_at > since
+    pub(crate) fn on_done(&mut self, store: &Store, now: Instant) {
+        if let Some(RunningCommand { started_at, logged_at }) = self.0.take()
+            && logged_at > started_at
         {
-            let took = now.saturating_duration_since(since);
+            let took = now.saturating_duration_since(started_at);
             log::info!("entry {} is done, after {} s", store.applied(), took.as_secs());
         }
     }

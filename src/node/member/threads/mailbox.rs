@@ -3,33 +3,30 @@
 //! The queue itself is unbounded, so sending never blocks and no job is lost. The senders bound its size through their
 //! limits on requests in progress and on Raft entries that are not yet durable or applied.
 
-use std::{
-    mem,
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::{mem, time::Instant};
 
 pub(crate) struct Mailbox<T> {
-    state: Mutex<State<T>>,
+    state: Mutex<MailboxState<T>>,
     arrived: Condvar,
 }
 
-struct State<T> {
-    waiting: Vec<T>,
+struct MailboxState<T> {
+    jobs: Vec<T>,
     /// The thread sleeps and has to be woken.
-    sleeps: bool,
+    is_sleeping: bool,
     closed: bool,
 }
 
 impl<T> Mailbox<T> {
     pub(super) fn new() -> Mailbox<T> {
-        let state = State { waiting: Vec::new(), sleeps: false, closed: false };
+        let state = MailboxState { jobs: Vec::new(), is_sleeping: false, closed: false };
         Mailbox { state: Mutex::new(state), arrived: Condvar::new() }
     }
 
     pub(crate) fn send(&self, item: T) {
         let mut state = self.lock();
-        state.waiting.push(item);
+        state.jobs.push(item);
         self.wake(state);
     }
 
@@ -39,13 +36,13 @@ impl<T> Mailbox<T> {
             return;
         }
         let mut state = self.lock();
-        state.waiting.append(items);
+        state.jobs.append(items);
         self.wake(state);
     }
 
     /// Queues a job without waking the thread. The job runs when the thread next wakes.
-    pub(crate) fn leave(&self, item: T) {
-        self.lock().waiting.push(item);
+    pub(crate) fn send_without_wake(&self, item: T) {
+        self.lock().jobs.push(item);
     }
 
     /// Closes the mailbox. The thread exits once it has finished the queued jobs.
@@ -56,42 +53,42 @@ impl<T> Mailbox<T> {
     }
 
     /// Waits for jobs, or until the deadline. Returns false if the mailbox is closed and empty.
-    pub(crate) fn take(&self, into: &mut Vec<T>, deadline: Option<Instant>) -> bool {
+    pub(crate) fn receive(&self, into: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let mut state = self.lock();
-        while state.waiting.is_empty() && !state.closed {
-            state.sleeps = true;
+        while state.jobs.is_empty() && !state.closed {
+            state.is_sleeping = true;
             state = match deadline {
                 None => self.arrived.wait(state).unwrap_or_else(PoisonError::into_inner),
                 Some(deadline) => {
-                    let left = deadline.saturating_duration_since(Instant::now());
-                    if left.is_zero() {
-                        state.sleeps = false;
+                    let remaining = deadline.saturating_duration_since(Instant::now());
+                    if remaining.is_zero() {
+                        state.is_sleeping = false;
                         return true;
                     }
-                    let waited = self.arrived.wait_timeout(state, left);
+                    let waited = self.arrived.wait_timeout(state, remaining);
                     waited.unwrap_or_else(PoisonError::into_inner).0
                 }
             };
-            state.sleeps = false;
+            state.is_sleeping = false;
         }
-        let open = !state.closed || !state.waiting.is_empty();
-        take_all(&mut state.waiting, into);
+        let open = !state.closed || !state.jobs.is_empty();
+        take_all(&mut state.jobs, into);
         open
     }
 
     /// Takes the queued jobs without waiting.
-    pub(super) fn take_now(&self, into: &mut Vec<T>) {
-        take_all(&mut self.lock().waiting, into);
+    pub(super) fn try_receive(&self, into: &mut Vec<T>) {
+        take_all(&mut self.lock().jobs, into);
     }
 
-    fn wake(&self, mut state: MutexGuard<'_, State<T>>) {
-        if mem::take(&mut state.sleeps) {
+    fn wake(&self, mut state: MutexGuard<'_, MailboxState<T>>) {
+        if mem::take(&mut state.is_sleeping) {
             drop(state);
             self.arrived.notify_one();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
+    fn lock(&self) -> MutexGuard<'_, MailboxState<T>> {
         // The state is consistent even after a panic: the thread that panicked reports it.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -100,13 +97,13 @@ impl<T> Mailbox<T> {
 /// The capacity that is kept after a burst.
 const KEPT_CAPACITY: usize = 1024;
 
-fn take_all<T>(waiting: &mut Vec<T>, into: &mut Vec<T>) {
+fn take_all<T>(jobs: &mut Vec<T>, into: &mut Vec<T>) {
     if into.is_empty() {
-        mem::swap(waiting, into);
+        mem::swap(jobs, into);
     } else {
-        into.append(waiting);
+        into.append(jobs);
     }
-    if waiting.capacity() > KEPT_CAPACITY {
-        *waiting = Vec::new();
+    if jobs.capacity() > KEPT_CAPACITY {
+        *jobs = Vec::new();
     }
 }

@@ -1,43 +1,37 @@
 //! Starts a member's WAL, store and flush threads and owns their mailboxes. Dropping `Threads` stops and joins them.
 
-pub(super) mod access_feed;
 pub(super) mod flush_thread;
 pub(super) mod group_commit;
 pub(super) mod liveness;
 pub(super) mod long_commands;
 pub(super) mod mailbox;
+pub(super) mod oneshot;
 pub(super) mod pins;
-pub(super) mod reply;
 pub(super) mod reports;
 mod segment_filler;
 pub(super) mod store_thread;
+pub(super) mod token_feed;
 pub(super) mod wal_thread;
 pub(super) mod watch_feed;
 pub(super) mod watch_pins;
 
-use std::{
-    sync::Arc,
-    thread::{self, JoinHandle},
-};
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use solder_core::store::{Backend, Store};
 
-use self::{
-    flush_thread::Flush,
-    liveness::Beats,
-    mailbox::Mailbox,
-    reports::{Inbox, Report},
-    store_thread::{StoreJob, StoreThread},
-    wal_thread::{Log, LogJob},
-};
+use self::reports::{ReportInbox, ThreadReport};
+use self::store_thread::{StoreJob, StoreThread};
+use self::wal_thread::{WalJob, WalRunner};
+use self::{flush_thread::FlushTask, liveness::ProgressClocks, mailbox::Mailbox};
 
 /// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of the stack that is touched.
 const STACK_BYTES: usize = 1 << 20;
 
 pub(super) struct Threads {
-    pub(super) log: Arc<Mailbox<LogJob>>,
+    pub(super) wal: Arc<Mailbox<WalJob>>,
     pub(super) store: Arc<Mailbox<StoreJob>>,
-    flush: Arc<Mailbox<Flush>>,
+    flush: Arc<Mailbox<FlushTask>>,
     handles: Vec<JoinHandle<()>>,
 }
 
@@ -46,30 +40,36 @@ impl Threads {
         options: store_thread::Options,
         store: Store,
         backend: Arc<dyn Backend>,
-        log: Log,
-        inbox: &Arc<Inbox>,
-        beats: &Beats,
+        run_wal: WalRunner,
+        inbox: &Arc<ReportInbox>,
+        clocks: &ProgressClocks,
     ) -> Threads {
-        let log_box = Arc::new(Mailbox::new());
-        let store_box = Arc::new(Mailbox::new());
-        let flush_box = Arc::new(Mailbox::new());
-        let beat = beats.store.clone();
-        let store_thread =
-            StoreThread::new(store, options, store_box.clone(), flush_box.clone(), inbox.clone(), beat);
-        let (log_mail, log_inbox, log_beat) = (log_box.clone(), inbox.clone(), beats.log.clone());
-        let (flush_mail, flush_store) = (flush_box.clone(), store_box.clone());
+        let wal_mailbox = Arc::new(Mailbox::new());
+        let store_mailbox = Arc::new(Mailbox::new());
+        let flush_mailbox = Arc::new(Mailbox::new());
+        let store_clock = clocks.store.clone();
+        let store_thread = StoreThread::new(
+            store,
+            options,
+            store_mailbox.clone(),
+            flush_mailbox.clone(),
+            inbox.clone(),
+            store_clock,
+        );
+        let (wal_jobs, wal_inbox, wal_clock) = (wal_mailbox.clone(), inbox.clone(), clocks.wal.clone());
+        let (flush_jobs, flush_store) = (flush_mailbox.clone(), store_mailbox.clone());
         let handles = vec![
-            spawn("wal", inbox, move || log(log_mail, log_inbox, log_beat)),
+            spawn("wal", inbox, move || run_wal(wal_jobs, wal_inbox, wal_clock)),
             spawn("store", inbox, move || store_thread.run()),
-            spawn("flush", inbox, move || flush_thread::run(&*backend, &flush_mail, &flush_store)),
+            spawn("flush", inbox, move || flush_thread::run(&*backend, &flush_jobs, &flush_store)),
         ];
-        Threads { log: log_box, store: store_box, flush: flush_box, handles }
+        Threads { wal: wal_mailbox, store: store_mailbox, flush: flush_mailbox, handles }
     }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.log.close();
+        self.wal.close();
         self.store.close();
         self.flush.close();
         for handle in self.handles.drain(..) {
@@ -79,28 +79,33 @@ impl Drop for Threads {
     }
 }
 
-fn spawn(name: &'static str, inbox: &Arc<Inbox>, work: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
-    let last_words = LastWords { name, inbox: inbox.clone() };
+fn spawn(
+    name: &'static str,
+    inbox: &Arc<ReportInbox>,
+    work: impl FnOnce() + Send + 'static,
+) -> JoinHandle<()> {
+    let guard = PanicGuard { name, inbox: inbox.clone() };
     thread::Builder::new()
         .name(name.into())
         .stack_size(STACK_BYTES)
         .spawn(move || {
-            let _last_words = last_words;
+            let _guard = guard;
             work();
         })
         .unwrap_or_else(|error| panic!("cannot start the {name} thread: {error}"))
 }
 
 /// A guard that stops the member if its thread panics. It matters in builds where a panic does not abort the process.
-struct LastWords {
+struct PanicGuard {
     name: &'static str,
-    inbox: Arc<Inbox>,
+    inbox: Arc<ReportInbox>,
 }
 
-impl Drop for LastWords {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.inbox.send(Report::Failed(format!("the {} thread has panicked: this is a bug", self.name)));
+            self.inbox
+                .send(ThreadReport::Failed(format!("the {} thread has panicked: this is a bug", self.name)));
         }
     }
 }

@@ -1,13 +1,10 @@
 //! Pins keep history readable for long reads: compaction removes nothing that a pin needs.
 //!
-//! A pin is released when its `Pin` is dropped, and expires after `PIN_IDLE_MAX` without use. Expiry prevents a stalled
+//! A pin is released when its `HistoryPin` is dropped, and expires after `PIN_IDLE_MAX` without use. Expiry prevents a stalled
 //! reader from holding on to disk space. That reader's next request fails, so a result is never silently incomplete.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, sync::Arc};
 
 use solder_base::types::Revision;
 use solder_core::store::{PinId, Store};
@@ -18,7 +15,7 @@ use super::{mailbox::Mailbox, store_thread::StoreJob};
 pub(super) const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// How often to check for expired pins. Removing history can wait a second.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pins of this board's readers. Owned by the store thread.
 #[derive(Default)]
@@ -32,10 +29,10 @@ impl Pins {
         store: &mut Store,
         revision: Revision,
         mailbox: &Arc<Mailbox<StoreJob>>,
-    ) -> Pin {
+    ) -> HistoryPin {
         let id = store.pin(revision);
         self.used_at.insert(id, Instant::now());
-        Pin { id, mailbox: mailbox.clone() }
+        HistoryPin { id, mailbox: mailbox.clone() }
     }
 
     pub(super) fn unpin(&mut self, store: &mut Store, id: PinId) {
@@ -48,25 +45,25 @@ impl Pins {
         self.used_at.get_mut(&id).map(|used_at| *used_at = now).is_some()
     }
 
-    /// Removes expired pins, and returns the time of the next check. Checks are frequent because dropping a `Pin` does
+    /// Removes expired pins, and returns the time of the next check. Checks are frequent because dropping a `HistoryPin` does
     /// not wake the store thread.
     pub(super) fn expire(&mut self, store: &mut Store, now: Instant) -> Option<Instant> {
         let idle = |used_at: &Instant| now.saturating_duration_since(*used_at) >= PIN_IDLE_MAX;
         let stale: Vec<PinId> =
             self.used_at.iter().filter(|(_, used_at)| idle(used_at)).map(|(id, _)| *id).collect();
         stale.into_iter().for_each(|id| self.unpin(store, id));
-        (!self.used_at.is_empty()).then_some(now + LOOK_AGAIN)
+        (!self.used_at.is_empty()).then_some(now + CHECK_INTERVAL)
     }
 }
 
 /// Keeps history pinned as long as it exists and is used.
-pub(crate) struct Pin {
+pub(crate) struct HistoryPin {
     pub(super) id: PinId,
     mailbox: Arc<Mailbox<StoreJob>>,
 }
 
-impl Drop for Pin {
+impl Drop for HistoryPin {
     fn drop(&mut self) {
-        self.mailbox.leave(StoreJob::Unpin(self.id));
+        self.mailbox.send_without_wake(StoreJob::Unpin(self.id));
     }
 }

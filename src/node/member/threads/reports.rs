@@ -2,48 +2,37 @@
 //!
 //! The main thread is woken only if the inbox was empty, so a burst of reports costs one wakeup.
 
-use std::{
-    mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::Waker,
-    time::{Duration, Instant},
-};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use std::{mem, task::Waker};
 
 use solder_base::types::{AlarmKind, Bytes, EntryId, Index, LeaseId, NodeId, Outcome, ProposalId, Revision};
-use solder_core::{
-    lease::Change,
-    raft::Ticket,
-    replica::TransferDone,
-    store::{Lease, Usage},
-};
+use solder_core::store::{Lease, Usage};
+use solder_core::{lease::LeaseChange, raft::WriteTicket, replica::TransferDone};
 
-use super::{
-    access_feed::StoredAccess,
-    pins::Pin,
-    reply::Answered,
-    watch_feed::{News, Scanned},
-};
+use super::watch_feed::{EventBatch, ScanResult};
+use super::{oneshot::Deliver, pins::HistoryPin, token_feed::TokenRow};
 
-pub(crate) enum Report {
+pub(crate) enum ThreadReport {
     /// The WAL has synced all entries up to this ticket. `took` is `None` if that needed no sync.
     Persisted {
-        ticket: Ticket,
+        ticket: WriteTicket,
         took: Option<Duration>,
     },
     /// Whether the WAL has enough free disk space.
-    LogRoom(bool),
+    WalSpace(bool),
     /// Whether the store can apply more entries. False while pending changes are at their limit.
-    StoreRoom(bool),
+    StoreSpace(bool),
     /// Whether the database has enough free space for the maximum amount of pending changes.
-    DatabaseRoom(bool),
+    DatabaseSpace(bool),
     Applied(Box<AppliedReport>),
     Transfer(TransferDone),
     /// There is not enough space for the store that the leader is sending. Holds the error. The transfer is retried.
-    NoRoomForTransfer(String),
+    TransferDiskFull(String),
     /// A slice of history, for watchers that are behind.
-    Scanned(Scanned),
+    Scanned(ScanResult),
     /// Query results that are ready for delivery to tasks on the main thread.
-    Answered(Vec<Arc<dyn Answered>>),
+    QueryResults(Vec<Arc<dyn Deliver>>),
     /// The database has all entries up to `index`. `took` is the duration of the transaction, if there was one.
     Flushed {
         index: Index,
@@ -60,44 +49,44 @@ pub(crate) struct AppliedReport {
     pub(crate) index: Index,
     pub(crate) outcomes: Vec<(ProposalId, Outcome)>,
     /// Keeps the history that the outcomes refer to readable, if there is any.
-    pub(crate) pin: Option<Pin>,
+    pub(crate) pin: Option<HistoryPin>,
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     pub(crate) pending_bytes: u64,
     /// When the first of these entries was handed to the store.
-    pub(crate) handed_at: Instant,
+    pub(crate) queued_at: Instant,
     /// How long applying took, and for how many entries.
     pub(crate) took: Duration,
     pub(crate) entries: u64,
     /// Changes of leases by these entries.
-    pub(crate) leases: Vec<Change>,
+    pub(crate) leases: Vec<LeaseChange>,
     /// All leases, if the whole store was replaced.
-    pub(crate) leases_anew: Option<Vec<(LeaseId, Lease)>>,
+    pub(crate) all_leases: Option<Vec<(LeaseId, Lease)>>,
     /// For each compaction: its entry, the checksum of all that was applied up to it, and its revision.
     pub(crate) compactions: Vec<(EntryId, u32, Revision)>,
     /// The changes that watchers are interested in.
-    pub(crate) news: News,
+    pub(crate) watch_events: EventBatch,
     /// All alarms, if they may have changed.
     pub(crate) alarms: Option<Vec<(NodeId, AlarmKind)>>,
     /// All rows of members, if they may have changed.
     pub(crate) members: Option<Vec<(NodeId, Bytes)>>,
     /// All access tokens, if they may have changed.
-    pub(crate) accesses: Option<Vec<StoredAccess>>,
+    pub(crate) tokens: Option<Vec<TokenRow>>,
 }
 
 #[derive(Default)]
-pub(crate) struct Inbox {
-    state: Mutex<State>,
+pub(crate) struct ReportInbox {
+    state: Mutex<InboxState>,
 }
 
 #[derive(Default)]
-struct State {
-    reports: Vec<Report>,
+struct InboxState {
+    reports: Vec<ThreadReport>,
     waker: Option<Waker>,
 }
 
-impl Inbox {
-    pub(crate) fn send(&self, report: Report) {
+impl ReportInbox {
+    pub(crate) fn send(&self, report: ThreadReport) {
         let mut state = self.lock();
         state.reports.push(report);
         if state.reports.len() == 1
@@ -109,17 +98,17 @@ impl Inbox {
     }
 
     /// Takes all reports, in the order in which each thread has sent them. `waker` is woken when there are more.
-    pub(crate) fn take(&self, into: &mut Vec<Report>, waker: &Waker) {
+    pub(crate) fn take(&self, into: &mut Vec<ThreadReport>, waker: &Waker) {
         debug_assert!(into.is_empty(), "reports that nobody has handled");
         let mut state = self.lock();
         mem::swap(&mut state.reports, into);
         match &state.waker {
-            Some(known) if known.will_wake(waker) => {}
+            Some(current) if current.will_wake(waker) => {}
             _ => state.waker = Some(waker.clone()),
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, InboxState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,60 +1,56 @@
 //! Prefills the next WAL segment on a short-lived background thread, while the WAL continues to be written.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread::{self, JoinHandle},
-    time::Instant,
-};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use solder_base::system;
-use solder_core::wal::NewSlot;
+use solder_core::wal::PendingSegment;
 
-use super::{flush_thread::leave_disk, mailbox::Mailbox, wal_thread::LogJob};
+use super::{flush_thread::yield_disk, mailbox::Mailbox, wal_thread::WalJob};
 
 /// Dropping this stops and joins the thread, so that another process never finds a file that is still being written.
-pub(super) struct Filler {
-    shared: Arc<Shared>,
+pub(super) struct SegmentFiller {
+    flags: Arc<FillerFlags>,
     /// Returns whether the segment was created.
     thread: Option<JoinHandle<bool>>,
 }
 
 #[derive(Default)]
-struct Shared {
-    is_over: AtomicBool,
+struct FillerFlags {
+    is_cancelled: AtomicBool,
     /// The WAL is waiting for the segment, so the thread must not pause.
     is_urgent: AtomicBool,
     is_done: AtomicBool,
 }
 
-impl Filler {
-    pub(super) fn start(slot: NewSlot, log: Arc<Mailbox<LogJob>>) -> Filler {
-        let shared = Arc::new(Shared::default());
-        let (filled, refused) = (shared.clone(), log.clone());
+impl SegmentFiller {
+    pub(super) fn start(slot: PendingSegment, wal: Arc<Mailbox<WalJob>>) -> SegmentFiller {
+        let flags = Arc::new(FillerFlags::default());
+        let (thread_flags, fallback) = (flags.clone(), wal.clone());
         let work = move || {
             system::lower_priority();
-            let made = slot.make(&mut pause_after(Instant::now(), &filled));
-            filled.is_done.store(true, Ordering::Release);
-            log.send(LogJob::Filled);
-            made.is_ok()
+            let result = slot.create(&mut pause_after(Instant::now(), &thread_flags));
+            thread_flags.is_done.store(true, Ordering::Release);
+            wal.send(WalJob::Filled);
+            result.is_ok()
         };
         let thread = thread::Builder::new().name("fill".into()).spawn(work).ok();
         if thread.is_none() {
-            shared.is_done.store(true, Ordering::Release);
-            refused.send(LogJob::Filled);
+            flags.is_done.store(true, Ordering::Release);
+            fallback.send(WalJob::Filled);
         }
-        Filler { shared, thread }
+        SegmentFiller { flags, thread }
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.shared.is_done.load(Ordering::Acquire)
+        self.flags.is_done.load(Ordering::Acquire)
     }
 
     /// Tells the thread to stop pausing and waits for it. Returns whether the segment was created.
     pub(super) fn finish(mut self) -> bool {
-        self.shared.is_urgent.store(true, Ordering::Relaxed);
+        self.flags.is_urgent.store(true, Ordering::Relaxed);
         self.join()
     }
 
@@ -65,18 +61,18 @@ impl Filler {
 }
 
 /// Returns a callback that pauses after each chunk. The callback returns false once the WAL has shut down.
-fn pause_after(mut begun: Instant, shared: &Shared) -> impl FnMut() -> bool {
-    let is_over = || shared.is_over.load(Ordering::Relaxed);
+fn pause_after(mut work_started: Instant, flags: &FillerFlags) -> impl FnMut() -> bool {
+    let is_cancelled = || flags.is_cancelled.load(Ordering::Relaxed);
     move || {
-        leave_disk(begun, || is_over() || shared.is_urgent.load(Ordering::Relaxed));
-        begun = Instant::now();
-        !is_over()
+        yield_disk(work_started, || is_cancelled() || flags.is_urgent.load(Ordering::Relaxed));
+        work_started = Instant::now();
+        !is_cancelled()
     }
 }
 
-impl Drop for Filler {
+impl Drop for SegmentFiller {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.flags.is_cancelled.store(true, Ordering::Relaxed);
         self.join();
     }
 }

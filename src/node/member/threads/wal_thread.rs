@@ -3,36 +3,27 @@
 //! This thread makes no decisions. It retries a write that fails on a full disk. Any other error terminates the
 //! process.
 
-use std::{
-    mem,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{mem, sync::Arc};
 
-use solder_base::{
-    logging::RateLimit,
-    types::{Entry, Index, Membership},
-};
-use solder_core::{
-    replica::Append,
-    wal::{Disk, Record, Wal, WalError},
-};
+use solder_base::logging::RateLimit;
+use solder_base::types::{Entry, Index, Membership};
+use solder_core::replica::Append;
+use solder_core::wal::{Disk, Record, Wal, WalError};
 
-use super::{
-    group_commit::Gather,
-    liveness::Beat,
-    mailbox::Mailbox,
-    reports::{Inbox, Report},
-    segment_filler::Filler,
-};
+use super::group_commit::GroupCommit;
+use super::liveness::ProgressClock;
+use super::mailbox::Mailbox;
+use super::reports::{ReportInbox, ThreadReport};
+use super::segment_filler::SegmentFiller;
 
 /// The space that a batch may need beyond its entries, for its header and for padding to whole blocks.
 const MARGIN_BYTES: u64 = 16 << 10;
 
 /// The retry delay when the disk is full.
-const LOOK_AGAIN: Duration = Duration::from_millis(300);
+const RETRY_DELAY: Duration = Duration::from_millis(300);
 
-pub(crate) enum LogJob {
+pub(crate) enum WalJob {
     Append(Append),
     /// The cluster's members, from the next append on.
     Members(Membership),
@@ -41,76 +32,76 @@ pub(crate) enum LogJob {
     /// The segment filler has finished, successfully or not.
     Filled,
     /// A ping from the engine, so that the watchdog sees an idle thread as alive.
-    Beat,
+    Ping,
 }
 
 /// The body of the WAL thread, boxed so that it does not depend on the `Disk` type.
-pub(crate) type Log = Box<dyn FnOnce(Arc<Mailbox<LogJob>>, Arc<Inbox>, Beat) + Send>;
+pub(crate) type WalRunner = Box<dyn FnOnce(Arc<Mailbox<WalJob>>, Arc<ReportInbox>, ProgressClock) + Send>;
 
-pub(crate) fn log_of<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> Log {
-    Box::new(|mailbox, inbox, beat| {
-        let mut thread = LogThread {
+pub(crate) fn wal_runner<D: Disk + Send + 'static>(wal: Wal<D>, members: Membership) -> WalRunner {
+    Box::new(|mailbox, inbox, progress| {
+        let mut thread = WalThread {
             wal,
             members,
             mailbox,
             inbox,
-            beat,
+            progress,
             appends: Vec::new(),
-            gather: Gather::default(),
+            group_commit: GroupCommit::default(),
             filler: None,
             filler_failed: false,
-            has_room: true,
-            room_told: RateLimit::default(),
-            ended: false,
+            has_space: true,
+            space_warnings: RateLimit::default(),
+            has_failed: false,
         };
         thread.run();
     })
 }
 
-struct LogThread<D> {
+struct WalThread<D> {
     wal: Wal<D>,
     members: Membership,
-    mailbox: Arc<Mailbox<LogJob>>,
-    inbox: Arc<Inbox>,
-    beat: Beat,
+    mailbox: Arc<Mailbox<WalJob>>,
+    inbox: Arc<ReportInbox>,
+    progress: ProgressClock,
     /// The appends to write, in order.
     appends: Vec<Append>,
-    gather: Gather,
-    filler: Option<Filler>,
+    group_commit: GroupCommit,
+    filler: Option<SegmentFiller>,
     filler_failed: bool,
-    has_room: bool,
-    room_told: RateLimit,
-    ended: bool,
+    has_space: bool,
+    space_warnings: RateLimit,
+    has_failed: bool,
 }
 
-impl<D: Disk> LogThread<D> {
+impl<D: Disk> WalThread<D> {
     fn run(&mut self) {
         let mut jobs = Vec::new();
-        while !self.ended {
-            if self.appends.is_empty() || !self.has_room {
-                let deadline = (!self.has_room).then(|| Instant::now() + LOOK_AGAIN);
-                if !self.mailbox.take(&mut jobs, deadline) {
+        while !self.has_failed {
+            if self.appends.is_empty() || !self.has_space {
+                let deadline = (!self.has_space).then(|| Instant::now() + RETRY_DELAY);
+                if !self.mailbox.receive(&mut jobs, deadline) {
                     return;
                 }
             }
-            self.beat.moved();
-            jobs.drain(..).for_each(|job| self.sort(job));
-            if self.has_room {
-                self.gather(&mut jobs);
+            self.progress.record_progress();
+            jobs.drain(..).for_each(|job| self.dispatch(job));
+            if self.has_space {
+                self.group_commit(&mut jobs);
             }
             self.turn(&mut jobs);
         }
     }
 
     /// Waits a little for more entries that are likely to arrive. A vote is never delayed.
-    fn gather(&mut self, jobs: &mut Vec<LogJob>) {
-        let until = Instant::now() + self.gather.timeout();
-        while self.holds_entries_only() && self.gather.expects_more(self.entries()) {
-            let is_open = self.mailbox.take(jobs, Some(until));
+    fn group_commit(&mut self, jobs: &mut Vec<WalJob>) {
+        let until = Instant::now() + self.group_commit.timeout();
+        while self.holds_entries_only() && self.group_commit.expects_more(self.entries()) {
+            let is_open = self.mailbox.receive(jobs, Some(until));
             if !is_open || jobs.is_empty() {
                 return;
             }
-            jobs.drain(..).for_each(|job| self.sort(job));
+            jobs.drain(..).for_each(|job| self.dispatch(job));
         }
     }
 
@@ -127,56 +118,58 @@ impl<D: Disk> LogThread<D> {
         self.appends.iter().flat_map(|append| &append.entries).map(Entry::weight_bytes).sum()
     }
 
-    fn sort(&mut self, job: LogJob) {
+    fn dispatch(&mut self, job: WalJob) {
         match job {
-            LogJob::Append(append) => self.appends.push(append),
-            LogJob::Members(members) => self.members = members,
-            LogJob::Release(index) => self.wal.release(index),
+            WalJob::Append(append) => self.appends.push(append),
+            WalJob::Members(members) => self.members = members,
+            WalJob::Release(index) => self.wal.release(index),
             // This thread may already have waited for the filler that sent this job, and started a new one.
-            LogJob::Filled if self.filler.as_ref().is_some_and(Filler::is_done) => self.take_segment(),
-            LogJob::Filled | LogJob::Beat => {}
+            WalJob::Filled if self.filler.as_ref().is_some_and(SegmentFiller::is_done) => {
+                self.finish_segment()
+            }
+            WalJob::Filled | WalJob::Ping => {}
         }
     }
 
-    fn turn(&mut self, jobs: &mut Vec<LogJob>) {
+    fn turn(&mut self, jobs: &mut Vec<WalJob>) {
         if let Some(ticket) = self.appends.last().map(|append| append.ticket) {
             let started = Instant::now();
             match self.write() {
                 Ok(has_synced) => {
                     let took = started.elapsed();
-                    self.inbox.send(Report::Persisted { ticket, took: has_synced.then_some(took) });
+                    self.inbox.send(ThreadReport::Persisted { ticket, took: has_synced.then_some(took) });
                     let entries = self.entries();
                     self.appends = Vec::new();
-                    self.mailbox.take_now(jobs);
-                    jobs.drain(..).for_each(|job| self.sort(job));
-                    self.gather.synced(entries, self.entries(), took);
+                    self.mailbox.try_receive(jobs);
+                    jobs.drain(..).for_each(|job| self.dispatch(job));
+                    self.group_commit.on_synced(entries, self.entries(), took);
                 }
-                Err(error) => return self.failed(error),
+                Err(error) => return self.handle_error(error),
             }
         }
-        match self.secure_room() {
-            Ok(()) => self.set_room(None),
-            Err(error) => self.failed(error),
+        match self.reserve_space() {
+            Ok(()) => self.set_space(None),
+            Err(error) => self.handle_error(error),
         }
     }
 
     /// Waits for the segment that is being filled, if there is one.
-    fn take_segment(&mut self) {
+    fn finish_segment(&mut self) {
         if let Some(filler) = self.filler.take() {
-            let is_there = filler.finish();
-            self.wal.made(is_there);
-            self.filler_failed = !is_there;
+            let is_created = filler.finish();
+            self.wal.on_spare_created(is_created);
+            self.filler_failed = !is_created;
         }
     }
 
     /// Ensures that the WAL has spare space. Normally a background thread fills spare segments. If that thread failed
     /// or the disk was full, this thread tries itself, to get the error.
-    fn secure_room(&mut self) -> Result<(), WalError> {
-        if !self.has_room || mem::take(&mut self.filler_failed) {
-            return self.wal.secure_room();
+    fn reserve_space(&mut self) -> Result<(), WalError> {
+        if !self.has_space || mem::take(&mut self.filler_failed) {
+            return self.wal.ensure_spare();
         }
-        if let Some(slot) = self.wal.secure_room_ahead()? {
-            self.filler = Some(Filler::start(slot, self.mailbox.clone()));
+        if let Some(slot) = self.wal.prepare_spare()? {
+            self.filler = Some(SegmentFiller::start(slot, self.mailbox.clone()));
         }
         Ok(())
     }
@@ -185,11 +178,11 @@ impl<D: Disk> LogThread<D> {
     fn write(&mut self) -> Result<bool, WalError> {
         let mark = self.appends.iter().rev().find_map(|append| append.committed);
         let records: Vec<Record> =
-            self.appends.iter().flat_map(records_of).chain(mark.map(Record::Committed)).collect();
+            self.appends.iter().flat_map(to_records).chain(mark.map(Record::Committed)).collect();
         if !records.is_empty() {
-            if self.wal.room() < self.bytes() + MARGIN_BYTES {
+            if self.wal.available_bytes() < self.bytes() + MARGIN_BYTES {
                 // Otherwise `write` would fill a whole new segment on this thread.
-                self.take_segment();
+                self.finish_segment();
             }
             self.wal.write(&records, &self.members)?;
             self.wal.sync()?;
@@ -198,35 +191,35 @@ impl<D: Disk> LogThread<D> {
     }
 
     /// Handles a WAL error. On a full disk, the appends stay queued until there is free space.
-    fn failed(&mut self, error: WalError) {
+    fn handle_error(&mut self, error: WalError) {
         match error {
-            WalError::Full { .. } => self.set_room(Some(error)),
+            WalError::Full { .. } => self.set_space(Some(error)),
             error => {
-                self.ended = true;
-                self.inbox.send(Report::Failed(error.to_string()));
+                self.has_failed = true;
+                self.inbox.send(ThreadReport::Failed(error.to_string()));
             }
         }
     }
 
-    fn set_room(&mut self, lack: Option<WalError>) {
-        if lack.is_none() == self.has_room {
+    fn set_space(&mut self, full_error: Option<WalError>) {
+        if full_error.is_none() == self.has_space {
             return;
         }
-        self.has_room = lack.is_none();
-        match lack {
+        self.has_space = full_error.is_none();
+        match full_error {
             Some(error) => {
                 // Rate-limit the warning, because a nearly full disk can change state often.
-                if let Some(left_out) = self.room_told.may(Instant::now()) {
-                    log::warn!("{error}; writing then continues by itself{left_out}");
+                if let Some(suppressed) = self.space_warnings.try_acquire(Instant::now()) {
+                    log::warn!("{error}; writing then continues by itself{suppressed}");
                 }
             }
             None => log::debug!("the log has room again"),
         }
-        self.inbox.send(Report::LogRoom(self.has_room));
+        self.inbox.send(ThreadReport::WalSpace(self.has_space));
     }
 }
 
-fn records_of(append: &Append) -> impl Iterator<Item = Record> + '_ {
+fn to_records(append: &Append) -> impl Iterator<Item = Record> + '_ {
     let head = append.hard_state.map(Record::HardState).into_iter();
     let start = append.log_start.map(Record::LogStart);
     head.chain(start).chain(append.entries.iter().cloned().map(Record::Entry))

@@ -9,64 +9,65 @@
 use std::mem;
 
 use solder_base::types::{Error, KeyRev, Revision, is_private};
-use solder_core::{
-    store::{ReadError, RevRecord, SliceLimits, Store, StoreError},
-    watch::{Interest, Scan},
-};
+use solder_core::store::{ReadError, RevRecord, SliceLimits, Store, StoreError};
+use solder_core::watch::{KeyInterest, Scan};
 
-use super::{
-    reply::{Answered, Query},
-    reports::Report,
-    store_thread::StoreThread,
-    watch_pins::Kept,
-};
+use super::oneshot::{Deliver, Query};
+use super::{reports::ThreadReport, store_thread::StoreThread, watch_pins::WatchPin};
 
 /// The limit on the events in one report. It matches the size of the hub's window. Watchers read the rest from history.
-const NEWS_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
+const REPORT_LIMITS: SliceLimits = SliceLimits { rows: 4096, bytes: 1 << 20 };
 
 /// The size of a history slice. Like a range slice, it is small enough that applying entries never waits long for it.
-const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
+const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
 /// One change, and the previous value if a watcher wants it and there was one.
-pub(crate) struct Found {
+pub(crate) struct RawEvent {
     pub(crate) record: RevRecord,
     pub(crate) prev: Option<RevRecord>,
 }
 
 /// The watched events since the previous report.
-pub(crate) struct News {
-    pub(crate) events: Vec<Found>,
+pub(crate) struct EventBatch {
+    pub(crate) events: Vec<RawEvent>,
     /// `events` is complete up to this revision. Any later events must be read from history.
-    pub(crate) told: Revision,
+    pub(crate) complete_to: Revision,
 }
 
 /// Tracks what is being watched, and the revision up to which events have been collected.
 pub(super) struct WatchFeed {
-    interest: Interest,
-    told: Revision,
-    events: Vec<Found>,
+    interest: KeyInterest,
+    complete_to: Revision,
+    events: Vec<RawEvent>,
     bytes: u64,
-    cut: Option<Revision>,
-    pub(crate) kept: Option<Kept>,
+    truncated_at: Option<Revision>,
+    pub(crate) pinned: Option<WatchPin>,
 }
 
 impl WatchFeed {
     pub(super) fn new(store: &Store) -> WatchFeed {
-        let told = store.revision();
-        WatchFeed { interest: Interest::default(), told, events: Vec::new(), bytes: 0, cut: None, kept: None }
+        let complete_to = store.revision();
+        WatchFeed {
+            interest: KeyInterest::default(),
+            complete_to,
+            events: Vec::new(),
+            bytes: 0,
+            truncated_at: None,
+            pinned: None,
+        }
     }
 
     /// Collects the events of what was applied. Also called before a compaction, which would remove them.
-    pub(crate) fn look(&mut self, store: &Store) -> Result<(), StoreError> {
-        let told = mem::replace(&mut self.told, store.revision());
+    pub(crate) fn collect_events(&mut self, store: &Store) -> Result<(), StoreError> {
+        let complete_to = mem::replace(&mut self.complete_to, store.revision());
         // Once the limit is hit, collect nothing more until the next report. The hub reads the rest from history.
-        if told == self.told || self.cut.is_some() {
+        if complete_to == self.complete_to || self.truncated_at.is_some() {
             return Ok(());
         }
-        let limits = SliceLimits { bytes: NEWS_LIMITS.bytes.saturating_sub(self.bytes), ..NEWS_LIMITS };
-        let reading = Reading { store, interest: &self.interest, kept: false };
-        let from = KeyRev { main: told.next(), sub: 0 };
-        let (mut events, next) = match reading.read(from, limits) {
+        let limits = SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
+        let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
+        let from = KeyRev { main: complete_to.next(), sub: 0 };
+        let (mut events, next) = match reader.read(from, limits) {
             Ok(read) => read,
             // After a transfer from another member the store is ahead of what was sent.
             Err(ReadError::Refused(_)) => (Vec::new(), from),
@@ -74,42 +75,42 @@ impl WatchFeed {
         };
         let upto = Revision(next.main.0 - 1);
         events.truncate(events.partition_point(|event| event.record.rev.main <= upto));
-        self.bytes += events.iter().map(Found::weight_bytes).sum::<u64>();
+        self.bytes += events.iter().map(RawEvent::weight_bytes).sum::<u64>();
         self.events.extend(events);
-        self.cut = Some(upto).filter(|upto| *upto < self.told);
+        self.truncated_at = Some(upto).filter(|upto| *upto < self.complete_to);
         Ok(())
     }
 
     /// The events since the last call.
-    pub(crate) fn take(&mut self) -> News {
+    pub(crate) fn take(&mut self) -> EventBatch {
         self.bytes = 0;
-        let told = self.cut.take().unwrap_or(self.told);
-        News { events: mem::take(&mut self.events), told }
+        let complete_to = self.truncated_at.take().unwrap_or(self.complete_to);
+        EventBatch { events: mem::take(&mut self.events), complete_to }
     }
 }
 
-impl Found {
+impl RawEvent {
     pub(crate) fn weight_bytes(&self) -> u64 {
         self.record.weight_bytes() + self.prev.as_ref().map_or(0, RevRecord::weight_bytes)
     }
 }
 
 /// Reads history, filtered by what is being watched.
-struct Reading<'a> {
+struct HistoryReader<'a> {
     store: &'a Store,
-    interest: &'a Interest,
+    interest: &'a KeyInterest,
     /// Also read compacted history that has not been removed yet.
-    kept: bool,
+    include_compacted: bool,
 }
 
-impl Reading<'_> {
+impl HistoryReader<'_> {
     /// Reads watched events and their previous values, starting at `from` and up to roughly `limits`. Also returns the
     /// position at which to continue.
-    fn read(&self, from: KeyRev, limits: SliceLimits) -> Result<(Vec<Found>, KeyRev), ReadError> {
+    fn read(&self, from: KeyRev, limits: SliceLimits) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
         let end = KeyRev { main: self.store.revision().next(), sub: 0 };
         let Some(range) = &self.interest.events else { return Ok((Vec::new(), end)) };
-        let slice = if self.kept {
-            self.store.history_kept(from, range, limits)?
+        let slice = if self.include_compacted {
+            self.store.history_pinned(from, range, limits)?
         } else {
             self.store.history(from, range, limits)?
         };
@@ -120,9 +121,9 @@ impl Reading<'_> {
                 return Ok((events, record.rev));
             }
             let prev = self.prev(&record)?;
-            let found = Found { record, prev };
-            bytes += found.weight_bytes();
-            events.push(found);
+            let event = RawEvent { record, prev };
+            bytes += event.weight_bytes();
+            events.push(event);
         }
         // A watcher that starts at a future revision gets no events before it.
         Ok((events, slice.next.min(end)))
@@ -135,8 +136,8 @@ impl Reading<'_> {
             return Ok(None);
         }
         let before = KeyRev::end_of(Revision(record.rev.main.0 - 1));
-        let prev = if self.kept {
-            self.store.get_kept(&record.key, before)
+        let prev = if self.include_compacted {
+            self.store.get_pinned(&record.key, before)
         } else {
             self.store.get(&record.key, before)
         };
@@ -153,42 +154,44 @@ impl Reading<'_> {
 
 /// Reads one slice of the remaining events for a watcher that has received only part of a revision.
 #[cfg(feature = "grpc")]
-pub(crate) fn read_owed(
+pub(crate) fn read_remaining(
     store: &Store,
-    interest: &Interest,
+    interest: &KeyInterest,
     from: KeyRev,
-) -> Result<(Vec<Found>, KeyRev), ReadError> {
-    Reading { store, interest, kept: true }.read(from, SLICE)
+) -> Result<(Vec<RawEvent>, KeyRev), ReadError> {
+    HistoryReader { store, interest, include_compacted: true }.read(from, SLICE_LIMITS)
 }
 
 /// A history scan requested by the hub. The result goes into the inbox, in order with the reports of applied entries.
 pub(crate) struct ScanQuery(pub(crate) Scan);
 
 /// The result of a scan: the events and the position at which to continue, or the compacted revision as an error.
-pub(crate) type Scanned = Result<(Vec<Found>, KeyRev), Revision>;
+pub(crate) type ScanResult = Result<(Vec<RawEvent>, KeyRev), Revision>;
 
 impl Query for ScanQuery {
-    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Answered>> {
+    fn run(self: Box<Self>, store_thread: &mut StoreThread) -> Option<std::sync::Arc<dyn Deliver>> {
         if store_thread.store().receive_mark().is_some() {
             // A transfer is replacing the store, so nothing can be read.
-            store_thread.put_off(self);
+            store_thread.defer_query(self);
             return None;
         }
-        let kept = self.0.is_kept();
-        let Scan { from, read, interest, heard, owed } = self.0;
+        let include_compacted = self.0.reads_pinned();
+        let Scan { from, read, interest, compacted, pinned_from } = self.0;
         store_thread.watch_feed.interest = interest;
-        store_thread.keep_owed(heard, owed, from.main);
-        let reading = Reading { store: store_thread.store(), interest: &read, kept };
-        match reading.read(from, SLICE) {
-            Ok(slice) => store_thread.report(Report::Scanned(Ok(slice))),
-            Err(ReadError::Refused(Error::Compacted(at))) => store_thread.report(Report::Scanned(Err(at))),
+        store_thread.pin_needed_history(compacted, pinned_from, from.main);
+        let reader = HistoryReader { store: store_thread.store(), interest: &read, include_compacted };
+        match reader.read(from, SLICE_LIMITS) {
+            Ok(slice) => store_thread.report(ThreadReport::Scanned(Ok(slice))),
+            Err(ReadError::Refused(Error::Compacted(at))) => {
+                store_thread.report(ThreadReport::Scanned(Err(at)))
+            }
             Err(ReadError::Refused(error)) => unreachable!("history from {from} was refused: {error}"),
             Err(ReadError::Store(error)) => store_thread.fail(&error),
         }
         None
     }
 
-    fn refuse(self: Box<Self>, error: Error) {
+    fn fail(self: Box<Self>, error: Error) {
         unreachable!("a scan does not ask Raft, which refused: {error}")
     }
 }

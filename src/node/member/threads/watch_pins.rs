@@ -6,44 +6,49 @@
 
 use solder_base::types::Revision;
 
-use super::{pins::Pin, store_thread::StoreThread};
+use super::{pins::HistoryPin, store_thread::StoreThread};
 
 /// The history that is kept for watchers.
-pub(crate) struct Kept {
+pub(crate) struct WatchPin {
     /// Readable from this revision on.
     from: Revision,
-    pin: Pin,
+    pin: HistoryPin,
 }
 
 impl StoreThread {
     /// Pins all readable history. Called before a compaction, when it is not yet known what watchers need.
-    pub(super) fn keep_all(&mut self) {
+    pub(super) fn pin_all_history(&mut self) {
         let readable = self.store().compacted();
-        let kept = self.watch_feed.kept.take();
-        let still = kept.filter(|kept| kept.from <= readable && self.touch(&kept.pin).is_ok());
-        let kept = still.unwrap_or_else(|| Kept { from: readable, pin: self.pin(readable) });
-        self.watch_feed.kept = Some(kept);
+        let pinned = self.watch_feed.pinned.take();
+        let reusable = pinned.filter(|pinned| pinned.from <= readable && self.touch(&pinned.pin).is_ok());
+        let pinned = reusable.unwrap_or_else(|| WatchPin { from: readable, pin: self.pin(readable) });
+        self.watch_feed.pinned = Some(pinned);
     }
 
-    /// Narrows the pin to what the hub needs: changes from `owed` on must stay readable. `reader` is the revision at
-    /// which a watcher is reading. Does nothing if there has been a newer compaction than `heard`, the last one that
+    /// Narrows the pin to what the hub needs: changes from `needed_from` on must stay readable. `reader` is the revision at
+    /// which a watcher is reading. Does nothing if there has been a newer compaction than `known_compaction`, the last one that
     /// the hub knows of.
-    pub(super) fn keep_owed(&mut self, heard: Revision, owed: Option<Revision>, reader: Revision) {
-        if heard < self.store().compacted() {
+    pub(super) fn pin_needed_history(
+        &mut self,
+        known_compaction: Revision,
+        needed_from: Option<Revision>,
+        reader: Revision,
+    ) {
+        if known_compaction < self.store().compacted() {
             return;
         }
-        let kept = self.watch_feed.kept.take();
-        self.watch_feed.kept = owed.map(|owed| {
+        let pinned = self.watch_feed.pinned.take();
+        self.watch_feed.pinned = needed_from.map(|needed_from| {
             // One revision more, for the previous values.
-            let from = Revision(owed.0 - 1);
-            match kept {
-                Some(kept) if kept.from == from => {
+            let from = Revision(needed_from.0 - 1);
+            match pinned {
+                Some(pinned) if pinned.from == from => {
                     // If the pin has expired, the next read gets an error.
-                    let _ = (reader <= owed).then(|| self.touch(&kept.pin));
-                    kept
+                    let _ = (reader <= needed_from).then(|| self.touch(&pinned.pin));
+                    pinned
                 }
                 // The old pin is dropped only after the new one exists.
-                _ => Kept { from, pin: self.pin(from) },
+                _ => WatchPin { from, pin: self.pin(from) },
             }
         });
     }

@@ -15,140 +15,134 @@ use std::time::Duration;
 use async_io::Timer;
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex};
 
-use crate::{
-    member::{
-        board::secret::draw,
-        engine::{
-            core::Core,
-            handle::CertificateHandle,
-            https_ca::{HttpsCa, ROW, Row},
-        },
-        requests::own_keys::{delete, put},
-        threads::access_feed::ACCESSES,
-    },
-    peer::BoardTls,
-};
+use crate::member::engine::https_ca::{CA_ROW, HttpsCa, HttpsCaRow};
+use crate::member::engine::{core::Core, handle::CertificateHandle};
+use crate::member::requests::internal_keys::{delete, put};
+use crate::member::{board::secret::random_secret, threads::token_feed::ACCESS_PREFIX};
+use crate::peer::TlsIdentity;
 
 /// The pause after each step, whether it has succeeded or not.
-const PAUSE: Duration = Duration::from_secs(1);
+const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// What this member has to do next.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum CaRotationStep {
     Agree(String),
-    Make,
+    Create,
     /// Install this certificate of a new CA that another member created.
-    TakeOver(Bytes),
+    Install(Bytes),
     /// Publish this CA certificate. After a restore, only this board has it.
-    Tell(Bytes),
+    Publish(Bytes),
 }
 
 impl CertificateHandle<'_> {
     /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns false if the cluster has
     /// no CA.
-    pub async fn want_https_ca(self) -> Result<bool, Error> {
-        if self.engine.trust.borrow().as_ref().is_none_or(|tls| tls.pin().is_none()) {
+    pub async fn request_new_https_ca(self) -> Result<bool, Error> {
+        if self.engine.board_tls.borrow().as_ref().is_none_or(|tls| tls.ca_fingerprint().is_none()) {
             return Ok(false);
         }
-        let row = Row { wanted: hex(draw()), ..self.https_ca_row() };
+        let row = HttpsCaRow { wanted: hex(random_secret()), ..self.https_ca_row() };
         self.write_row(&row, Vec::new()).await.map(|()| true)
     }
 
-    fn https_ca_row(self) -> Row {
-        let row = self.engine.look(|core| core.accesses.https_ca().row.clone());
-        Row { cluster: self.engine.identity.cluster.to_string(), ..row }
+    fn https_ca_row(self) -> HttpsCaRow {
+        let row = self.engine.with_core(|core| core.tokens.https_ca().row.clone());
+        HttpsCaRow { cluster: self.engine.identity.cluster.to_string(), ..row }
     }
 
-    async fn write_row(self, row: &Row, others: Vec<TxnOp>) -> Result<(), Error> {
+    async fn write_row(self, row: &HttpsCaRow, others: Vec<TxnOp>) -> Result<(), Error> {
         let value: Bytes = serde_json::to_vec(row).expect("text").into();
-        let put = put(format!("{ACCESSES}{ROW}"), value, LeaseId::NONE);
-        self.member.change(Vec::new(), [others, vec![put]].concat()).await.map(drop)
+        let put = put(format!("{ACCESS_PREFIX}{CA_ROW}"), value, LeaseId::NONE);
+        self.member.internal_txn(Vec::new(), [others, vec![put]].concat()).await.map(drop)
     }
 
-    fn step(self, core: &Core) -> Option<Step> {
-        let HttpsCa { row, certificate, .. } = core.accesses.https_ca();
+    fn next_rotation_step(self, core: &Core) -> Option<CaRotationStep> {
+        let HttpsCa { row, certificate, .. } = core.tokens.https_ca();
         if row.wanted.is_empty() && certificate.is_empty() && !core.is_leader() {
             return None;
         }
-        let trust = self.engine.trust.borrow();
+        let trust = self.engine.board_tls.borrow();
         let tls = trust.as_ref().filter(|tls| tls.has_certificate())?;
-        let known = core.accesses.https_ca();
+        let state = core.tokens.https_ca();
         let mut members = core.membership().members();
         match tls.https_ca() {
-            _ if !row.wanted.is_empty() && !known.has_agreed(self.member.id()) => {
-                Some(Step::Agree(row.wanted.clone()))
+            _ if !row.wanted.is_empty() && !state.has_agreed(self.member.id()) => {
+                Some(CaRotationStep::Agree(row.wanted.clone()))
             }
             _ if !row.wanted.is_empty() => {
-                let makes = core.is_leader() && tls.pin().is_some() && members.all(|id| known.has_agreed(id));
-                makes.then_some(Step::Make)
+                let can_create = core.is_leader()
+                    && tls.ca_fingerprint().is_some()
+                    && members.all(|id| state.has_agreed(id));
+                can_create.then_some(CaRotationStep::Create)
             }
             own if !certificate.is_empty() => {
-                (own.as_ref() != Some(certificate)).then(|| Step::TakeOver(certificate.clone()))
+                (own.as_ref() != Some(certificate)).then(|| CaRotationStep::Install(certificate.clone()))
             }
-            Some(own) if core.is_leader() => Some(Step::Tell(own)),
+            Some(own) if core.is_leader() => Some(CaRotationStep::Publish(own)),
             _ => None,
         }
     }
 
     /// Background task that performs this member's steps in replacing the CA.
-    pub(crate) async fn tend_https_ca<T>(self) -> T {
+    pub(crate) async fn rotate_https_ca<T>(self) -> T {
         loop {
-            let step = self.engine.find_at_a_tick(|core| self.step(core)).await;
-            if let Err(error) = self.take(step).await {
+            let step = self.engine.find_on_ticks(|core| self.next_rotation_step(core)).await;
+            if let Err(error) = self.run_rotation_step(step).await {
                 log::debug!("the new CA for https has to wait: {error}");
             }
-            Timer::after(PAUSE).await;
+            Timer::after(STEP_DELAY).await;
         }
     }
 
-    async fn take(self, step: Step) -> Result<(), String> {
-        let told = match step {
-            Step::Agree(wanted) => {
+    async fn run_rotation_step(self, step: CaRotationStep) -> Result<(), String> {
+        let result = match step {
+            CaRotationStep::Agree(request_id) => {
                 let row = put(
-                    format!("{ACCESSES}{ROW}.{}", self.member.id()),
-                    wanted.into_bytes().into(),
+                    format!("{ACCESS_PREFIX}{CA_ROW}.{}", self.member.id()),
+                    request_id.into_bytes().into(),
                     LeaseId::NONE,
                 );
-                self.member.change(Vec::new(), vec![row]).await.map(drop)
+                self.member.internal_txn(Vec::new(), vec![row]).await.map(drop)
             }
-            Step::Make => {
-                let ca = self.with_board_tls(BoardTls::renew_https_ca).await?;
+            CaRotationStep::Create => {
+                let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;
                 log::info!(
                     "made a new CA for https: clients that know the boards by the old one need a new access"
                 );
-                self.tell_https_ca(&ca).await
+                self.publish_https_ca(&ca).await
             }
-            Step::TakeOver(ca) => {
-                self.with_board_tls(move |tls| tls.keep_https_ca(&ca)).await?;
+            CaRotationStep::Install(ca) => {
+                self.with_board_tls(move |tls| tls.install_https_ca(&ca)).await?;
                 log::info!("this board serves https with a certificate of the new CA from now on");
                 Ok(())
             }
-            Step::Tell(ca) => self.tell_https_ca(&ca).await,
+            CaRotationStep::Publish(ca) => self.publish_https_ca(&ca).await,
         };
-        told.map_err(|error| error.to_string())
+        result.map_err(|error| error.to_string())
     }
 
-    async fn tell_https_ca(self, ca: &[u8]) -> Result<(), Error> {
-        let agreed = delete(KeyRange::prefix(format!("{ACCESSES}{ROW}.").as_bytes()));
-        let row = Row { wanted: String::new(), certificate: hex(ca), ..self.https_ca_row() };
+    async fn publish_https_ca(self, ca: &[u8]) -> Result<(), Error> {
+        let agreed = delete(KeyRange::prefix(format!("{ACCESS_PREFIX}{CA_ROW}.").as_bytes()));
+        let row = HttpsCaRow { wanted: String::new(), certificate: hex(ca), ..self.https_ca_row() };
         self.write_row(&row, vec![agreed]).await
     }
 
     /// Changes this board's keys on the disk.
     pub(super) async fn with_board_tls<T: Send + 'static>(
         self,
-        change: impl FnOnce(&mut BoardTls) -> Result<T, String> + Send + 'static,
+        change: impl FnOnce(&mut TlsIdentity) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
         // The lock prevents a concurrent renewal of this board's key.
-        let _place = self.engine.opening.lock_arc().await;
+        let _key_guard = self.engine.key_lock.lock_arc().await;
         let dir = self.engine.tls_dir();
         let changed = smol::unblock(move || {
-            let mut tls = BoardTls::open(&dir)?.ok_or("this board's keys are missing")?;
+            let mut tls = TlsIdentity::open(&dir)?.ok_or("this board's keys are missing")?;
             let done = change(&mut tls)?;
             Ok::<_, String>((tls, done))
         });
         let (tls, done) = changed.await?;
-        *self.engine.trust.borrow_mut() = Some(tls);
+        *self.engine.board_tls.borrow_mut() = Some(tls);
         Ok(done)
     }
 }

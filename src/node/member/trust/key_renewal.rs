@@ -8,31 +8,23 @@
 //!
 //! A renewal that is interrupted before the new key is installed changes nothing. After that point it always completes.
 //! A peer that does not know the new key yet accepts it because the old key signed it (`peer`), and
-//! `go_on_with_renewal` retries until the member table is updated.
+//! `resume_renewal` retries until the member table is updated.
 
 use std::{sync::PoisonError, time::Duration};
 
 use async_io::Timer;
-use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, MemberRow, NodeId, hex, step};
+use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, MemberRow, NodeId, crash_point, hex};
 
-use crate::{
-    member::{
-        engine::{
-            accesses::RENEWAL,
-            core::Core,
-            event_loop::Engine,
-            handle::{CertificateHandle, Member},
-        },
-        requests::own_keys::{delete, put},
-        threads::access_feed::ACCESSES,
-    },
-    peer::{BoardTls, NextKey},
-};
+use crate::member::engine::handle::{CertificateHandle, Member};
+use crate::member::engine::{core::Core, event_loop::Engine, token_cache::RENEWAL_PREFIX};
+use crate::member::requests::internal_keys::{delete, put};
+use crate::member::threads::token_feed::ACCESS_PREFIX;
+use crate::peer::{StagedKey, TlsIdentity};
 
 /// How long to wait for another member to renew its key. It is below the CLI's timeout of 5 s.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(4);
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(4);
 
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Why a key was not renewed.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
@@ -47,66 +39,69 @@ impl CertificateHandle<'_> {
     /// Makes a new key for this member. Returns its SHA-256 once the member table has it.
     pub async fn renew_key(self) -> Result<Bytes, RenewalError> {
         let refused = RenewalError::Refused;
-        let place = self.engine.opening.lock_arc().await;
+        let key_guard = self.engine.key_lock.lock_arc().await;
         self.check_renewal()?;
         // A member that was removed, or cannot reach the others, fails here, before anything has changed.
         self.member.read_barrier().await?;
         let dir = self.engine.tls_dir();
-        let begun = smol::unblock(move || BoardTls::begin_renewal(&dir).map(|begun| (begun, place)));
-        let ((board, next), place) = begun.await.map_err(refused)?;
-        let (mut board, next, certificate) = self.certified(board, next).await.map_err(refused)?;
-        let renewed = self.engine.renewed.clone();
+        let started =
+            smol::unblock(move || TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard)));
+        let ((board, next), key_guard) = started.await.map_err(refused)?;
+        let (mut board, next, certificate) = self.certify_key(board, next).await.map_err(refused)?;
+        let renewed = self.engine.renewed_tls.clone();
         // The thread finishes even if the client disconnects.
-        let kept = smol::unblock(move || {
-            board.renew(next, &certificate)?;
+        let saved = smol::unblock(move || {
+            board.finish_renewal(next, &certificate)?;
             *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(board);
-            Ok(place)
+            Ok(key_guard)
         });
-        let _place = kept.await.map_err(refused)?;
-        self.engine.take_renewed();
-        self.tell_key().await?;
-        step("renewal: told");
+        let _key_guard = saved.await.map_err(refused)?;
+        self.engine.install_renewed_key();
+        self.publish_key().await?;
+        crash_point("renewal: told");
         Ok(self.engine.own_key().unwrap_or_default())
     }
 
     /// Asks the member `id` to renew its key, and returns the SHA-256 of the new key.
-    pub async fn renew_key_of(self, id: NodeId) -> Result<Bytes, RenewalError> {
+    pub async fn renew_member_key(self, id: NodeId) -> Result<Bytes, RenewalError> {
         if id == self.member.id() {
             return self.renew_key().await;
         }
         let key_of = |core: &Core| core.member_table.row(id).map(|row| row.key.clone());
-        let Some(before) = self.engine.look(|core| key_of(core)) else {
+        let Some(before) = self.engine.with_core(|core| key_of(core)) else {
             return Err(Error::MemberNotFound.into());
         };
         let row = renewal_key(id);
-        self.member.change(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
-        let refusal = |core: &Core| core.accesses.renewal(id).filter(|why| !why.is_empty()).cloned();
-        let ended = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
-        self.engine.until_within(ANSWERED_WITHIN, ended).await;
-        let (key, why) = self.engine.look(|core| (key_of(core), refusal(core)));
+        self.member.internal_txn(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
+        let refusal = |core: &Core| core.tokens.renewal(id).filter(|why| !why.is_empty()).cloned();
+        let is_finished = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
+        self.engine.wait_with_timeout(RENEWAL_TIMEOUT, is_finished).await;
+        let (key, why) = self.engine.with_core(|core| (key_of(core), refusal(core)));
         // Delete the request, so that an offline member does not act on it when it returns much later.
-        self.member.change(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
+        self.member.internal_txn(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
             (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
             _ => Err(RenewalError::Refused(format!(
                 "{} has not renewed its key within {} s: it is off or cannot be reached, or its build is older. Run `solder member \
                  renew-key` on that board",
-                self.engine.look(|core| core.member_table.name(id).to_owned()),
-                ANSWERED_WITHIN.as_secs()
+                self.engine.with_core(|core| core.member_table.name(id).to_owned()),
+                RENEWAL_TIMEOUT.as_secs()
             ))),
         }
     }
 
     /// Background task that renews the key when another member requests it.
-    pub(crate) async fn renew_when_asked<T>(self) -> T {
+    pub(crate) async fn renew_on_request<T>(self) -> T {
         let me = self.member.id();
         loop {
-            let is_requested = |core: &Core| core.accesses.renewal(me).is_some_and(|why| why.is_empty());
-            self.member.auth().until_accesses(is_requested).await;
-            let told = match self.renew_key().await {
+            let is_requested = |core: &Core| core.tokens.renewal(me).is_some_and(|why| why.is_empty());
+            self.member.auth().wait_until(is_requested).await;
+            let result = match self.renew_key().await {
                 Ok(_) => {
-                    self.member.change(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))]).await
+                    self.member
+                        .internal_txn(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))])
+                        .await
                 }
                 Err(error) => {
                     let why = match error {
@@ -115,29 +110,29 @@ impl CertificateHandle<'_> {
                     };
                     log::warn!("another board has asked this one to renew its key, which failed: {why}");
                     let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
-                    self.member.change(Vec::new(), vec![why]).await
+                    self.member.internal_txn(Vec::new(), vec![why]).await
                 }
             };
-            if let Err(error) = told {
+            if let Err(error) = result {
                 log::debug!("the renewal of this board's key is not reported yet: {error}");
-                Timer::after(AGAIN_AFTER).await;
+                Timer::after(RETRY_DELAY).await;
             }
         }
     }
 
     fn check_renewal(self) -> Result<(), RenewalError> {
         let refused = |why: &str| Err(RenewalError::Refused(why.into()));
-        if !self.engine.trust.borrow().as_ref().is_some_and(BoardTls::has_certificate) {
+        if !self.engine.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate) {
             return refused(
                 "this member has no key of its own to renew: it uses the files of --peer-cert-file and --peer-key-file, which \
                  may be replaced while it runs, or its peers use no TLS",
             );
         }
-        if self.engine.look(|core| core.member_table.cluster.forming != 0) {
+        if self.engine.with_core(|core| core.member_table.cluster.forming != 0) {
             return refused("this cluster is being founded: renew keys once all its boards have joined");
         }
-        let command = identify(self.member, Bytes::new());
-        if self.engine.look(|core| core.is_known_to_all(&command)) {
+        let command = identify_command(self.member, Bytes::new());
+        if self.engine.with_core(|core| core.is_supported_by_all(&command)) {
             Ok(())
         } else {
             Err(Error::NotCapable.into())
@@ -145,38 +140,42 @@ impl CertificateHandle<'_> {
     }
 
     /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
-    async fn certified(self, board: BoardTls, next: NextKey) -> Result<(BoardTls, NextKey, Bytes), String> {
+    async fn certify_key(
+        self,
+        board: TlsIdentity,
+        next: StagedKey,
+    ) -> Result<(TlsIdentity, StagedKey, Bytes), String> {
         if !board.has_ca_key() {
-            let asked = self.engine.with_peers(|peers| Ok(peers.ask_certificate(next.public_key())))?;
-            let certificate = asked.await?;
+            let request = self.engine.with_peers(|peers| Ok(peers.request_certificate(next.public_key())))?;
+            let certificate = request.await?;
             return Ok((board, next, certificate));
         }
         let me = self.member.id();
         let signed = smol::unblock(move || {
-            let certificate = board.certify(&next.public_key(), me)?;
+            let certificate = board.issue_certificate(&next.public_key(), me)?;
             Ok((board, next, certificate))
         });
         signed.await
     }
 
     /// Finishes an interrupted renewal.
-    pub(super) async fn go_on_with_renewal(self) {
-        let Some(_place) = self.engine.opening.try_lock_arc() else { return };
-        self.engine.take_renewed();
+    pub(super) async fn resume_renewal(self) {
+        let Some(_key_guard) = self.engine.key_lock.try_lock_arc() else { return };
+        self.engine.install_renewed_key();
         if self.member.health().has_leader()
-            && let Err(error) = self.tell_key().await
+            && let Err(error) = self.publish_key().await
         {
             log::debug!("cannot register this board's key with the cluster yet: {error}");
         }
     }
 
     /// Puts this board's key into the member table.
-    async fn tell_key(self) -> Result<(), Error> {
+    async fn publish_key(self) -> Result<(), Error> {
         let me = self.member.id();
         let Some(key) = self.engine.own_key() else { return Ok(()) };
-        let listed = self.engine.look(|core| core.member_table.row(me).map(|row| row.key.clone()));
+        let listed = self.engine.with_core(|core| core.member_table.row(me).map(|row| row.key.clone()));
         let Some(old) = listed.filter(|listed| *listed != key) else { return Ok(()) };
-        self.engine.propose(&identify(self.member, key.clone())).await?;
+        self.engine.propose(&identify_command(self.member, key.clone())).await?;
         let hash = hex(&key);
         if old.is_empty() {
             log::info!("this board's TLS key is registered with the cluster: SHA-256 {hash}")
@@ -188,34 +187,35 @@ impl CertificateHandle<'_> {
 }
 
 fn renewal_key(member: NodeId) -> String {
-    format!("{ACCESSES}{RENEWAL}{member}")
+    format!("{ACCESS_PREFIX}{RENEWAL_PREFIX}{member}")
 }
 
 /// Builds the command that registers `key`. If the member's row already has a key, its hardware ID is kept as it is. An
 /// ID that was cleared because another board has the same one must not be restored.
-fn identify(member: &Member, key: Bytes) -> Command {
+fn identify_command(member: &Member, key: Bytes) -> Command {
     let me = member.id();
     let has_key = |row: &&MemberRow| !row.key.is_empty();
-    let known =
-        member.engine.look(|core| core.member_table.row(me).filter(has_key).map(|row| row.board.clone()));
+    let stored = member
+        .engine
+        .with_core(|core| core.member_table.row(me).filter(has_key).map(|row| row.board.clone()));
     let options = &member.engine.options;
-    let mark = || options.reach.as_ref().map(|reach| options.hardware.mark(reach.port()));
-    let board = known.or_else(mark).unwrap_or_default();
+    let mark = || options.peer_network.as_ref().map(|reach| options.hardware.fingerprint(reach.port()));
+    let board = stored.or_else(mark).unwrap_or_default();
     Command::Identify { member: me, key, board }
 }
 
 impl Engine {
     /// Starts using a renewed key that another thread has written to disk.
-    fn take_renewed(&self) {
-        let renewed = self.renewed.lock().unwrap_or_else(PoisonError::into_inner).take();
+    fn install_renewed_key(&self) {
+        let renewed = self.renewed_tls.lock().unwrap_or_else(PoisonError::into_inner).take();
         if renewed.is_some() {
-            *self.trust.borrow_mut() = renewed;
+            *self.board_tls.borrow_mut() = renewed;
         }
     }
 
     /// Returns the key hash that belongs in the member table, or `None` if this board has no certified key.
     fn own_key(&self) -> Option<Bytes> {
-        let trust = self.trust.borrow();
-        trust.as_ref().filter(|tls| tls.has_certificate()).map(BoardTls::key_hash)
+        let trust = self.board_tls.borrow();
+        trust.as_ref().filter(|tls| tls.has_certificate()).map(TlsIdentity::key_hash)
     }
 }

@@ -2,5 +2,5 @@
 
 pub(super) mod ca_key;
 pub(super) mod https_ca;
+pub(super) mod https_certificate;
 pub(super) mod key_renewal;
-pub(super) mod listener;

@@ -11,72 +11,70 @@
 //! Only the leader marks members as about to be promoted, in its own table, one or two at a time. So other learners,
 //! guests and members on plain TCP never get the key.
 //!
-//! The requester verifies the received key against `ca.crt` (`BoardTls::keep_ca_key`).
+//! The requester verifies the received key against `ca.crt` (`TlsIdentity::install_ca_key`).
 
 use std::{io, rc::Rc};
 
 use solder_base::types::{Bytes, NodeId};
 
 use super::voters;
-use crate::peer::{
-    link::{Shared, read_frame},
-    protocol::{CA_BYTES_MAX, CaKey, Frame, Greeting, Purpose},
-    tls::{BoardTls, Stream, stream},
-};
+use crate::peer::link::{Shared, read_frame};
+use crate::peer::protocol::{CA_FRAME_BYTES_MAX, CaKey, Frame, Greeting, Purpose};
+use crate::peer::tls::{PeerStream, TlsIdentity, stream};
 
 /// The CA key, and the HTTPS CA key if HTTPS has a separate CA.
-pub(crate) type Keys = (Bytes, Option<Bytes>);
+pub(crate) type CaKeys = (Bytes, Option<Bytes>);
 
 /// Requests the keys from each voter in turn, or just from `only`. The error lists the failure of each URL.
-pub(crate) async fn ask(shared: Rc<Shared>, only: Option<NodeId>) -> Result<Keys, String> {
-    let ask_on = async |stream: &mut Stream| {
-        let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_BYTES_MAX).await? else {
+pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<CaKeys, String> {
+    let exchange = async |stream: &mut PeerStream| {
+        let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_FRAME_BYTES_MAX).await? else {
             return Err(io::Error::other("its answer is no key"));
         };
-        let for_https = match read_frame(stream, CA_BYTES_MAX).await {
+        let https_key = match read_frame(stream, CA_FRAME_BYTES_MAX).await {
             Ok(Frame::CaKey(CaKey(key))) => Some(key),
             _ => None,
         };
-        Ok((key, for_https))
+        Ok((key, https_key))
     };
-    voters::ask(&shared, only, "the CA key", Purpose::CaKey, ask_on).await
+    voters::request_any(&shared, only, "the CA key", Purpose::CaKey, exchange).await
 }
 
 /// Serves a request for the keys. The caller must apply a timeout.
-pub(crate) async fn answer(shared: &Shared, stream: Stream, theirs: &Greeting) {
-    let verdict = shared.judge_member(theirs, &stream, true);
-    let keys = if verdict.is_none() { keys(shared).await } else { None };
+pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
+    let refusal = shared.authorize_ca_request(theirs, &stream, true);
+    let ca_keys = if refusal.is_none() { load_ca_keys(shared).await } else { None };
     // The member table may have changed meanwhile.
-    let verdict = shared.judge_member(theirs, &stream, keys.is_some());
-    let mine = shared.greeting(theirs.from, Purpose::CaKey, verdict);
-    let mut bytes = mine.encode().to_vec();
-    match (verdict, keys) {
-        (None, Some((key, for_https))) => {
-            for key in [Some(key), for_https].into_iter().flatten() {
-                let told = Frame::CaKey(CaKey(key)).encode(&mut bytes, CA_BYTES_MAX);
-                assert!(told.is_ok(), "a key has a few hundred bytes: {told:?}");
+    let refusal = shared.authorize_ca_request(theirs, &stream, ca_keys.is_some());
+    let ours = shared.greeting(theirs.from, Purpose::CaKey, refusal);
+    let mut bytes = ours.encode().to_vec();
+    match (refusal, ca_keys) {
+        (None, Some((key, https_key))) => {
+            for key in [Some(key), https_key].into_iter().flatten() {
+                let encoded = Frame::CaKey(CaKey(key)).encode(&mut bytes, CA_FRAME_BYTES_MAX);
+                assert!(encoded.is_ok(), "a key has a few hundred bytes: {encoded:?}");
             }
             log::info!(
                 "sending the CA key to member {}, which is a voter or about to become one",
                 theirs.from
             );
         }
-        (verdict, _) => {
-            shared.totals.borrow_mut().refused += 1;
-            let why = verdict.map(|reason| reason.explain(theirs, &mine)).unwrap_or_default();
-            shared.warn(&format!("refused to send the CA key: {why}"));
+        (refusal, _) => {
+            shared.metrics.borrow_mut().refused += 1;
+            let message = refusal.map(|reason| reason.describe(theirs, &ours)).unwrap_or_default();
+            shared.warn_throttled(&format!("refused to send the CA key: {message}"));
         }
     }
-    stream::finish(stream, &bytes).await;
+    stream::send_and_close(stream, &bytes).await;
 }
 
-async fn keys(shared: &Shared) -> Option<Keys> {
+async fn load_ca_keys(shared: &Shared) -> Option<CaKeys> {
     let identity = load_identity(shared).await.inspect_err(|error| log::warn!("{error}")).ok()??;
     Some((identity.ca_key()?, identity.https_ca_key()))
 }
 
 /// Reads this board's key directory on another thread, because the disk may be slow.
-pub(super) async fn load_identity(shared: &Shared) -> Result<Option<BoardTls>, String> {
-    let Some(folder) = shared.board() else { return Ok(None) };
-    smol::unblock(move || BoardTls::open(&folder)).await
+pub(super) async fn load_identity(shared: &Shared) -> Result<Option<TlsIdentity>, String> {
+    let Some(dir) = shared.key_dir() else { return Ok(None) };
+    smol::unblock(move || TlsIdentity::open(&dir)).await
 }

@@ -1,45 +1,42 @@
 //! The queue of events from peers to the engine.
 
-use std::{
-    cell::{Cell, RefCell},
-    future::poll_fn,
-    mem,
-    task::{Poll, Waker},
-};
+use std::cell::{Cell, RefCell};
+use std::task::{Poll, Waker};
+use std::{future::poll_fn, mem};
 
 use solder_base::types::NodeId;
-use solder_core::{raft::Memory, replica::PeerMessage};
+use solder_core::{raft::PeerMemory, replica::PeerMessage};
 
-use crate::peer::protocol::Refusal;
+use crate::peer::protocol::PeerRejection;
 
 /// Events that peers cause.
 #[derive(Debug)]
 pub enum PeerEvent {
     Received(PeerMessage),
     /// The peer has connected, and reports what it remembers about this board. This event precedes all its messages.
-    Greeted {
+    MemoryReport {
         by: NodeId,
-        memory: Memory,
+        memory: PeerMemory,
     },
     /// The peer now has an urgent connection, and had none before.
-    Met(NodeId),
+    Connected(NodeId),
     /// The peer closed the last urgent connection, so its process has exited or is about to. A network failure does not
     /// cause this event.
-    Lost(NodeId),
+    Disconnected(NodeId),
     /// A member rejects or closes this board's connections for a non-transient reason. Sent once for each reason.
-    Refused {
+    Rejected {
         by: NodeId,
-        reason: Refusal,
+        reason: PeerRejection,
     },
     /// A caller from this cluster knows this board's ID with a different incarnation (data directory). The caller is
     /// not necessarily a member.
-    Disowned {
+    IncarnationMismatch {
         by: NodeId,
         /// The caller knows a leader, so its cluster has a quorum.
-        is_led: bool,
+        has_leader: bool,
     },
     /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to connect to it.
-    Left(NodeId),
+    LeftCluster(NodeId),
     /// A board of the cluster that this one was recovered from has tried to connect.
     FormerPeer {
         address: std::net::IpAddr,
@@ -49,17 +46,17 @@ pub enum PeerEvent {
 
 /// The events of all peers, waiting for the engine. Sessions stop reading while the size limit is reached.
 #[derive(Default)]
-pub(crate) struct Inbox {
+pub(crate) struct PeerInbox {
     events: RefCell<Vec<PeerEvent>>,
     bytes: Cell<u64>,
     bytes_max: u64,
     waker: RefCell<Option<Waker>>,
-    for_room: RefCell<Vec<Waker>>,
+    blocked_readers: RefCell<Vec<Waker>>,
 }
 
-impl Inbox {
-    pub(super) fn new(bytes_max: u64) -> Inbox {
-        Inbox { bytes_max, ..Inbox::default() }
+impl PeerInbox {
+    pub(super) fn new(bytes_max: u64) -> PeerInbox {
+        PeerInbox { bytes_max, ..PeerInbox::default() }
     }
 
     pub(crate) fn push(&self, event: PeerEvent, bytes: u64) {
@@ -71,12 +68,12 @@ impl Inbox {
     }
 
     /// Waits until the inbox is below its limit. One more message of any size may then be pushed.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_space(&self) {
         poll_fn(|context| {
             if self.bytes.get() < self.bytes_max {
                 return Poll::Ready(());
             }
-            self.for_room.borrow_mut().push(context.waker().clone());
+            self.blocked_readers.borrow_mut().push(context.waker().clone());
             Poll::Pending
         })
         .await;
@@ -91,6 +88,6 @@ impl Inbox {
         } else {
             into.append(&mut self.events.borrow_mut())
         }
-        self.for_room.borrow_mut().drain(..).for_each(Waker::wake);
+        self.blocked_readers.borrow_mut().drain(..).for_each(Waker::wake);
     }
 }

@@ -1,49 +1,47 @@
 //! A lane is the urgent or the bulk channel to one peer.
 
-use std::{
-    cell::{Cell, RefCell},
-    rc::Rc,
-};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use solder_base::signal::Signal;
 use solder_core::replica::PeerMessage;
 
-use super::{connection::Connection, queue::Queue};
-use crate::peer::protocol::{Bye, Purpose};
+use super::{connection::Connection, queue::SendQueue};
+use crate::peer::protocol::{CloseReason, Purpose};
 
 /// A send queue and the connections that can carry it. Only one connection at a time sends the queued messages.
 pub(crate) struct Lane {
     pub(crate) purpose: Purpose,
-    pub(crate) queue: RefCell<Queue>,
+    pub(crate) queue: RefCell<SendQueue>,
     connections: RefCell<Vec<Rc<Connection>>>,
     /// The number of the connection that the queue is sent on.
     sends_on: Cell<Option<u64>>,
     /// This board has the smaller ID, so the connection that it dialled is preferred.
-    prefers_dialled: bool,
+    prefers_outbound: bool,
     /// Raised when a connection may be needed.
-    pub(crate) dial: Signal,
+    pub(crate) wake_dialer: Signal,
     /// Raised to redial immediately, skipping the backoff.
-    pub(crate) again: Signal,
+    pub(crate) redial_now: Signal,
 }
 
 impl Lane {
-    pub(super) fn new(purpose: Purpose, prefers_dialled: bool, queue_bytes_max: u64) -> Lane {
+    pub(super) fn new(purpose: Purpose, prefers_outbound: bool, queue_bytes_max: u64) -> Lane {
         Lane {
             purpose,
-            queue: RefCell::new(Queue::new(queue_bytes_max)),
+            queue: RefCell::new(SendQueue::new(queue_bytes_max)),
             connections: RefCell::default(),
             sends_on: Cell::new(None),
-            prefers_dialled,
-            dial: Signal::new(),
-            again: Signal::new(),
+            prefers_outbound,
+            wake_dialer: Signal::new(),
+            redial_now: Signal::new(),
         }
     }
 
     pub(crate) fn push(&self, message: PeerMessage) {
         self.queue.borrow_mut().push(message);
-        match self.sender() {
-            Some(connection) => connection.work.raise(),
-            None => self.dial.raise(),
+        match self.active_connection() {
+            Some(connection) => connection.wake_writer.notify(),
+            None => self.wake_dialer.notify(),
         }
     }
 
@@ -55,51 +53,55 @@ impl Lane {
         self.connections.borrow().clone()
     }
 
-    pub(crate) fn sends_on(&self, number: u64) -> bool {
-        self.sends_on.get() == Some(number)
+    pub(crate) fn sends_on(&self, id: u64) -> bool {
+        self.sends_on.get() == Some(id)
     }
 
-    fn sender(&self) -> Option<Rc<Connection>> {
-        self.connections.borrow().iter().find(|connection| self.sends_on(connection.number)).cloned()
+    fn active_connection(&self) -> Option<Rc<Connection>> {
+        self.connections.borrow().iter().find(|connection| self.sends_on(connection.id)).cloned()
     }
 
     pub(crate) fn add(&self, connection: Rc<Connection>) {
-        let twin = |other: &&Rc<Connection>| other.is_dialled == connection.is_dialled;
+        let same_direction = |other: &&Rc<Connection>| other.is_outbound == connection.is_outbound;
         // A peer that reconnects has lost its old connection. An impostor has the same effect, which shows up in the
         // log.
-        self.connections.borrow().iter().filter(twin).for_each(|other| other.end(Bye::Replaced));
-        if !connection.is_dialled {
-            self.again.raise();
+        self.connections
+            .borrow()
+            .iter()
+            .filter(same_direction)
+            .for_each(|other| other.close(CloseReason::Replaced));
+        if !connection.is_outbound {
+            self.redial_now.notify();
         }
         self.connections.borrow_mut().push(connection);
-        self.queue.borrow_mut().up();
-        self.choose();
+        self.queue.borrow_mut().mark_up();
+        self.select_active();
     }
 
     /// Removes a connection. Returns true if it was the last one.
-    pub(crate) fn remove(&self, gone: &Connection) -> bool {
-        self.connections.borrow_mut().retain(|connection| connection.number != gone.number);
-        let was_sender = self.sends_on(gone.number);
-        self.choose();
+    pub(crate) fn remove(&self, closed: &Connection) -> bool {
+        self.connections.borrow_mut().retain(|connection| connection.id != closed.id);
+        let was_active = self.sends_on(closed.id);
+        self.select_active();
         // An idle connection had no messages in flight.
-        if was_sender && gone.bye() != Some(Bye::Idle) {
-            self.queue.borrow_mut().lost();
+        if was_active && closed.close_reason() != Some(CloseReason::Idle) {
+            self.queue.borrow_mut().drop_data();
         }
-        self.dial.raise();
+        self.wake_dialer.notify();
         !self.is_connected()
     }
 
     /// Chooses the connection to send on: the newest that the member with the smaller ID dialled, or else the newest.
-    fn choose(&self) {
+    fn select_active(&self) {
         let rank = |connection: &&Rc<Connection>| {
-            let is_preferred = connection.is_dialled == self.prefers_dialled;
-            (connection.bye().is_none(), is_preferred, connection.number)
+            let is_preferred = connection.is_outbound == self.prefers_outbound;
+            (connection.close_reason().is_none(), is_preferred, connection.id)
         };
         let connections = self.connections.borrow();
         let chosen = connections.iter().max_by_key(rank);
-        self.sends_on.set(chosen.map(|connection| connection.number));
+        self.sends_on.set(chosen.map(|connection| connection.id));
         if let Some(connection) = chosen {
-            connection.work.raise();
+            connection.wake_writer.notify();
         }
     }
 }
@@ -109,17 +111,17 @@ mod tests {
     use super::*;
     use crate::peer::link::connection::Greetings;
 
-    fn connection(number: u64, is_dialled: bool) -> Rc<Connection> {
+    fn connection(id: u64, is_outbound: bool) -> Rc<Connection> {
         let theirs = crate::peer::protocol::Greeting::anonymous(Purpose::Urgent, 0);
-        Rc::new(Connection::new(number, is_dialled, &Greetings { mine: theirs, theirs }, None))
+        Rc::new(Connection::new(id, is_outbound, &Greetings { ours: theirs, theirs }, None))
     }
 
     #[test]
     fn both_sides_send_on_the_same_connection() {
-        for (prefers_dialled, chosen) in [(true, 1), (false, 2)] {
+        for (prefers_outbound, chosen) in [(true, 1), (false, 2)] {
             for order in [[1, 2], [2, 1]] {
-                let lane = Lane::new(Purpose::Urgent, prefers_dialled, 1 << 20);
-                order.into_iter().for_each(|number| lane.add(connection(number, number == 1)));
+                let lane = Lane::new(Purpose::Urgent, prefers_outbound, 1 << 20);
+                order.into_iter().for_each(|id| lane.add(connection(id, id == 1)));
                 assert!(lane.sends_on(chosen), "{order:?}");
                 assert!(!lane.remove(&connection(chosen, true)));
                 assert!(lane.sends_on(3 - chosen));
@@ -134,7 +136,7 @@ mod tests {
         let (old, new) = (connection(1, false), connection(2, false));
         lane.add(old.clone());
         lane.add(new.clone());
-        assert_eq!((old.bye(), new.bye()), (Some(Bye::Replaced), None));
+        assert_eq!((old.close_reason(), new.close_reason()), (Some(CloseReason::Replaced), None));
         assert!(lane.sends_on(2));
         lane.remove(&old);
         assert!(lane.sends_on(2));

@@ -1,9 +1,7 @@
 //! Binds the sockets on which this board accepts peer connections.
 
-use std::{
-    io,
-    net::{SocketAddr, TcpListener, ToSocketAddrs},
-};
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 use async_io::Async;
 use solder_base::{input::Url, system};
@@ -18,25 +16,28 @@ pub struct PeerListener {
 impl PeerListener {
     /// The error is one line that says what to do.
     pub fn bind(url: &Url) -> Result<PeerListener, String> {
-        PeerListener::with(url, system::listen)
+        PeerListener::bind_with(url, system::listen)
     }
 
     /// Like `bind`, but also works for an address that this board does not have yet. Peers can connect once the address
     /// is assigned.
     pub fn bind_early(url: &Url) -> Result<PeerListener, String> {
-        PeerListener::with(url, system::listen_early)
+        PeerListener::bind_with(url, system::listen_freebind)
     }
 
-    fn with(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> Result<PeerListener, String> {
+    fn bind_with(
+        url: &Url,
+        listen: fn(SocketAddr) -> io::Result<TcpListener>,
+    ) -> Result<PeerListener, String> {
         let explain = |error| system::explain_bind_error(url, "--listen-peer-urls", &error);
-        let bound = bind(url, listen).map_err(explain)?;
+        let listener = bind(url, listen).map_err(explain)?;
         if !url.is_tls && !url.is_loopback() {
             log::warn!(
                 "peers are listened to at {url} without TLS: any machine that reaches it can read and change everything; use \
                  https:// with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
             );
         }
-        Ok(bound)
+        Ok(listener)
     }
 
     /// The bound address, with the port that the system chose if port 0 was requested.

@@ -6,7 +6,7 @@ use solder_base::types::{Histogram, NodeId};
 
 /// Metrics of one peer since it was added. Bytes are those of frames, before encryption.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PeerFigures {
+pub struct PeerMetrics {
     pub id: NodeId,
     /// There is an urgent connection.
     pub is_active: bool,
@@ -36,12 +36,12 @@ pub type RoundTrips = Histogram<100, 16>;
 
 /// Metrics of incoming connections that are not attributed to a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct AcceptMetrics {
     pub accepted: u64,
     /// Connections that failed before a valid greeting: no TLS, an untrusted certificate, no greeting, or a timeout.
-    pub strangers_failed: u64,
+    pub handshakes_failed: u64,
     /// Connections that were evicted by newer ones before they sent a greeting.
-    pub strangers_pushed_out: u64,
+    pub evicted: u64,
     /// Connections that were refused after their greeting.
     pub refused: u64,
 }

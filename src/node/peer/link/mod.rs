@@ -4,27 +4,19 @@ mod connection;
 pub(super) mod dial;
 mod framing;
 mod inbox;
+mod join_handler;
 mod lane;
 mod listener;
 mod metrics;
 mod peer;
+mod pending;
 mod queue;
 mod reachability;
-mod reception;
 pub(super) mod session;
 mod shared;
-mod strangers;
 
-pub(super) use self::{
-    connection::Greetings,
-    framing::{greet_as_nobody, read_frame, read_greeting, write_frame, write_greeting},
-    peer::Peer,
-    shared::Shared,
-};
-pub use self::{
-    inbox::PeerEvent,
-    listener::PeerListener,
-    metrics::{PeerFigures, RoundTrips, Totals},
-    reachability::PeerReach,
-    reception::{LocalBoxFuture, Reception},
-};
+pub(super) use self::framing::{greet_anonymously, read_frame, read_greeting, write_frame, write_greeting};
+pub use self::join_handler::{JoinHandler, LocalBoxFuture};
+pub use self::metrics::{AcceptMetrics, PeerMetrics, RoundTrips};
+pub(super) use self::{connection::Greetings, peer::Peer, shared::Shared};
+pub use self::{inbox::PeerEvent, listener::PeerListener, reachability::PeerReachability};

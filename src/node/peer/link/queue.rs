@@ -7,7 +7,7 @@
 //!
 //! Raft tolerates the loss of any message, so the queue drops the messages whose loss costs least.
 //!
-//! - A message replaces a queued message that it supersedes (`replaces`). A peer that was unreachable for a while gets
+//! - A message replaces a queued message that it supersedes (`supersedes`). A peer that was unreachable for a while gets
 //!   the newest heartbeat, not two hundred.
 //! - Control messages overtake data. They never depend on earlier data: a heartbeat refers only to acknowledged
 //!   entries, and Raft tolerates reordering.
@@ -23,10 +23,8 @@
 
 use std::{collections::VecDeque, mem::discriminant};
 
-use solder_core::{
-    raft::{Envelope, Message, Relay},
-    replica::PeerMessage,
-};
+use solder_core::raft::{Envelope, Message, RelayMessage};
+use solder_core::replica::PeerMessage;
 
 use crate::peer::protocol::wire_bytes;
 
@@ -35,7 +33,7 @@ const CONTROL_MAX: usize = 256;
 
 /// A bounded send queue in which control messages have priority over data.
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(crate) struct SendQueue {
     control: VecDeque<PeerMessage>,
     data: VecDeque<(PeerMessage, u64)>,
     data_bytes: u64,
@@ -45,9 +43,9 @@ pub(crate) struct Queue {
     dropped: u64,
 }
 
-impl Queue {
-    pub(super) fn new(data_bytes_max: u64) -> Queue {
-        Queue { data_bytes_max, ..Queue::default() }
+impl SendQueue {
+    pub(super) fn new(data_bytes_max: u64) -> SendQueue {
+        SendQueue { data_bytes_max, ..SendQueue::default() }
     }
 
     pub(crate) fn push(&mut self, message: PeerMessage) {
@@ -56,8 +54,9 @@ impl Queue {
 
     fn push_control(&mut self, message: PeerMessage) {
         let is_down = self.is_down;
-        let useless = |old: &PeerMessage| replaces(&message, old) || (is_down && same_kind(&message, old));
-        if let Some(old) = self.control.iter_mut().rev().find(|old| useless(old)) {
+        let is_superseded =
+            |old: &PeerMessage| supersedes(&message, old) || (is_down && same_kind(&message, old));
+        if let Some(old) = self.control.iter_mut().rev().find(|old| is_superseded(old)) {
             *old = message;
             return;
         }
@@ -74,8 +73,8 @@ impl Queue {
             return;
         }
         let bytes = wire_bytes(&message);
-        if let Some(place) = self.data.iter().rposition(|(old, _)| replaces(&message, old)) {
-            let old = std::mem::replace(&mut self.data[place], (message, bytes));
+        if let Some(index) = self.data.iter().rposition(|(old, _)| supersedes(&message, old)) {
+            let old = std::mem::replace(&mut self.data[index], (message, bytes));
             self.data_bytes = self.data_bytes - old.1 + bytes;
             return;
         }
@@ -102,20 +101,20 @@ impl Queue {
     }
 
     /// Called when a connection is established or a new attempt begins.
-    pub(crate) fn up(&mut self) {
+    pub(crate) fn mark_up(&mut self) {
         self.is_down = false;
     }
 
     /// Drops the queued data after a lost connection. Earlier data did not arrive, so the peer would reject it.
-    pub(crate) fn lost(&mut self) {
+    pub(crate) fn drop_data(&mut self) {
         self.dropped += self.data.len() as u64;
         self.data.clear();
         self.data_bytes = 0;
     }
 
     /// Called when an attempt to connect has failed.
-    pub(super) fn down(&mut self) {
-        self.lost();
+    pub(super) fn mark_down(&mut self) {
+        self.drop_data();
         self.is_down = true;
         for message in std::mem::take(&mut self.control) {
             self.push_control(message);
@@ -135,7 +134,7 @@ impl Queue {
 fn is_control(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft(envelope) => match &envelope.message {
-            Message::Append { entries, .. } | Message::Relay(Relay::Entries { entries, .. }) => {
+            Message::Append { entries, .. } | Message::Relay(RelayMessage::Entries { entries, .. }) => {
                 entries.is_empty()
             }
             Message::Propose { .. } | Message::ChangeMembers { .. } => false,
@@ -155,9 +154,9 @@ fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
 }
 
 /// Tells whether a peer that gets `new` no longer needs `old`.
-fn replaces(new: &PeerMessage, old: &PeerMessage) -> bool {
+fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     match (new, old) {
-        (PeerMessage::Raft(new), PeerMessage::Raft(old)) => replaces_raft(new, old),
+        (PeerMessage::Raft(new), PeerMessage::Raft(old)) => supersedes_raft(new, old),
         // A transfer has only one chunk in flight, so a newer message of the same kind is for that chunk or a later one.
         (
             PeerMessage::Transfer { session: new_session, message: new, .. },
@@ -167,19 +166,19 @@ fn replaces(new: &PeerMessage, old: &PeerMessage) -> bool {
     }
 }
 
-fn replaces_raft(new: &Envelope, old: &Envelope) -> bool {
+fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
     if new.term < old.term {
         return false;
     }
-    let is_later = new.term > old.term;
+    let is_newer_term = new.term > old.term;
     match (&new.message, &old.message) {
         // A heartbeat of round 0 confirms no read, so it must not replace one that does.
         (Message::Heartbeat { round: new, .. }, Message::Heartbeat { round: old, .. })
         | (Message::HeartbeatAck { round: new, .. }, Message::HeartbeatAck { round: old, .. }) => {
-            is_later || (*new == 0) == (*old == 0) && new >= old
+            is_newer_term || (*new == 0) == (*old == 0) && new >= old
         }
         (Message::AppendAccepted { matched: new }, Message::AppendAccepted { matched: old }) => {
-            is_later || new >= old
+            is_newer_term || new >= old
         }
         // The same Append repeated, possibly with newer entries.
         (
@@ -194,11 +193,11 @@ fn replaces_raft(new: &Envelope, old: &Envelope) -> bool {
 mod tests {
     use super::*;
     use solder_base::types::{Bytes, Entry, EntryId, Index, KeyRev, NodeId, Payload, ProposalId, Term};
-    use solder_core::replica::{Session, TransferMessage};
+    use solder_core::replica::{TransferMessage, TransferSession};
 
-    impl Queue {
+    impl SendQueue {
         /// The number of control messages, the number of data messages, and the bytes of the data messages.
-        fn waiting(&self) -> (usize, usize, u64) {
+        fn sizes(&self) -> (usize, usize, u64) {
             (self.control.len(), self.data.len(), self.data_bytes)
         }
     }
@@ -223,10 +222,10 @@ mod tests {
     fn want(session: u64, revision: i64) -> PeerMessage {
         let message =
             TransferMessage::Want { after: KeyRev::new(revision, 0), committed: EntryId::default() };
-        PeerMessage::Transfer { from: NodeId(1), to: NodeId(2), session: Session(session), message }
+        PeerMessage::Transfer { from: NodeId(1), to: NodeId(2), session: TransferSession(session), message }
     }
 
-    fn all(queue: &mut Queue) -> Vec<String> {
+    fn drain(queue: &mut SendQueue) -> Vec<String> {
         std::iter::from_fn(|| queue.pop()).map(|message| describe(&message)).collect()
     }
 
@@ -244,8 +243,8 @@ mod tests {
         }
     }
 
-    fn filled(messages: impl IntoIterator<Item = PeerMessage>) -> Queue {
-        let mut queue = Queue::new(1 << 20);
+    fn filled(messages: impl IntoIterator<Item = PeerMessage>) -> SendQueue {
+        let mut queue = SendQueue::new(1 << 20);
         messages.into_iter().for_each(|message| queue.push(message));
         queue
     }
@@ -254,45 +253,45 @@ mod tests {
     fn newer_state_replaces_older() {
         let mut queue =
             filled([heartbeat(1, 1), heartbeat(1, 2), heartbeat(1, 0), heartbeat(2, 3), heartbeat(2, 0)]);
-        assert_eq!(all(&mut queue), ["heartbeat 0@2", "heartbeat 3@2"]);
+        assert_eq!(drain(&mut queue), ["heartbeat 0@2", "heartbeat 3@2"]);
         let mut queue = filled([heartbeat(2, 9), heartbeat(1, 10)]);
-        assert_eq!(all(&mut queue), ["heartbeat 9@2", "heartbeat 10@1"], "nothing older wins");
+        assert_eq!(drain(&mut queue), ["heartbeat 9@2", "heartbeat 10@1"], "nothing older wins");
         let mut queue = filled([heartbeat(2, 9), heartbeat(2, 8)]);
-        assert_eq!(all(&mut queue), ["heartbeat 9@2", "heartbeat 8@2"], "nor anything smaller");
+        assert_eq!(drain(&mut queue), ["heartbeat 9@2", "heartbeat 8@2"], "nor anything smaller");
         let accepted = |matched| raft(1, Message::AppendAccepted { matched: Index(matched) });
         let mut queue = filled([accepted(4), accepted(7), accepted(5)]);
-        assert_eq!(all(&mut queue), ["accepted 7", "accepted 5"]);
+        assert_eq!(drain(&mut queue), ["accepted 7", "accepted 5"]);
         let mut queue = filled([want(1, 1), want(1, 2), want(2, 1)]);
-        assert_eq!(all(&mut queue), ["transfer 1", "transfer 2"]);
+        assert_eq!(drain(&mut queue), ["transfer 1", "transfer 2"]);
         assert_eq!(queue.dropped(), 0, "nothing of use was lost");
     }
 
     #[test]
     fn control_messages_overtake_data() {
         let mut queue = filled([append(0, 2, 10), append(2, 1, 10), heartbeat(1, 1)]);
-        assert_eq!(all(&mut queue), ["heartbeat 1@1", "append 0+2", "append 2+1"]);
-        assert_eq!(queue.waiting(), (0, 0, 0));
+        assert_eq!(drain(&mut queue), ["heartbeat 1@1", "append 0+2", "append 2+1"]);
+        assert_eq!(queue.sizes(), (0, 0, 0));
     }
 
     #[test]
     fn a_repeated_message_waits_once() {
         let mut queue = filled([append(0, 2, 10), append(0, 3, 10), append(0, 1, 10), append(0, 0, 0)]);
-        assert_eq!(all(&mut queue), ["append 0+0", "append 0+3", "append 0+1"]);
-        assert_eq!(queue.waiting().2, 0);
+        assert_eq!(drain(&mut queue), ["append 0+0", "append 0+3", "append 0+1"]);
+        assert_eq!(queue.sizes().2, 0);
     }
 
     #[test]
     fn a_full_queue_keeps_the_beginning_of_the_run() {
-        let mut queue = Queue::new(1000);
+        let mut queue = SendQueue::new(1000);
         for prev in 0..10 {
             queue.push(append(prev, 1, 300));
         }
         assert_eq!(queue.dropped(), 7);
         queue.push(heartbeat(1, 1));
-        assert_eq!(all(&mut queue), ["heartbeat 1@1", "append 0+1", "append 1+1", "append 2+1"]);
+        assert_eq!(drain(&mut queue), ["heartbeat 1@1", "append 0+1", "append 1+1", "append 2+1"]);
         queue.push(append(0, 1, 5000));
         queue.push(append(1, 1, 1));
-        assert_eq!(all(&mut queue), ["append 0+1"], "one that is larger than the bound goes alone");
+        assert_eq!(drain(&mut queue), ["append 0+1"], "one that is larger than the bound goes alone");
     }
 
     #[test]
@@ -302,7 +301,7 @@ mod tests {
             raft(1, Message::VoteRequest { pre: false, last, transfer: false })
         };
         let mut queue = filled((0..CONTROL_MAX as u64 + 3).map(vote));
-        assert_eq!((queue.dropped(), queue.waiting().0), (3, CONTROL_MAX));
+        assert_eq!((queue.dropped(), queue.sizes().0), (3, CONTROL_MAX));
         assert_eq!(describe(&queue.pop().expect("full")), "vote 3@1");
     }
 
@@ -311,23 +310,23 @@ mod tests {
         let vote =
             |term| raft(term, Message::VoteRequest { pre: true, last: EntryId::default(), transfer: false });
         let mut queue = filled([append(0, 1, 10), vote(1), vote(2), heartbeat(2, 1)]);
-        queue.down();
-        assert_eq!(queue.waiting(), (2, 0, 0));
+        queue.mark_down();
+        assert_eq!(queue.sizes(), (2, 0, 0));
         for round in 2..500 {
             queue.push(heartbeat(2, round));
             queue.push(append(round, 1, 10));
             queue.push(vote(round));
         }
-        assert_eq!(queue.waiting(), (2, 0, 0));
-        queue.up();
+        assert_eq!(queue.sizes(), (2, 0, 0));
+        queue.mark_up();
         queue.push(append(0, 1, 10));
-        assert_eq!(all(&mut queue), ["vote 0@0", "heartbeat 499@2", "append 0+1"]);
+        assert_eq!(drain(&mut queue), ["vote 0@0", "heartbeat 499@2", "append 0+1"]);
     }
 
     #[test]
     fn a_lost_connection_drops_the_data() {
         let mut queue = filled([append(0, 1, 10), heartbeat(1, 1)]);
-        queue.lost();
-        assert_eq!((queue.waiting(), queue.dropped()), ((1, 0, 0), 1));
+        queue.drop_data();
+        assert_eq!((queue.sizes(), queue.dropped()), ((1, 0, 0), 1));
     }
 }

@@ -4,14 +4,14 @@ use std::{io, time::Duration};
 
 use solder_base::{input::Url, types::NodeId};
 
-use super::{Peer, dial::Trouble};
+use super::{Peer, dial::DialError};
 
 /// Whether one peer can be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerReach {
+pub struct PeerReachability {
     pub id: NodeId,
     /// How long the peer has been disconnected. `None` if it is connected.
-    pub unreached_for: Option<Duration>,
+    pub disconnected_for: Option<Duration>,
     /// How long this board has been trying to connect. `None` if the peer is connected or needs no permanent
     /// connection.
     pub tried_for: Option<Duration>,
@@ -21,21 +21,23 @@ pub struct PeerReach {
 }
 
 impl Peer {
-    pub(crate) fn reach(&self) -> PeerReach {
+    pub(crate) fn reachability(&self) -> PeerReachability {
         let is_connected = self.active_since.get().is_some();
         let failures = self.failures.borrow();
         let reason = |url: &Url| failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone());
         let urls = self.urls.borrow();
         // Addresses that another board has taken are no longer dialled, but they still explain the failure.
-        let taken = failures.iter().filter(|(at, _)| !urls.contains(at));
-        let taken = taken.map(|(at, why)| (at.clone(), Some(why.clone())));
-        let unreached_for = (!is_connected).then(|| self.inactive_since.get().elapsed());
-        let kept_for = self.is_kept.get().then(|| self.kept_since.get().elapsed());
-        PeerReach {
+        let reassigned = failures.iter().filter(|(at, _)| !urls.contains(at));
+        let reassigned = reassigned.map(|(at, why)| (at.clone(), Some(why.clone())));
+        let disconnected_for = (!is_connected).then(|| self.inactive_since.get().elapsed());
+        let keep_alive_for = self.keep_alive.get().then(|| self.keep_alive_since.get().elapsed());
+        PeerReachability {
             id: self.id,
-            unreached_for,
-            tried_for: unreached_for.zip(kept_for).map(|(unreached, kept)| unreached.min(kept)),
-            attempts: urls.iter().map(|url| (url.clone(), reason(url))).chain(taken).collect(),
+            disconnected_for,
+            tried_for: disconnected_for
+                .zip(keep_alive_for)
+                .map(|(disconnected, kept)| disconnected.min(kept)),
+            attempts: urls.iter().map(|url| (url.clone(), reason(url))).chain(reassigned).collect(),
         }
     }
 
@@ -46,29 +48,29 @@ impl Peer {
     }
 
     /// Keeps the reason of a failed attempt, one for each address.
-    pub(super) fn note_failure(&self, url: &Url, trouble: &Trouble) {
+    pub(super) fn record_failure(&self, url: &Url, error: &DialError) {
         let mut failures = self.failures.borrow_mut();
         failures.retain(|(at, _)| at != url);
-        failures.push((url.clone(), trouble.brief(url)));
+        failures.push((url.clone(), error.summary(url)));
     }
 }
 
-impl Trouble {
+impl DialError {
     /// The reason in a few words, without the address.
-    fn brief(&self, url: &Url) -> String {
+    fn summary(&self, url: &Url) -> String {
         match self {
-            Trouble::Link(error) => brief(url.is_tls, error),
-            Trouble::Late => "timed out".to_owned(),
-            Trouble::Wiped => "the board there has other data than this member had".to_owned(),
-            Trouble::WrongKey => "another board answers there".to_owned(),
-            Trouble::Other(id) => format!("member {id} answers there"),
-            Trouble::Left => "it belongs to another cluster now".to_owned(),
-            Trouble::Refused { text, .. } => text.clone(),
+            DialError::Io(error) => summarize_io_error(url.is_tls, error),
+            DialError::TimedOut => "timed out".to_owned(),
+            DialError::WipedDisk => "the board there has other data than this member had".to_owned(),
+            DialError::WrongKey => "another board answers there".to_owned(),
+            DialError::OtherMember(id) => format!("member {id} answers there"),
+            DialError::LeftCluster => "it belongs to another cluster now".to_owned(),
+            DialError::Rejected { text, .. } => text.clone(),
         }
     }
 }
 
-fn brief(is_tls: bool, error: &io::Error) -> String {
+fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::TimedOut => "timed out".to_owned(),
@@ -96,23 +98,23 @@ mod tests {
         let (plain, tls) = (url("http://10.0.0.2:2380"), url("https://10.0.0.2:2380"));
         peer.set_urls(vec![plain.clone(), tls.clone()]);
         let os = io::Error::from_raw_os_error;
-        peer.note_failure(&plain, &Trouble::Link(os(113)));
-        peer.note_failure(&plain, &Trouble::Link(os(111)));
+        peer.record_failure(&plain, &DialError::Io(os(113)));
+        peer.record_failure(&plain, &DialError::Io(os(111)));
         let handshake = io::Error::new(io::ErrorKind::InvalidData, "unknown issuer");
-        peer.note_failure(&tls, &Trouble::Link(handshake));
-        let reach = peer.reach();
-        assert!(reach.unreached_for.is_some());
+        peer.record_failure(&tls, &DialError::Io(handshake));
+        let reach = peer.reachability();
+        assert!(reach.disconnected_for.is_some());
         let reasons = [(plain, "connection refused"), (tls.clone(), "TLS: unknown issuer")];
         assert_eq!(reach.attempts, reasons.map(|(url, why)| (url, Some(why.to_owned()))));
         // The reason is dropped with its address.
         let new = url("http://10.0.0.3:2380");
         assert!(peer.set_urls(vec![new.clone(), tls.clone()]));
-        peer.note_failure(&tls, &Trouble::Late);
-        assert_eq!(peer.reach().attempts, [(new, None), (tls.clone(), Some("timed out".to_owned()))]);
+        peer.record_failure(&tls, &DialError::TimedOut);
+        assert_eq!(peer.reachability().attempts, [(new, None), (tls.clone(), Some("timed out".to_owned()))]);
         // The reason is kept if another board has taken the address, although it is no longer dialled.
-        peer.note_failure(&tls, &Trouble::Other(NodeId(3)));
+        peer.record_failure(&tls, &DialError::OtherMember(NodeId(3)));
         peer.urls.borrow_mut().pop();
-        let reach = peer.reach();
+        let reach = peer.reachability();
         assert_eq!(reach.attempts[1], (tls, Some("member 3 answers there".to_owned())));
     }
 }

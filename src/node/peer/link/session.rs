@@ -6,44 +6,40 @@
 //!   stream --> buffer --> frames --> inbox, pongs, the peer's bye
 //! ```
 //!
-//! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly waits for the other
+//! To close a connection, a side sends `CloseReason` with a reason, shuts down its write half, and briefly waits for the other
 //! side to close. Otherwise a TCP reset could discard data that it has sent.
 
 use std::{io, rc::Rc, time::Instant};
 
 use async_io::Timer;
-use futures_lite::{
-    future::{self, or, yield_now},
-    io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split},
-};
-use solder_core::{raft::Memory, replica::PeerMessage};
+use futures_lite::future::{self, or, yield_now};
+use futures_lite::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use solder_core::{raft::PeerMemory, replica::PeerMessage};
 
 use super::{Greetings, Peer, PeerEvent, Shared, connection::Connection, lane::Lane};
-use crate::peer::{
-    protocol::{
-        BYE_TIMEOUT, BadFrame, Bye, Frame, Greeting, Purpose, READ_BYTES, READ_BYTES_KEPT, Refusal,
-        WRITE_BYTES, compat,
-    },
-    tls::{Stream, stream::send},
+use crate::peer::protocol::{
+    BYE_TIMEOUT, CloseReason, Frame, FrameError, Greeting, PeerRejection, Purpose, READ_BYTES,
+    READ_SHRINK_BYTES, WRITE_BYTES, compat,
 };
+use crate::peer::tls::{PeerStream, stream::send};
 
 /// Why a session ended.
 #[derive(Debug)]
-enum End {
+enum SessionEnd {
     /// This board ended it.
-    Ours,
+    ClosedLocally,
     /// The other side closed it, or its process ended.
-    Closed,
-    /// The other side sent `Bye`.
-    Said(Bye),
-    Malformed(BadFrame),
+    ClosedByPeer,
+    /// The other side sent `CloseReason`.
+    Bye(CloseReason),
+    Malformed(FrameError),
     /// A message that does not belong on this connection.
-    Foreign,
+    Misdirected,
     /// The link failed.
-    Broken(io::Error),
+    Io(io::Error),
 }
 
-struct Session<'a> {
+struct PeerSession<'a> {
     shared: &'a Shared,
     peer: &'a Rc<Peer>,
     lane: &'a Lane,
@@ -54,162 +50,165 @@ struct Session<'a> {
 pub(crate) async fn run(
     shared: Rc<Shared>,
     peer: Rc<Peer>,
-    stream: Stream,
-    is_dialled: bool,
+    stream: PeerStream,
+    is_outbound: bool,
     greetings: Greetings,
 ) {
-    let connection = shared.connection(is_dialled, &greetings, stream.shown().cloned());
+    let connection = shared.new_connection(is_outbound, &greetings, stream.peer_keys().cloned());
     let theirs = greetings.theirs;
     let lane = peer.lane(theirs.purpose);
-    let session = Session { shared: &shared, peer: &peer, lane, connection: &connection };
-    session.begin(&theirs);
+    let session = PeerSession { shared: &shared, peer: &peer, lane, connection: &connection };
+    session.start(&theirs);
     let (reader, writer) = split(stream);
-    let end = or(session.read(reader), or(session.write(writer), session.give_up())).await;
-    session.end(end);
+    let end = or(session.read(reader), or(session.write_loop(writer), session.close_timeout())).await;
+    session.finish(end);
 }
 
-impl Session<'_> {
-    fn begin(&self, theirs: &Greeting) {
-        if !self.peer.is_incarnation(theirs.incarnation) {
-            self.connection.end(Bye::NotMember);
+impl PeerSession<'_> {
+    fn start(&self, theirs: &Greeting) {
+        if !self.peer.check_incarnation(theirs.incarnation) {
+            self.connection.close(CloseReason::NotMember);
         }
         let was_connected = self.lane.is_connected();
         self.lane.add(self.connection.clone());
-        self.peer.counted.borrow_mut().connections[self.lane.purpose as usize] += 1;
-        self.shared.welcomed_by(self.peer.id);
+        self.peer.counters.borrow_mut().connections[self.lane.purpose as usize] += 1;
+        self.shared.on_accepted(self.peer.id);
         if self.lane.purpose == Purpose::Urgent {
-            self.peer.is_lost.set(false);
+            self.peer.reported_lost.set(false);
             self.connection.ping();
             if !was_connected {
                 self.peer.active_since.set(Some(Instant::now()));
                 log::info!("connected with member {}", self.peer.id);
             }
         }
-        if let Some(why) = self.is_too_late() {
-            self.connection.end(why);
+        if let Some(reason) = self.close_reason() {
+            self.connection.close(reason);
         }
-        let is_good = self.connection.bye().is_none();
+        let is_open = self.connection.close_reason().is_none();
         // After this board restarts, the first connection in either lane reports what the peer remembers of earlier
         // runs.
         let is_first = theirs.memory.start != self.shared.start;
-        if (self.lane.purpose == Purpose::Urgent || is_first) && is_good {
+        if (self.lane.purpose == Purpose::Urgent || is_first) && is_open {
             let (by, memory) = (self.peer.id, theirs.memory);
-            self.shared.inbox.push(PeerEvent::Greeted { by, memory }, 0);
+            self.shared.inbox.push(PeerEvent::MemoryReport { by, memory }, 0);
         }
-        if self.lane.purpose == Purpose::Urgent && !was_connected && is_good {
-            self.shared.inbox.push(PeerEvent::Met(self.peer.id), 0);
+        if self.lane.purpose == Purpose::Urgent && !was_connected && is_open {
+            self.shared.inbox.push(PeerEvent::Connected(self.peer.id), 0);
         }
     }
 
     /// Returns a reason to close the session immediately. Since the greeting, the member table may have changed or
     /// shutdown may have begun.
-    fn is_too_late(&self) -> Option<Bye> {
+    fn close_reason(&self) -> Option<CloseReason> {
         match () {
-            () if self.shared.is_stopping.get() => Some(Bye::Stopping),
-            () if self.shared.removed.borrow().contains(&self.peer.id) => Some(Bye::Removed),
-            () if !self.shared.is_current(self.peer) => Some(Bye::NotMember),
-            () if !self.peer.is_key(self.connection.shown.as_ref()) => Some(Bye::WrongKey),
+            () if self.shared.is_stopping.get() => Some(CloseReason::Stopping),
+            () if self.shared.removed.borrow().contains(&self.peer.id) => Some(CloseReason::Removed),
+            () if !self.shared.is_current(self.peer) => Some(CloseReason::NotMember),
+            () if !self.peer.key_matches(self.connection.peer_keys.as_ref()) => Some(CloseReason::WrongKey),
             () => None,
         }
     }
 
-    fn end(&self, end: End) {
+    fn finish(&self, end: SessionEnd) {
         let is_last = self.lane.remove(self.connection);
         if self.lane.purpose == Purpose::Bulk {
-            self.peer.bulk_lost();
+            self.peer.on_bulk_lost();
         }
-        let end =
-            if self.connection.bye().is_some_and(|bye| bye != Bye::Malformed) { End::Ours } else { end };
-        self.tell(&end, is_last);
-        self.shared.forget(self.peer);
+        let end = if self.connection.close_reason().is_some_and(|bye| bye != CloseReason::Malformed) {
+            SessionEnd::ClosedLocally
+        } else {
+            end
+        };
+        self.report_end(&end, is_last);
+        self.shared.remove_idle_guest(self.peer);
     }
 
     /// Logs why the session ended, and notifies the engine. `is_last`: the lane has no other connection.
-    fn tell(&self, end: &End, is_last: bool) {
+    fn report_end(&self, end: &SessionEnd, is_last: bool) {
         let (id, purpose) = (self.peer.id, self.lane.purpose);
         match end {
-            End::Said(Bye::Removed) => self.shared.refused_by(id, Refusal::Removed),
-            End::Said(Bye::NotMember) => self.shared.refused_by(id, Refusal::NotMember),
-            End::Broken(error) => log::debug!("{purpose} connection with member {id}: {error}"),
-            End::Said(Bye::Replaced) => self.shared.warn(&format!(
+            SessionEnd::Bye(CloseReason::Removed) => self.shared.on_rejected(id, PeerRejection::Removed),
+            SessionEnd::Bye(CloseReason::NotMember) => self.shared.on_rejected(id, PeerRejection::NotMember),
+            SessionEnd::Io(error) => log::debug!("{purpose} connection with member {id}: {error}"),
+            SessionEnd::Bye(CloseReason::Replaced) => self.shared.warn_throttled(&format!(
                 "member {id} has a newer {purpose} connection from member {}: is there another board with this id?",
-                self.shared.me
+                self.shared.local_id
             )),
-            End::Said(why) => log::debug!("{purpose} connection with member {id}: it says {why:?}"),
-            End::Closed | End::Ours | End::Malformed(_) | End::Foreign => {}
+            SessionEnd::Bye(reason) => log::debug!("{purpose} connection with member {id}: it says {reason:?}"),
+            SessionEnd::ClosedByPeer | SessionEnd::ClosedLocally | SessionEnd::Malformed(_) | SessionEnd::Misdirected => {}
         }
         if purpose != Purpose::Urgent || !is_last {
             return;
         }
         self.peer.active_since.set(None);
         self.peer.inactive_since.set(Instant::now());
-        if !matches!(end, End::Ours) {
+        if !matches!(end, SessionEnd::ClosedLocally) {
             log::info!("connection with member {id} lost");
         }
-        let has_gone = matches!(end, End::Closed | End::Said(Bye::Stopping));
-        if has_gone && !self.peer.is_lost.replace(true) {
-            self.shared.inbox.push(PeerEvent::Lost(id), 0);
+        let has_exited = matches!(end, SessionEnd::ClosedByPeer | SessionEnd::Bye(CloseReason::Stopping));
+        if has_exited && !self.peer.reported_lost.replace(true) {
+            self.shared.inbox.push(PeerEvent::Disconnected(id), 0);
         }
     }
 
     /// Ends the session if a graceful close takes longer than `BYE_TIMEOUT`.
-    async fn give_up(&self) -> End {
-        self.connection.ending.raised().await;
+    async fn close_timeout(&self) -> SessionEnd {
+        self.connection.closing.notified().await;
         Timer::after(BYE_TIMEOUT).await;
-        End::Ours
+        SessionEnd::ClosedLocally
     }
 
-    async fn write(&self, mut writer: WriteHalf<Stream>) -> End {
+    async fn write_loop(&self, mut writer: WriteHalf<PeerStream>) -> SessionEnd {
         let mut out = Vec::new();
         loop {
-            let messages = self.gather(&mut out);
+            let messages = self.fill_batch(&mut out);
             if out.is_empty() {
                 // An idle connection holds no buffer.
                 out = Vec::new();
-                self.connection.work.raised().await;
+                self.connection.wake_writer.notified().await;
                 continue;
             }
             if let Err(error) = send(&mut writer, &out).await {
-                return ended(error);
+                return classify_error(error);
             }
-            self.written(out.len(), messages);
+            self.record_write(out.len(), messages);
             out.clear();
-            if self.connection.bye().is_some() {
+            if self.connection.close_reason().is_some() {
                 return self.close(writer).await;
             }
         }
     }
 
     /// Shuts down the write half and waits. The session ends when the reader sees the other side close, or through
-    /// `give_up`.
-    async fn close(&self, mut writer: WriteHalf<Stream>) -> End {
+    /// `close_timeout`.
+    async fn close(&self, mut writer: WriteHalf<PeerStream>) -> SessionEnd {
         match writer.close().await {
             Ok(()) => future::pending().await,
-            Err(error) => ended(error),
+            Err(error) => classify_error(error),
         }
     }
 
     /// Collects what is to be written next. Returns the number of messages in it.
-    fn gather(&self, out: &mut Vec<u8>) -> u64 {
-        if let Some(why) = self.connection.bye() {
-            self.put(&Frame::Bye(why), out);
+    fn fill_batch(&self, out: &mut Vec<u8>) -> u64 {
+        if let Some(reason) = self.connection.close_reason() {
+            self.encode(&Frame::Bye(reason), out);
             return 0;
         }
-        if let Some(number) = self.connection.pong.take() {
-            self.put(&Frame::Pong { number }, out);
+        if let Some(number) = self.connection.queued_pong.take() {
+            self.encode(&Frame::Pong { number }, out);
         }
         let memory = self.shared.memory_of(self.peer.id);
-        if self.lane.purpose == Purpose::Urgent && self.connection.is_news(&memory) {
-            self.put(&Frame::Reminder(memory), out);
+        if self.lane.purpose == Purpose::Urgent && self.connection.needs_reminder(&memory) {
+            self.encode(&Frame::Reminder(memory), out);
         }
-        let messages = if self.lane.sends_on(self.connection.number) { self.gather_messages(out) } else { 0 };
+        let messages = if self.lane.sends_on(self.connection.id) { self.batch_messages(out) } else { 0 };
         if let Some(number) = self.connection.take_ping() {
-            self.put(&Frame::Ping { number }, out);
+            self.encode(&Frame::Ping { number }, out);
         }
         messages
     }
 
-    fn gather_messages(&self, out: &mut Vec<u8>) -> u64 {
+    fn batch_messages(&self, out: &mut Vec<u8>) -> u64 {
         let mut queue = self.lane.queue.borrow_mut();
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
@@ -221,87 +220,90 @@ impl Session<'_> {
                 }
                 continue;
             }
-            messages += u64::from(self.put(&Frame::Message(message), out));
+            messages += u64::from(self.encode(&Frame::Message(message), out));
         }
         if messages > 0 && queue.is_empty() && self.lane.purpose == Purpose::Bulk {
-            self.peer.bulk_written(self.connection);
+            self.peer.on_bulk_drained(self.connection);
         }
         messages
     }
 
     /// Appends a frame to `out`. Returns false if the frame is too large for the peer, and was dropped.
-    fn put(&self, frame: &Frame, out: &mut Vec<u8>) -> bool {
+    fn encode(&self, frame: &Frame, out: &mut Vec<u8>) -> bool {
         match frame.encode(out, self.connection.frame_bytes_max) {
             Ok(()) => true,
             Err(error) => {
-                self.peer.counted.borrow_mut().dropped += 1;
+                self.peer.counters.borrow_mut().dropped += 1;
                 log::error!("a message to member {} was not sent: {error}", self.peer.id);
                 false
             }
         }
     }
 
-    fn written(&self, bytes: usize, messages: u64) {
-        let mut counted = self.peer.counted.borrow_mut();
-        counted.bytes_sent += bytes as u64;
-        counted.writes += 1;
-        counted.messages_sent += messages;
+    fn record_write(&self, bytes: usize, messages: u64) {
+        let mut counters = self.peer.counters.borrow_mut();
+        counters.bytes_sent += bytes as u64;
+        counters.writes += 1;
+        counters.messages_sent += messages;
         if messages > 0 {
-            self.connection.has_moved.set(true);
+            self.connection.had_traffic.set(true);
         }
     }
 
-    async fn read(&self, mut reader: ReadHalf<Stream>) -> End {
-        let mut input = Input::new();
-        let end = self.read_on(&mut reader, &mut input).await;
-        let what = match &end {
-            End::Malformed(error) => error.to_string(),
-            End::Foreign => "a message from or for another member".to_owned(),
+    async fn read(&self, mut reader: ReadHalf<PeerStream>) -> SessionEnd {
+        let mut buffer = ReadBuffer::new();
+        let end = self.read_loop(&mut reader, &mut buffer).await;
+        let description = match &end {
+            SessionEnd::Malformed(error) => error.to_string(),
+            SessionEnd::Misdirected => "a message from or for another member".to_owned(),
             _ => return end,
         };
-        self.peer.counted.borrow_mut().malformed += 1;
+        self.peer.counters.borrow_mut().malformed += 1;
         let (id, purpose) = (self.peer.id, self.lane.purpose);
-        self.shared.warn(&format!("member {id} sent {what}: its {purpose} connection is closed"));
-        self.connection.end(Bye::Malformed);
-        drop(input);
-        // Discard input until the other side closes, so that this side's `Bye` is not lost in a reset.
-        let mut rest = [0; 1024];
-        while reader.read(&mut rest).await.is_ok_and(|bytes| bytes > 0) {
+        self.shared
+            .warn_throttled(&format!("member {id} sent {description}: its {purpose} connection is closed"));
+        self.connection.close(CloseReason::Malformed);
+        drop(buffer);
+        // Discard input until the other side closes, so that this side's `CloseReason` is not lost in a reset.
+        let mut discard = [0; 1024];
+        while reader.read(&mut discard).await.is_ok_and(|bytes| bytes > 0) {
             yield_now().await;
         }
         end
     }
 
-    async fn read_on(&self, reader: &mut ReadHalf<Stream>, input: &mut Input) -> End {
+    async fn read_loop(&self, reader: &mut ReadHalf<PeerStream>, buffer: &mut ReadBuffer) -> SessionEnd {
         let bytes_max = self.shared.limits.frame_bytes_max;
         loop {
-            if let Err(end) = self.take_frames(input, bytes_max).await {
+            if let Err(end) = self.process_frames(buffer, bytes_max).await {
                 return end;
             }
-            if let Err(error) = input.make_room(bytes_max) {
-                return End::Malformed(error);
+            if let Err(error) = buffer.reserve(bytes_max) {
+                return SessionEnd::Malformed(error);
             }
-            match reader.read(input.room()).await {
-                Ok(0) => return End::Closed,
+            match reader.read(buffer.spare()).await {
+                Ok(0) => return SessionEnd::ClosedByPeer,
                 Ok(bytes) => {
-                    input.filled += bytes;
-                    self.peer.counted.borrow_mut().bytes_received += bytes as u64;
+                    buffer.filled += bytes;
+                    self.peer.counters.borrow_mut().bytes_received += bytes as u64;
                 }
-                Err(error) => return ended(error),
+                Err(error) => return classify_error(error),
             }
         }
     }
 
-    async fn take_frames(&self, input: &mut Input, bytes_max: u32) -> Result<(), End> {
+    async fn process_frames(&self, buffer: &mut ReadBuffer, bytes_max: u32) -> Result<(), SessionEnd> {
         let mut has_message = false;
-        while let Some((frame, length)) = Frame::decode(input.unread(), bytes_max).map_err(End::Malformed)? {
-            input.taken += length;
-            self.peer.knows_greeting(self.connection);
+        while let Some((frame, length)) =
+            Frame::decode(buffer.unread(), bytes_max).map_err(SessionEnd::Malformed)?
+        {
+            buffer.consumed += length;
+            self.peer.record_start(self.connection);
             let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
             self.handle_frame(frame, length as u64)?;
             if is_for_inbox {
                 has_message = true;
-                self.shared.inbox.room().await;
+                self.shared.inbox.wait_for_space().await;
             }
         }
         // Lets other tasks run, however fast this peer sends.
@@ -313,48 +315,48 @@ impl Session<'_> {
 
     /// Handles a `Reminder`. It counts against the inbox limit like a message, so that a peer cannot exhaust memory by
     /// repeating it.
-    fn reminded(&self, memory: Memory, bytes: u64) {
-        if self.connection.bye().is_none() {
-            let memory = Memory { relays: self.connection.capabilities.relay, ..memory };
-            self.shared.inbox.push(PeerEvent::Greeted { by: self.peer.id, memory }, bytes);
+    fn on_reminder(&self, memory: PeerMemory, bytes: u64) {
+        if self.connection.close_reason().is_none() {
+            let memory = PeerMemory { relays: self.connection.capabilities.relay, ..memory };
+            self.shared.inbox.push(PeerEvent::MemoryReport { by: self.peer.id, memory }, bytes);
         }
     }
 
-    fn received(&self, message: PeerMessage, bytes: u64) -> Result<(), End> {
-        if message.ends() != (self.peer.id, self.shared.me) {
-            return Err(End::Foreign);
+    fn on_message(&self, message: PeerMessage, bytes: u64) -> Result<(), SessionEnd> {
+        if message.endpoints() != (self.peer.id, self.shared.local_id) {
+            return Err(SessionEnd::Misdirected);
         }
         // Messages are ignored once this board has ended the connection.
-        if self.connection.bye().is_none() {
-            self.peer.counted.borrow_mut().messages_received += 1;
-            self.connection.has_moved.set(true);
+        if self.connection.close_reason().is_none() {
+            self.peer.counters.borrow_mut().messages_received += 1;
+            self.connection.had_traffic.set(true);
             if let PeerMessage::Raft(envelope) = &message {
-                self.peer.has_said(envelope, self.shared.term_start.get());
+                self.peer.record_message(envelope, self.shared.term_start.get());
             }
             self.shared.inbox.push(PeerEvent::Received(message), bytes);
         }
         Ok(())
     }
 
-    fn handle_frame(&self, frame: Frame, bytes: u64) -> Result<(), End> {
+    fn handle_frame(&self, frame: Frame, bytes: u64) -> Result<(), SessionEnd> {
         match frame {
-            Frame::Message(message) => self.received(message, bytes)?,
-            Frame::Reminder(memory) => self.reminded(memory, bytes),
-            Frame::Ping { number } => self.connection.answer(number),
-            Frame::Pong { number } => match (self.lane.purpose, self.connection.answered(number)) {
-                (Purpose::Urgent, Some(round_trip)) => self.peer.ping_answered(round_trip),
+            Frame::Message(message) => self.on_message(message, bytes)?,
+            Frame::Reminder(memory) => self.on_reminder(memory, bytes),
+            Frame::Ping { number } => self.connection.queue_pong(number),
+            Frame::Pong { number } => match (self.lane.purpose, self.connection.on_pong(number)) {
+                (Purpose::Urgent, Some(round_trip)) => self.peer.record_round_trip(round_trip),
                 (Purpose::Urgent, None) => {}
                 // Only pings in the bulk lane carry an Append's number.
-                _ => self.peer.bulk_arrived(number),
+                _ => self.peer.on_bulk_acked(number),
             },
-            Frame::Bye(why) => return Err(End::Said(why)),
+            Frame::Bye(reason) => return Err(SessionEnd::Bye(reason)),
             // These frames belong on `exchange` connections.
             Frame::MemberList(_)
             | Frame::Join(_)
             | Frame::CaKey(_)
             | Frame::Certify(_)
             | Frame::CertifyListener(_)
-            | Frame::Certificate(_) => return Err(End::Foreign),
+            | Frame::Certificate(_) => return Err(SessionEnd::Misdirected),
         }
         Ok(())
     }
@@ -362,49 +364,49 @@ impl Session<'_> {
 
 /// Classifies an I/O error. A process that dies resets its connections or closes them without a TLS `close_notify`. All
 /// other errors are network failures.
-fn ended(error: io::Error) -> End {
+fn classify_error(error: io::Error) -> SessionEnd {
     match error.kind() {
         io::ErrorKind::ConnectionReset
         | io::ErrorKind::ConnectionAborted
         | io::ErrorKind::BrokenPipe
-        | io::ErrorKind::UnexpectedEof => End::Closed,
-        _ => End::Broken(error),
+        | io::ErrorKind::UnexpectedEof => SessionEnd::ClosedByPeer,
+        _ => SessionEnd::Io(error),
     }
 }
 
 /// The read buffer. It grows with the bytes that actually arrive, not with the length that a header claims.
-struct Input {
+struct ReadBuffer {
     bytes: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     filled: usize,
 }
 
-impl Input {
-    fn new() -> Input {
-        Input { bytes: vec![0; READ_BYTES], taken: 0, filled: 0 }
+impl ReadBuffer {
+    fn new() -> ReadBuffer {
+        ReadBuffer { bytes: vec![0; READ_BYTES], consumed: 0, filled: 0 }
     }
 
     fn unread(&self) -> &[u8] {
-        &self.bytes[self.taken..self.filled]
+        &self.bytes[self.consumed..self.filled]
     }
 
-    /// Returns the free part of the buffer, which is never empty after `make_room`.
-    fn room(&mut self) -> &mut [u8] {
+    /// Returns the free part of the buffer, which is never empty after `reserve`.
+    fn spare(&mut self) -> &mut [u8] {
         &mut self.bytes[self.filled..]
     }
 
-    fn make_room(&mut self, bytes_max: u32) -> Result<(), BadFrame> {
-        self.bytes.copy_within(self.taken..self.filled, 0);
-        self.filled -= self.taken;
-        self.taken = 0;
-        let wanted = Frame::length(self.unread(), bytes_max)?.unwrap_or(READ_BYTES).max(READ_BYTES);
-        if self.bytes.len() > READ_BYTES_KEPT && wanted <= READ_BYTES_KEPT && self.filled <= READ_BYTES {
+    fn reserve(&mut self, bytes_max: u32) -> Result<(), FrameError> {
+        self.bytes.copy_within(self.consumed..self.filled, 0);
+        self.filled -= self.consumed;
+        self.consumed = 0;
+        let needed = Frame::length(self.unread(), bytes_max)?.unwrap_or(READ_BYTES).max(READ_BYTES);
+        if self.bytes.len() > READ_SHRINK_BYTES && needed <= READ_SHRINK_BYTES && self.filled <= READ_BYTES {
             self.bytes.truncate(READ_BYTES);
             self.bytes.shrink_to_fit();
         }
         if self.filled == self.bytes.len() {
-            let bytes = wanted.min(2 * self.bytes.len());
-            assert!(bytes > self.filled, "{} bytes hold a frame of {wanted}", self.filled);
+            let bytes = needed.min(2 * self.bytes.len());
+            assert!(bytes > self.filled, "{} bytes hold a frame of {needed}", self.filled);
             self.bytes.resize(bytes, 0);
         }
         Ok(())
@@ -420,21 +422,21 @@ mod tests {
 
     use super::*;
     use crate::peer::{link::dial, protocol::Limits};
-    use solder_base::types::{ClusterId, NodeId, Start};
+    use solder_base::types::{ClusterId, NodeId, ProcessStart};
 
     /// Measures most of an idle connection's memory. Excludes its buffer, TLS and kernel memory.
     #[test]
     fn an_idle_connection_is_small() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
-        let stream = Stream::Plain(Async::new(socket).expect("a socket"));
+        let stream = PeerStream::Plain(Async::new(socket).expect("a socket"));
         let rng = fastrand::Rng::with_seed(1);
-        let ids = (ClusterId(1), NodeId(1), 1, Start::NONE);
+        let ids = (ClusterId(1), NodeId(1), 1, ProcessStart::NONE);
         let shared = Rc::new(Shared::new(ids, Limits::default(), None, Rc::new(LocalExecutor::new()), rng));
-        let peer = shared.welcome(NodeId(2));
+        let peer = shared.get_or_add_peer(NodeId(2));
         let theirs = shared.greeting(NodeId(1), Purpose::Urgent, None);
-        let greetings = Greetings { mine: theirs, theirs };
-        let dialling = size_of_val(&dial::keep(shared.clone(), peer.clone(), Purpose::Urgent));
+        let greetings = Greetings { ours: theirs, theirs };
+        let dialling = size_of_val(&dial::maintain(shared.clone(), peer.clone(), Purpose::Urgent));
         let session = size_of_val(&run(shared, peer, stream, true, greetings));
         println!("a session {session} bytes, dialling {dialling}, a peer {}", size_of::<Peer>());
         assert!(session <= 4096 && dialling <= 4096, "a session {session} bytes, dialling {dialling}");
@@ -443,19 +445,19 @@ mod tests {
     #[test]
     fn the_input_buffer_grows_with_received_bytes_and_shrinks_again() {
         const MAX: u32 = 4 << 20;
-        let mut input = Input::new();
-        input.bytes[..4].copy_from_slice(&MAX.to_le_bytes());
-        input.filled = 4;
-        input.make_room(MAX).expect("allowed");
-        assert_eq!(input.bytes.len(), READ_BYTES, "a promise costs nothing");
-        while input.filled < MAX as usize + 8 {
-            input.make_room(MAX).expect("allowed");
-            input.filled += input.room().len();
-            assert!(input.bytes.len() <= 2 * input.filled);
+        let mut buffer = ReadBuffer::new();
+        buffer.bytes[..4].copy_from_slice(&MAX.to_le_bytes());
+        buffer.filled = 4;
+        buffer.reserve(MAX).expect("allowed");
+        assert_eq!(buffer.bytes.len(), READ_BYTES, "a promise costs nothing");
+        while buffer.filled < MAX as usize + 8 {
+            buffer.reserve(MAX).expect("allowed");
+            buffer.filled += buffer.spare().len();
+            assert!(buffer.bytes.len() <= 2 * buffer.filled);
         }
-        assert_eq!(input.bytes.len(), MAX as usize + 8, "the frame and not a byte more");
-        input.taken = input.filled;
-        input.make_room(MAX).expect("allowed");
-        assert_eq!((input.bytes.len(), input.bytes.capacity()), (READ_BYTES, READ_BYTES));
+        assert_eq!(buffer.bytes.len(), MAX as usize + 8, "the frame and not a byte more");
+        buffer.consumed = buffer.filled;
+        buffer.reserve(MAX).expect("allowed");
+        assert_eq!((buffer.bytes.len(), buffer.bytes.capacity()), (READ_BYTES, READ_BYTES));
     }
 }

@@ -1,81 +1,72 @@
 //! The state that all connections to all peers share.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::{BTreeMap, BTreeSet},
-    io,
-    net::TcpStream,
-    path::PathBuf,
-    rc::Rc,
-    sync::Arc,
-    time::Instant,
-};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::{io, net::TcpStream, path::PathBuf, rc::Rc, sync::Arc, time::Instant};
 
 use async_io::Async;
 use smol::{LocalExecutor, Task, lock::Semaphore};
-use solder_base::{
-    input::Url,
-    types::{ClusterId, EntryId, NodeId, Start, Term},
-};
-use solder_core::raft::Memory;
+use solder_base::input::Url;
+use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
+use solder_core::raft::PeerMemory;
 
-use super::{
-    Greetings, Peer, PeerEvent, Reception, Totals, connection::Connection, inbox::Inbox, strangers::Strangers,
+use super::connection::Connection;
+use super::inbox::PeerInbox;
+use super::pending::PendingConnections;
+use super::{AcceptMetrics, Greetings, JoinHandler, Peer, PeerEvent};
+use crate::peer::protocol::greeting_check::{self, CallerInfo};
+use crate::peer::protocol::{
+    Greeting, JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MemberList, PeerRejection, Purpose,
+    WARN_INTERVAL,
 };
-use crate::peer::{
-    protocol::{
-        Greeting, JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MemberList, Purpose, Refusal, WARN_EVERY,
-        greeting_check::{self, Known},
-    },
-    tls::{Handshaker, Shown, Stream, handshake, verifier},
-};
+use crate::peer::tls::{Handshaker, PeerStream, PresentedKeys, handshake, verifier};
 
 /// This board's identity, peers, inbox and limits, shared by the accept, dial and session tasks.
 pub(crate) struct Shared {
     pub(crate) cluster: ClusterId,
-    pub(crate) me: NodeId,
+    pub(crate) local_id: NodeId,
     incarnation: u64,
     /// Identifies the current run of this process.
-    pub(crate) start: Start,
+    pub(crate) start: ProcessStart,
     /// The last entry of this board's Raft log.
-    pub(crate) last: Cell<EntryId>,
+    pub(crate) last_entry: Cell<EntryId>,
     pub(crate) last_candidacy: Cell<Term>,
     /// The first entry of the latest term in which this board has led.
     pub(crate) term_start: Cell<Option<EntryId>>,
     /// The voters, if there are exactly two.
     pub(crate) two_voters: Cell<Option<[NodeId; 2]>>,
     /// This board's storage was rolled back, so it does not vote.
-    pub(crate) is_old: Cell<bool>,
+    pub(crate) is_rolled_back: Cell<bool>,
     pub(crate) limits: Limits,
     pub(crate) executor: Rc<LocalExecutor<'static>>,
     tls: RefCell<Option<Rc<Handshaker>>>,
-    pub(crate) reception: RefCell<Option<Rc<dyn Reception>>>,
+    pub(crate) join_handler: RefCell<Option<Rc<dyn JoinHandler>>>,
     /// Permits for joining boards that are authenticated and waiting for admission.
-    pub(crate) joiners: Semaphore,
-    pub(crate) inbox: Inbox,
+    pub(crate) join_permits: Semaphore,
+    pub(crate) inbox: PeerInbox,
     pub(crate) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
     pub(crate) removed: RefCell<BTreeSet<NodeId>>,
     pub(crate) member_list: RefCell<Vec<ListedMember>>,
-    pub(crate) takes_guests: Cell<bool>,
-    pub(crate) is_led: Cell<bool>,
-    pub(crate) strangers: RefCell<Strangers<Task<()>>>,
+    pub(crate) accepts_guests: Cell<bool>,
+    pub(crate) has_leader: Cell<bool>,
+    pub(crate) pending: RefCell<PendingConnections<Task<()>>>,
     pub(crate) is_stopping: Cell<bool>,
     /// Permits for DNS lookups.
     pub(crate) lookups: Arc<Semaphore>,
     pub(crate) rng: RefCell<fastrand::Rng>,
-    pub(crate) totals: RefCell<Totals>,
+    pub(crate) metrics: RefCell<AcceptMetrics>,
     next_connection: Cell<u64>,
     warned_at: Cell<Option<Instant>>,
     /// The refusals that were reported, one for each refusing member.
-    told: RefCell<BTreeMap<NodeId, Refusal>>,
+    reported_rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
     /// The last caller that knew this board with a different incarnation, and whether it knew a leader. Prevents
     /// duplicate events.
-    disowned: Cell<Option<(NodeId, bool)>>,
+    reported_mismatch: Cell<Option<(NodeId, bool)>>,
 }
 
 impl Shared {
     pub(crate) fn new(
-        (cluster, me, incarnation, start): (ClusterId, NodeId, u64, Start),
+        (cluster, local_id, incarnation, start): (ClusterId, NodeId, u64, ProcessStart),
         limits: Limits,
         tls: Option<Handshaker>,
         executor: Rc<LocalExecutor<'static>>,
@@ -83,47 +74,47 @@ impl Shared {
     ) -> Shared {
         Shared {
             cluster,
-            me,
+            local_id,
             incarnation,
             start,
-            last: Cell::default(),
+            last_entry: Cell::default(),
             last_candidacy: Cell::default(),
             term_start: Cell::default(),
             two_voters: Cell::default(),
-            is_old: Cell::default(),
+            is_rolled_back: Cell::default(),
             executor,
             tls: RefCell::new(tls.map(Rc::new)),
-            reception: RefCell::default(),
-            joiners: Semaphore::new(JOINERS_MAX),
-            inbox: Inbox::new(limits.inbox_bytes_max),
+            join_handler: RefCell::default(),
+            join_permits: Semaphore::new(JOINERS_MAX),
+            inbox: PeerInbox::new(limits.inbox_bytes_max),
             peers: RefCell::default(),
             removed: RefCell::default(),
             member_list: RefCell::default(),
-            takes_guests: Cell::new(true),
-            is_led: Cell::new(false),
-            strangers: RefCell::new(Strangers::new(limits.strangers_max)),
+            accepts_guests: Cell::new(true),
+            has_leader: Cell::new(false),
+            pending: RefCell::new(PendingConnections::new(limits.pending_max)),
             is_stopping: Cell::new(false),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             rng: RefCell::new(rng),
-            totals: RefCell::default(),
+            metrics: RefCell::default(),
             next_connection: Cell::new(1),
             warned_at: Cell::new(None),
-            told: RefCell::default(),
-            disowned: Cell::new(None),
+            reported_rejections: RefCell::default(),
+            reported_mismatch: Cell::new(None),
             limits,
         }
     }
 
-    pub(crate) fn greeting(&self, to: NodeId, purpose: Purpose, verdict: Option<Refusal>) -> Greeting {
+    pub(crate) fn greeting(&self, to: NodeId, purpose: Purpose, refusal: Option<PeerRejection>) -> Greeting {
         let peer = self.peer(to);
         Greeting {
-            verdict,
+            refusal,
             cluster: self.cluster,
-            from: self.me,
+            from: self.local_id,
             to,
             incarnation: self.incarnation,
-            known_as: peer.as_ref().map_or(0, |peer| peer.incarnation.get()),
-            is_led: self.is_led.get(),
+            your_incarnation: peer.as_ref().map_or(0, |peer| peer.incarnation.get()),
+            has_leader: self.has_leader.get(),
             start: self.start,
             memory: self.memory_of(to),
             ..Greeting::anonymous(purpose, self.limits.frame_bytes_max)
@@ -131,72 +122,77 @@ impl Shared {
     }
 
     /// Returns what this board remembers about member `id`, together with its own Raft state.
-    pub(super) fn memory_of(&self, id: NodeId) -> Memory {
-        Memory {
-            last: self.last.get(),
+    pub(super) fn memory_of(&self, id: NodeId) -> PeerMemory {
+        PeerMemory {
+            last: self.last_entry.get(),
             last_candidacy: self.last_candidacy.get(),
-            is_of_two: self.two_voters.get().is_some_and(|voters| voters.contains(&id)),
-            is_old: self.is_old.get(),
+            is_one_of_two: self.two_voters.get().is_some_and(|voters| voters.contains(&id)),
+            is_rolled_back: self.is_rolled_back.get(),
             relays: true,
-            ..self.peer(id).map_or(Memory::NONE, |peer| peer.memory.get())
+            ..self.peer(id).map_or(PeerMemory::NONE, |peer| peer.memory.get())
         }
     }
 
     /// Decides whether to accept a caller. Returns the reason for rejecting it, or `None` to accept it.
-    pub(crate) fn judge(&self, theirs: &Greeting, stream: &Stream) -> Option<Refusal> {
+    pub(crate) fn check_caller(&self, theirs: &Greeting, stream: &PeerStream) -> Option<PeerRejection> {
         let peers = self.peers.borrow();
         let peer = peers.get(&theirs.from);
-        let known = Known {
+        let caller = CallerInfo {
             is_member: peer.is_some(),
             incarnation: peer.map_or(0, |peer| peer.incarnation.get()),
-            is_key: self.is_key_of(theirs.from, stream),
-            is_certified: self.is_certified(stream),
+            key_matches: self.key_matches(theirs.from, stream),
+            has_certificate: self.has_certificate(stream),
             removed: &self.removed.borrow(),
-            takes_guests: self.takes_guests.get(),
-            has_room_for_guests: peers.values().filter(|peer| peer.is_guest.get()).count()
+            accepts_guests: self.accepts_guests.get(),
+            has_guest_slot: peers.values().filter(|peer| peer.is_guest.get()).count()
                 < self.limits.guests_max,
         };
-        greeting_check::of_caller(&self.greeting(theirs.from, theirs.purpose, None), theirs, &known)
+        greeting_check::check_incoming(&self.greeting(theirs.from, theirs.purpose, None), theirs, &caller)
     }
 
     /// Authorizes a request for a certificate or for the CA key. The member must have presented the key that the member
     /// table lists for it. Only voters get the CA key.
-    pub(crate) fn judge_member(&self, theirs: &Greeting, stream: &Stream, has_ca: bool) -> Option<Refusal> {
+    pub(crate) fn authorize_ca_request(
+        &self,
+        theirs: &Greeting,
+        stream: &PeerStream,
+        has_ca_key: bool,
+    ) -> Option<PeerRejection> {
         let listed = self.peer(theirs.from).filter(|peer| !peer.is_guest.get());
-        match (self.judge(theirs, stream), listed) {
+        match (self.check_caller(theirs, stream), listed) {
             (Some(refusal), _) => Some(refusal),
-            (None, None) => Some(Refusal::NotMember),
-            (None, Some(peer)) if !peer.has_key() => Some(Refusal::WrongKey),
-            (None, Some(peer)) if theirs.purpose == Purpose::CaKey && !peer.votes.get() => {
-                Some(Refusal::NotVoter)
+            (None, None) => Some(PeerRejection::NotMember),
+            (None, Some(peer)) if !peer.has_key() => Some(PeerRejection::WrongKey),
+            (None, Some(peer)) if theirs.purpose == Purpose::CaKey && !peer.is_voter.get() => {
+                Some(PeerRejection::NotVoter)
             }
-            (None, Some(_)) => (!has_ca).then_some(Refusal::NoCa),
+            (None, Some(_)) => (!has_ca_key).then_some(PeerRejection::NoCaKey),
         }
     }
 
     /// Whether the stream presented the key that the member table lists for `id`. If no key is listed and boards are
     /// identified by keys, the certificate must have been issued for `id`.
-    pub(super) fn is_key_of(&self, id: NodeId, stream: &Stream) -> bool {
+    pub(super) fn key_matches(&self, id: NodeId, stream: &PeerStream) -> bool {
         match self.peer(id).filter(|peer| !peer.is_guest.get() && peer.has_key()) {
-            Some(member) => member.is_key(stream.shown()),
-            None => self.board().is_none() || stream.is_of(id),
+            Some(member) => member.key_matches(stream.peer_keys()),
+            None => self.key_dir().is_none() || stream.has_certificate_for(id),
         }
     }
 
     /// Whether the stream is authenticated as member `id`, as far as this board can check.
-    pub(crate) fn is_word_of(&self, id: NodeId, stream: &Stream) -> bool {
-        self.is_certified(stream) && self.is_key_of(id, stream)
+    pub(crate) fn is_authenticated_as(&self, id: NodeId, stream: &PeerStream) -> bool {
+        self.has_certificate(stream) && self.key_matches(id, stream)
     }
 
     /// Whether the stream presented a certificate or needs none. If boards are identified by keys, a connection without
     /// a certificate may only join.
-    pub(crate) fn is_certified(&self, stream: &Stream) -> bool {
-        stream.shown().is_some() || self.board().is_none()
+    pub(crate) fn has_certificate(&self, stream: &PeerStream) -> bool {
+        stream.peer_keys().is_some() || self.key_dir().is_none()
     }
 
     /// Returns the directory of this board's keys, if it uses `Tls::Board`.
-    pub(crate) fn board(&self) -> Option<PathBuf> {
-        self.tls.borrow().as_ref().and_then(|tls| tls.board.clone())
+    pub(crate) fn key_dir(&self) -> Option<PathBuf> {
+        self.tls.borrow().as_ref().and_then(|tls| tls.key_dir.clone())
     }
 
     /// Replaces the TLS configuration for new connections. Existing connections are not affected.
@@ -207,7 +203,7 @@ impl Shared {
     /// The members as this board knows them.
     pub(crate) fn member_list(&self) -> MemberList {
         let (members, removed) = (self.member_list.borrow().clone(), self.removed.borrow().clone());
-        MemberList { cluster: self.cluster, member: self.me, members, removed }
+        MemberList { cluster: self.cluster, member: self.local_id, members, removed }
     }
 
     pub(crate) fn peer(&self, id: NodeId) -> Option<Rc<Peer>> {
@@ -215,16 +211,20 @@ impl Shared {
     }
 
     /// The member that has this key in the member table.
-    pub(super) fn member_with(&self, shown: Option<&Shown>) -> Option<NodeId> {
-        self.peers.borrow().values().find(|peer| peer.has_key() && peer.is_key(shown)).map(|peer| peer.id)
+    pub(super) fn member_with_key(&self, presented: Option<&PresentedKeys>) -> Option<NodeId> {
+        self.peers
+            .borrow()
+            .values()
+            .find(|peer| peer.has_key() && peer.key_matches(presented))
+            .map(|peer| peer.id)
     }
 
     /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown ID is added as a
     /// guest, which exists only while it is connected.
-    pub(crate) fn welcome(&self, id: NodeId) -> Rc<Peer> {
+    pub(crate) fn get_or_add_peer(&self, id: NodeId) -> Rc<Peer> {
         let mut peers = self.peers.borrow_mut();
         let guest = || {
-            let peer = Peer::new(id, self.me, self.limits.queue_bytes_max);
+            let peer = Peer::new(id, self.local_id, self.limits.queue_bytes_max);
             peer.is_guest.set(true);
             Rc::new(peer)
         };
@@ -237,47 +237,49 @@ impl Shared {
     }
 
     /// Removes a guest that has disconnected.
-    pub(crate) fn forget(&self, peer: &Rc<Peer>) {
+    pub(crate) fn remove_idle_guest(&self, peer: &Rc<Peer>) {
         if self.is_current(peer) && peer.is_guest.get() && peer.connections().is_empty() {
             self.peers.borrow_mut().remove(&peer.id);
         }
     }
 
-    pub(crate) fn connection(
+    pub(crate) fn new_connection(
         &self,
-        is_dialled: bool,
+        is_outbound: bool,
         greetings: &Greetings,
-        shown: Option<Shown>,
+        presented: Option<PresentedKeys>,
     ) -> Rc<Connection> {
-        let number = self.next_connection.replace(self.next_connection.get() + 1);
-        Rc::new(Connection::new(number, is_dialled, greetings, shown))
+        let id = self.next_connection.replace(self.next_connection.get() + 1);
+        Rc::new(Connection::new(id, is_outbound, greetings, presented))
     }
 
     /// Handles a member's rejection of this board. Each non-transient reason is reported to the engine once.
-    pub(super) fn refused_by(&self, by: NodeId, reason: Refusal) {
-        let lasts = !matches!(reason, Refusal::Busy | Refusal::WrongMember | Refusal::Unknown(_));
-        if lasts && self.told.borrow_mut().insert(by, reason) != Some(reason) {
-            self.inbox.push(PeerEvent::Refused { by, reason }, 0);
+    pub(super) fn on_rejected(&self, by: NodeId, reason: PeerRejection) {
+        let is_permanent =
+            !matches!(reason, PeerRejection::Busy | PeerRejection::WrongMember | PeerRejection::Unknown(_));
+        if is_permanent && self.reported_rejections.borrow_mut().insert(by, reason) != Some(reason) {
+            self.inbox.push(PeerEvent::Rejected { by, reason }, 0);
         }
     }
 
     /// Reports that a caller knows this board's ID with a different incarnation. The caller need not be a member and
     /// may repeat this on every connection, so it is reported only once.
-    pub(crate) fn disowned_by(&self, theirs: &Greeting) {
-        let said = Some((theirs.from, theirs.is_led));
-        if self.disowned.replace(said) != said {
-            self.inbox.push(PeerEvent::Disowned { by: theirs.from, is_led: theirs.is_led }, 0);
+    pub(crate) fn on_incarnation_mismatch(&self, theirs: &Greeting) {
+        let report = Some((theirs.from, theirs.has_leader));
+        if self.reported_mismatch.replace(report) != report {
+            self.inbox
+                .push(PeerEvent::IncarnationMismatch { by: theirs.from, has_leader: theirs.has_leader }, 0);
         }
     }
 
     /// Called when a member accepts a connection, so that its next rejection is reported again.
-    pub(super) fn welcomed_by(&self, by: NodeId) {
-        self.told.borrow_mut().remove(&by);
+    pub(super) fn on_accepted(&self, by: NodeId) {
+        self.reported_rejections.borrow_mut().remove(&by);
     }
 
     /// Logs a rate-limited warning, for events that any host can trigger repeatedly.
-    pub(crate) fn warn(&self, text: &str) {
-        if self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_EVERY) {
+    pub(crate) fn warn_throttled(&self, text: &str) {
+        if self.warned_at.get().is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
             log::debug!("{text}");
         } else {
             self.warned_at.set(Some(Instant::now()));
@@ -285,19 +287,19 @@ impl Shared {
         }
     }
 
-    pub(crate) async fn accept_tls(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
-        let tls = self.tls.borrow().clone().ok_or_else(handshake::no_tls)?;
+    pub(crate) async fn accept_tls(&self, socket: Async<TcpStream>) -> io::Result<PeerStream> {
+        let tls = self.tls.borrow().clone().ok_or_else(handshake::missing_tls_error)?;
         tls.accept(socket).await
     }
 
     /// Connects without a certificate, and accepts any CA. The caller must check the key.
-    pub(super) async fn connect_unverified(&self, socket: Async<TcpStream>) -> io::Result<Stream> {
-        let tls = self.tls.borrow().clone().ok_or_else(handshake::no_tls)?;
-        tls.thread.connect(socket, verifier::of_newcomer(None).into()).await
+    pub(super) async fn connect_unverified(&self, socket: Async<TcpStream>) -> io::Result<PeerStream> {
+        let tls = self.tls.borrow().clone().ok_or_else(handshake::missing_tls_error)?;
+        tls.thread.connect(socket, verifier::anonymous_client_config(None).into()).await
     }
 
-    pub(crate) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<Stream> {
+    pub(crate) async fn connect(&self, socket: Async<TcpStream>, url: &Url) -> io::Result<PeerStream> {
         let tls = self.tls.borrow().clone();
-        handshake::secure(tls.as_deref(), socket, url).await
+        handshake::upgrade(tls.as_deref(), socket, url).await
     }
 }

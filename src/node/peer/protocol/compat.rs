@@ -11,16 +11,12 @@
 //! Later builds of 0.1 already have the last two features. So the code never compares version numbers: it detects each
 //! feature from the greeting or, for join proofs, with ALPN (RFC 7301).
 
-use solder_base::types::{Bytes, Start};
-use solder_core::{
-    raft::{Envelope, Message},
-    replica::{PeerMessage, Question, Reply},
-};
+use solder_base::types::{Bytes, ProcessStart};
+use solder_core::raft::{Envelope, Message};
+use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse};
 
-use super::{
-    Greeting,
-    join_proof::{self, Exporter, Known, Role},
-};
+use super::Greeting;
+use super::join_proof::{self, Exporter, JoinVerifier, Role};
 
 /// The shortest greeting that version 0.1 accepts. It ends after `incarnation`.
 pub(super) const GREETING_BYTES_MIN: usize = 56;
@@ -35,14 +31,14 @@ pub(crate) struct Capabilities {
 
 impl Capabilities {
     pub(crate) fn new(theirs: &Greeting) -> Capabilities {
-        let reminders = theirs.start != Start::NONE;
+        let reminders = theirs.start != ProcessStart::NONE;
         Capabilities { relay: theirs.memory.relays, reminders, conditions: theirs.reports_conditions }
     }
 
     pub(crate) fn supports(self, message: &PeerMessage) -> bool {
         match message {
             PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }) => self.relay,
-            PeerMessage::Question { question: Question::Conditions { .. }, .. } => self.conditions,
+            PeerMessage::Request { request: PeerRequest::Conditions { .. }, .. } => self.conditions,
             _ => true,
         }
     }
@@ -50,21 +46,21 @@ impl Capabilities {
 
 /// Returns the reply to a request that the peer does not support, so that the sender need not wait for a timeout.
 pub(crate) fn fallback_reply(unsupported: &PeerMessage) -> Option<PeerMessage> {
-    let &PeerMessage::Question { from, to, number, .. } = unsupported else { return None };
-    Some(PeerMessage::Reply { from: to, to: from, number, reply: Reply::NotLeading })
+    let &PeerMessage::Request { from, to, number, .. } = unsupported else { return None };
+    Some(PeerMessage::Response { from: to, to: from, number, response: PeerResponse::NotLeading })
 }
 
 /// Returns a joining board's proof for a member of version 0.1, and the HMAC key of the member's proof.
 pub(crate) fn hmac_join_proof(secret: &[u8; 16], token: &str, exporter: &Exporter) -> (Bytes, Vec<u8>) {
-    (join_proof::prove(secret, Role::Newcomer, token, exporter), secret.to_vec())
+    (join_proof::compute_mac(secret, Role::Joiner, token, exporter), secret.to_vec())
 }
 
 /// Returns the HMAC key for both proofs when a board of version 0.1 joins. That key is the secret itself, so this fails
 /// if the cluster stores only the public key.
-pub(crate) fn hmac_join_key(verifier: Known) -> Result<[u8; 16], &'static str> {
+pub(crate) fn hmac_join_key(verifier: JoinVerifier) -> Result<[u8; 16], &'static str> {
     match verifier {
-        Known::Secret(secret) => Ok(secret),
-        Known::Public(_) => Err(
+        JoinVerifier::Secret(secret) => Ok(secret),
+        JoinVerifier::PublicKey(_) => Err(
             "this board's build is older than the cluster's, and cannot join it: install the newer build on this board",
         ),
     }

@@ -21,7 +21,7 @@ use std::mem;
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
-use solder_core::{raft::Memory, replica::PeerMessage};
+use solder_core::{raft::PeerMemory, replica::PeerMessage};
 
 use super::{join::JoinFrame, member_list::MemberList};
 
@@ -39,7 +39,7 @@ pub enum Frame {
         number: u64,
     },
     /// The sender is closing the connection, and sends nothing more.
-    Bye(Bye),
+    Bye(CloseReason),
     /// The response to a request for the member list. It is the last frame.
     MemberList(MemberList),
     /// A frame of a joining connection. Boxed, because it is large and rare.
@@ -50,15 +50,15 @@ pub enum Frame {
     Certify(Bytes),
     /// The certificate (DER) that a member asked for; the last frame.
     Certificate(Bytes),
-    /// Updates the `Memory` from the sender's greeting. Sent only to peers whose greeting has a `Start`.
-    Reminder(Memory),
+    /// Updates the `PeerMemory` from the sender's greeting. Sent only to peers whose greeting has a `Start`.
+    Reminder(PeerMemory),
     /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
-    CertifyListener(ListenerRequest),
+    CertifyListener(HttpsCertRequest),
 }
 
 /// A request for an HTTPS certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListenerRequest {
+pub struct HttpsCertRequest {
     /// SubjectPublicKeyInfo, DER.
     pub public_key: Bytes,
     /// The board's names and addresses, the best one first.
@@ -74,7 +74,7 @@ pub struct CaKey(pub Bytes);
 
 /// Why one side ends a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Bye {
+pub enum CloseReason {
     /// The sender is shutting down.
     Stopping,
     /// There was no message for a while.
@@ -93,7 +93,7 @@ pub enum Bye {
 
 /// A framing error. The connection is unusable afterwards, because the start of the next frame is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadFrame {
+pub enum FrameError {
     #[error("a frame of {bytes} bytes, where {bytes_max} are allowed")]
     TooLong { bytes: u32, bytes_max: u32 },
     #[error("a frame with a wrong checksum")]
@@ -107,42 +107,42 @@ pub enum BadFrame {
 
 impl Frame {
     /// Appends the frame to `out`. Fails if its payload has more than `bytes_max` bytes.
-    pub fn encode(&self, out: &mut Vec<u8>, bytes_max: u32) -> Result<(), BadFrame> {
-        let begin = out.len();
+    pub fn encode(&self, out: &mut Vec<u8>, bytes_max: u32) -> Result<(), FrameError> {
+        let start = out.len();
         out.extend([0; FRAME_HEADER_BYTES]);
         *out = postcard::to_extend(self, mem::take(out)).expect("a vector takes what memory takes");
-        let payload = &out[begin + FRAME_HEADER_BYTES..];
-        let (bytes, sum) = (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
+        let payload = &out[start + FRAME_HEADER_BYTES..];
+        let (bytes, checksum) = (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
         if bytes > bytes_max {
-            out.truncate(begin);
-            return Err(BadFrame::TooLong { bytes, bytes_max });
+            out.truncate(start);
+            return Err(FrameError::TooLong { bytes, bytes_max });
         }
-        out[begin..begin + 4].copy_from_slice(&bytes.to_le_bytes());
-        out[begin + 4..begin + 8].copy_from_slice(&sum.to_le_bytes());
+        out[start..start + 4].copy_from_slice(&bytes.to_le_bytes());
+        out[start + 4..start + 8].copy_from_slice(&checksum.to_le_bytes());
         Ok(())
     }
 
     /// The frame at the beginning of `bytes`, and its length. `None`: the frame is not complete yet.
-    pub fn decode(bytes: &[u8], bytes_max: u32) -> Result<Option<(Frame, usize)>, BadFrame> {
+    pub fn decode(bytes: &[u8], bytes_max: u32) -> Result<Option<(Frame, usize)>, FrameError> {
         let Some(length) = Frame::length(bytes, bytes_max)? else { return Ok(None) };
         let Some(payload) = bytes.get(FRAME_HEADER_BYTES..length) else { return Ok(None) };
-        let sum = [bytes[4], bytes[5], bytes[6], bytes[7]];
-        if crc32fast::hash(payload) != u32::from_le_bytes(sum) {
-            return Err(BadFrame::Checksum);
+        let checksum = [bytes[4], bytes[5], bytes[6], bytes[7]];
+        if crc32fast::hash(payload) != u32::from_le_bytes(checksum) {
+            return Err(FrameError::Checksum);
         }
         match postcard::take_from_bytes(payload) {
             Ok((frame, [])) => Ok(Some((frame, length))),
-            Ok(_) => Err(BadFrame::Trailing),
-            Err(error) => Err(BadFrame::Malformed(error)),
+            Ok(_) => Err(FrameError::Trailing),
+            Err(error) => Err(FrameError::Malformed(error)),
         }
     }
 
     /// The length of the frame that begins with these bytes, header included. `None`: there are too few bytes to tell.
-    pub fn length(bytes: &[u8], bytes_max: u32) -> Result<Option<usize>, BadFrame> {
+    pub fn length(bytes: &[u8], bytes_max: u32) -> Result<Option<usize>, FrameError> {
         let Some(first) = bytes.first_chunk() else { return Ok(None) };
         let bytes = u32::from_le_bytes(*first);
         if bytes > bytes_max {
-            return Err(BadFrame::TooLong { bytes, bytes_max });
+            return Err(FrameError::TooLong { bytes, bytes_max });
         }
         Ok(Some(FRAME_HEADER_BYTES + bytes as usize))
     }
@@ -150,9 +150,9 @@ impl Frame {
 
 /// The size of a message on the wire.
 pub(crate) fn wire_bytes(message: &PeerMessage) -> u64 {
-    let counted = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
+    let size = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
     // One byte for the variant of `Frame`, and the header.
-    (counted.expect("counting takes no room") + 1 + FRAME_HEADER_BYTES) as u64
+    (size.expect("counting takes no room") + 1 + FRAME_HEADER_BYTES) as u64
 }
 
 #[cfg(test)]
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(beat[..4], [9, 0, 0, 0]);
         // Message, Raft, from, to, term, Heartbeat, commit as a varint, round.
         assert_eq!(beat[8..], [0, 0, 1, 2, 3, 5, 0xac, 2, 1], "{beat:02x?}");
-        assert_eq!(bytes_of(&Frame::Bye(Bye::Malformed))[8..], [3, 5]);
+        assert_eq!(bytes_of(&Frame::Bye(CloseReason::Malformed))[8..], [3, 5]);
     }
 
     #[test]
@@ -201,28 +201,28 @@ mod tests {
     #[test]
     fn invalid_frames_are_refused() {
         let good = bytes_of(&heartbeat());
-        for place in 0..good.len() {
+        for offset in 0..good.len() {
             let mut bad = good.clone();
-            bad[place] ^= 0x01;
+            bad[offset] ^= 0x01;
             let decoded = Frame::decode(&bad, MAX);
-            assert!(!matches!(decoded, Ok(Some(_))), "byte {place} is wrong: {decoded:?}");
+            assert!(!matches!(decoded, Ok(Some(_))), "byte {offset} is wrong: {decoded:?}");
         }
-        let too_long = BadFrame::TooLong { bytes: u32::MAX, bytes_max: MAX };
+        let too_long = FrameError::TooLong { bytes: u32::MAX, bytes_max: MAX };
         assert_eq!(Frame::decode(&[0xff; 4], MAX).err(), Some(too_long), "told before the rest has come");
         let with_sum = |payload: &[u8]| {
             let length = u32::try_from(payload.len()).expect("small").to_le_bytes();
             [&length[..], &crc32fast::hash(payload).to_le_bytes(), payload].concat()
         };
-        assert!(matches!(Frame::decode(&with_sum(&[9]), MAX), Err(BadFrame::Malformed(_))));
-        assert!(matches!(Frame::decode(&with_sum(&[]), MAX), Err(BadFrame::Malformed(_))));
-        assert_eq!(Frame::decode(&with_sum(&[1, 7, 0]), MAX).err(), Some(BadFrame::Trailing));
+        assert!(matches!(Frame::decode(&with_sum(&[9]), MAX), Err(FrameError::Malformed(_))));
+        assert!(matches!(Frame::decode(&with_sum(&[]), MAX), Err(FrameError::Malformed(_))));
+        assert_eq!(Frame::decode(&with_sum(&[1, 7, 0]), MAX).err(), Some(FrameError::Trailing));
     }
 
     #[test]
     fn a_frame_that_is_too_long_is_not_encoded() {
         let mut out = vec![1];
         let refused = heartbeat().encode(&mut out, 8);
-        assert_eq!(refused, Err(BadFrame::TooLong { bytes: 9, bytes_max: 8 }));
+        assert_eq!(refused, Err(FrameError::TooLong { bytes: 9, bytes_max: 8 }));
         assert_eq!(out, [1]);
     }
 

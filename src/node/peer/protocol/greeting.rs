@@ -20,7 +20,7 @@
 //! your_incarnation  the receiver's incarnation as the sender knows it; 0: unknown
 //! has_leader        1: the sender knows a leader, so its cluster has a quorum
 //! start             the current run of the sender's process: number and mark, 8 bytes each; 0: not tracked
-//! your_start, term, index   what the sender remembers about the receiver (see `raft::Memory`); 0: nothing
+//! your_start, term, index   what the sender remembers about the receiver (see `raft::PeerMemory`); 0: nothing
 //! last              the term and index of the last entry in the sender's log
 //! flags             1: as far as the sender knows, the receiver is one of exactly two voters
 //!                   2: the sender's storage was rolled back, so it does not vote
@@ -50,8 +50,8 @@
 
 use std::ops::RangeInclusive;
 
-use solder_base::types::{ClusterId, EntryId, Index, NodeId, Start, Term};
-use solder_core::raft::Memory;
+use solder_base::types::{ClusterId, EntryId, Index, NodeId, ProcessStart, Term};
+use solder_core::raft::PeerMemory;
 
 use super::compat::GREETING_BYTES_MIN;
 
@@ -72,23 +72,23 @@ const VERSIONS: RangeInclusive<u16> = 1..=1;
 /// The first message from each side of a connection. The module documentation describes the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    pub lowest: u16,
-    pub highest: u16,
+    pub min_version: u16,
+    pub max_version: u16,
     pub purpose: Purpose,
-    pub verdict: Option<Refusal>,
+    pub refusal: Option<PeerRejection>,
     pub cluster: ClusterId,
     pub from: NodeId,
     pub to: NodeId,
     pub frame_bytes_max: u32,
     pub incarnation: u64,
-    pub known_as: u64,
-    pub is_led: bool,
+    pub your_incarnation: u64,
+    pub has_leader: bool,
     /// The sender supports `Question::Conditions`.
     pub reports_conditions: bool,
     /// Identifies the current run of the sender's process.
-    pub start: Start,
+    pub start: ProcessStart,
     /// What the sender remembers about the receiver, and its own Raft state.
-    pub memory: Memory,
+    pub memory: PeerMemory,
 }
 
 /// What a connection is for. The order of the variants is part of the wire format.
@@ -102,7 +102,7 @@ pub enum Purpose {
     Bulk,
     /// A non-member requests the member list. See `exchange::member_query`.
     #[display("asking")]
-    Ask,
+    MemberList,
     /// A non-member asks to join. See `exchange::join`.
     #[display("joining")]
     Join,
@@ -121,9 +121,9 @@ impl Purpose {
 
 /// Why a connection is rejected. The numeric codes are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum PeerRejection {
     /// There is no common version.
-    Version,
+    VersionMismatch,
     OtherCluster,
     /// The caller wanted to reach a different member.
     WrongMember,
@@ -132,7 +132,7 @@ pub enum Refusal {
     /// The caller is not a member, and the rejecting member's table is known to be current.
     NotMember,
     /// Both sides have the same id.
-    SameMember,
+    DuplicateId,
     /// Too many guests (members that are not in this board's table yet) are connected.
     Busy,
     /// The caller's data directory is not the one that this member had: its disk was wiped.
@@ -142,117 +142,122 @@ pub enum Refusal {
     /// The caller did not present a certificate from the cluster's CA.
     NoCertificate,
     /// Joining needs TLS.
-    Plain,
+    TlsRequired,
     /// The caller asks for the CA key, which only voters get.
     NotVoter,
     /// The called member does not have the CA key.
-    NoCa,
+    NoCaKey,
     /// A reason that only newer versions know.
     Unknown(u8),
 }
 
-impl Refusal {
+impl PeerRejection {
     fn code(self) -> u8 {
         match self {
-            Refusal::Version => 1,
-            Refusal::OtherCluster => 2,
-            Refusal::WrongMember => 3,
-            Refusal::Removed => 4,
-            Refusal::NotMember => 5,
-            Refusal::SameMember => 6,
-            Refusal::Busy => 7,
-            Refusal::WipedDisk => 8,
-            Refusal::WrongKey => 9,
-            Refusal::NoCertificate => 10,
-            Refusal::Plain => 11,
-            Refusal::NotVoter => 12,
-            Refusal::NoCa => 13,
-            Refusal::Unknown(code) => code,
+            PeerRejection::VersionMismatch => 1,
+            PeerRejection::OtherCluster => 2,
+            PeerRejection::WrongMember => 3,
+            PeerRejection::Removed => 4,
+            PeerRejection::NotMember => 5,
+            PeerRejection::DuplicateId => 6,
+            PeerRejection::Busy => 7,
+            PeerRejection::WipedDisk => 8,
+            PeerRejection::WrongKey => 9,
+            PeerRejection::NoCertificate => 10,
+            PeerRejection::TlsRequired => 11,
+            PeerRejection::NotVoter => 12,
+            PeerRejection::NoCaKey => 13,
+            PeerRejection::Unknown(code) => code,
         }
     }
 
-    fn from_code(code: u8) -> Option<Refusal> {
+    fn from_code(code: u8) -> Option<PeerRejection> {
         Some(match code {
             0 => return None,
-            1 => Refusal::Version,
-            2 => Refusal::OtherCluster,
-            3 => Refusal::WrongMember,
-            4 => Refusal::Removed,
-            5 => Refusal::NotMember,
-            6 => Refusal::SameMember,
-            7 => Refusal::Busy,
-            8 => Refusal::WipedDisk,
-            9 => Refusal::WrongKey,
-            10 => Refusal::NoCertificate,
-            11 => Refusal::Plain,
-            12 => Refusal::NotVoter,
-            13 => Refusal::NoCa,
-            code => Refusal::Unknown(code),
+            1 => PeerRejection::VersionMismatch,
+            2 => PeerRejection::OtherCluster,
+            3 => PeerRejection::WrongMember,
+            4 => PeerRejection::Removed,
+            5 => PeerRejection::NotMember,
+            6 => PeerRejection::DuplicateId,
+            7 => PeerRejection::Busy,
+            8 => PeerRejection::WipedDisk,
+            9 => PeerRejection::WrongKey,
+            10 => PeerRejection::NoCertificate,
+            11 => PeerRejection::TlsRequired,
+            12 => PeerRejection::NotVoter,
+            13 => PeerRejection::NoCaKey,
+            code => PeerRejection::Unknown(code),
         })
     }
 
-    /// Explains the refusal to users of either board, with the next step. `caller` and `called` are the two greetings.
-    pub(in crate::peer) fn explain(self, caller: &Greeting, called: &Greeting) -> String {
-        let (caller_id, called_id) = (caller.from, called.from);
+    /// Explains the refusal to users of either board, with the next step. `caller` and `callee` are the two greetings.
+    pub(in crate::peer) fn describe(self, caller: &Greeting, callee: &Greeting) -> String {
+        let (caller_id, callee_id) = (caller.from, callee.from);
         match self {
-            Refusal::Version => format!(
+            PeerRejection::VersionMismatch => format!(
                 "member {} speaks protocol versions {} to {}, member {} {} to {}: install the newer build on both, one after \
                  the other",
-                caller.from, caller.lowest, caller.highest, called.from, called.lowest, called.highest
+                caller.from,
+                caller.min_version,
+                caller.max_version,
+                callee.from,
+                callee.min_version,
+                callee.max_version
             ),
-            Refusal::OtherCluster => format!(
+            PeerRejection::OtherCluster => format!(
                 "member {} belongs to cluster {}, member {} to cluster {}: a peer URL leads to a board of another cluster, or \
                  a board has the data of an earlier one",
-                caller.from, caller.cluster, called.from, called.cluster
+                caller.from, caller.cluster, callee.from, callee.cluster
             ),
-            Refusal::WrongMember => format!(
+            PeerRejection::WrongMember => format!(
                 "the peer URL of member {} belongs to member {}: correct it with `solder member update`",
-                caller.to, called.from
+                caller.to, callee.from
             ),
-            Refusal::Removed => format!(
+            PeerRejection::Removed => format!(
                 "member {caller_id} was removed from the cluster: to have it back, stop it, clear its whole data directory, and start it \
                  with a URL of `solder invite`; or, where the cluster was set up by --initial-cluster, add it with `solder \
                  member add`"
             ),
-            Refusal::NotMember => format!(
+            PeerRejection::NotMember => format!(
                 "member {caller_id} is not in the cluster's list of members: start it with a URL of `solder invite`; or, where the \
                  cluster was set up by --initial-cluster, add it with `solder member add`"
             ),
-            Refusal::SameMember => format!(
+            PeerRejection::DuplicateId => format!(
                 "two boards are member {caller_id}: a data directory was copied, or a peer URL leads back to its own board; only one \
                  may run"
             ),
-            Refusal::Busy => {
+            PeerRejection::Busy => {
                 format!(
-                    "member {called_id} has too many connections from boards that it does not know yet: it accepts more in a moment"
+                    "member {callee_id} has too many connections from boards that it does not know yet: it accepts more in a moment"
                 )
             }
-            Refusal::WipedDisk => format!(
+            PeerRejection::WipedDisk => format!(
                 "member {caller_id} has already been bootstrapped, with other data than this board has: what it voted for is lost with \
                  its disk, so it must not come back under its old id: remove it with `solder member remove {caller_id}`, clear its whole \
                  data directory and start it with a URL of `solder invite`; or, where the cluster was set up by \
                  --initial-cluster, add it with `solder member add`, and start it with --initial-cluster-state existing"
             ),
-            Refusal::WrongKey => format!(
+            PeerRejection::WrongKey => format!(
                 "the board that connects as member {caller_id} has not shown the key that the list of members has for it, nor a \
                  certificate for that id: it is another board, or has another board's tls folder: put back the folder that it \
                  had, or clear its data directory and let it join again"
             ),
-            Refusal::NoCertificate => format!(
-                "member {called_id} accepts only boards that show a certificate of its cluster: reach it at an https:// peer URL, as a \
+            PeerRejection::NoCertificate => format!(
+                "member {callee_id} accepts only boards that show a certificate of its cluster: reach it at an https:// peer URL, as a \
                  board that has joined with the URL of `solder invite`"
             ),
-            Refusal::Plain => {
+            PeerRejection::TlsRequired => {
                 "joining needs TLS: use a URL that `solder invite` has printed, with https://".into()
             }
-            Refusal::NotVoter => {
-                format!("member {caller_id} is not a voter, according to member {called_id}")
+            PeerRejection::NotVoter => {
+                format!("member {caller_id} is not a voter, according to member {callee_id}")
             }
-            Refusal::NoCa => {
-                format!("member {called_id} does not have the CA key itself")
+            PeerRejection::NoCaKey => {
+                format!("member {callee_id} does not have the CA key itself")
             }
-            Refusal::Unknown(code) => {
-                format!("member {called_id} refuses for reason {code}, which only newer builds know")
+            PeerRejection::Unknown(code) => {
+                format!("member {callee_id} refuses for reason {code}, which only newer builds know")
             }
         }
     }
@@ -260,7 +265,7 @@ impl Refusal {
 
 /// Why a greeting cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadGreeting {
+pub enum GreetingError {
     /// Another protocol, or none.
     #[error("it does not speak the peer protocol")]
     Magic,
@@ -279,20 +284,20 @@ impl Greeting {
     /// Returns the greeting of a non-member, with all IDs set to 0.
     pub(in crate::peer) fn anonymous(purpose: Purpose, frame_bytes_max: u32) -> Greeting {
         Greeting {
-            lowest: *VERSIONS.start(),
-            highest: *VERSIONS.end(),
+            min_version: *VERSIONS.start(),
+            max_version: *VERSIONS.end(),
             purpose,
-            verdict: None,
+            refusal: None,
             cluster: ClusterId(0),
             from: NodeId(0),
             to: NodeId(0),
             frame_bytes_max,
             incarnation: 0,
-            known_as: 0,
-            is_led: false,
+            your_incarnation: 0,
+            has_leader: false,
             reports_conditions: true,
-            start: Start::NONE,
-            memory: Memory::NONE,
+            start: ProcessStart::NONE,
+            memory: PeerMemory::NONE,
         }
     }
 
@@ -300,113 +305,122 @@ impl Greeting {
         let mut bytes = [0; GREETING_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
         bytes[8..10].copy_from_slice(&(GREETING_BYTES as u16).to_le_bytes());
-        bytes[10..12].copy_from_slice(&self.lowest.to_le_bytes());
-        bytes[12..14].copy_from_slice(&self.highest.to_le_bytes());
+        bytes[10..12].copy_from_slice(&self.min_version.to_le_bytes());
+        bytes[12..14].copy_from_slice(&self.max_version.to_le_bytes());
         bytes[14] = self.purpose as u8;
-        bytes[15] = self.verdict.map_or(0, Refusal::code);
+        bytes[15] = self.refusal.map_or(0, PeerRejection::code);
         bytes[16..24].copy_from_slice(&self.cluster.0.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.from.0.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.to.0.to_le_bytes());
         bytes[40..44].copy_from_slice(&self.frame_bytes_max.to_le_bytes());
         bytes[44..52].copy_from_slice(&self.incarnation.to_le_bytes());
-        bytes[52..60].copy_from_slice(&self.known_as.to_le_bytes());
-        bytes[60] = self.is_led.into();
-        let Memory { start, term, index, last, is_of_two, is_old, relays, is_entry_of_term, last_candidacy } =
-            self.memory;
+        bytes[52..60].copy_from_slice(&self.your_incarnation.to_le_bytes());
+        bytes[60] = self.has_leader.into();
+        let PeerMemory {
+            start,
+            term,
+            index,
+            last,
+            is_one_of_two,
+            is_rolled_back,
+            relays,
+            is_entry_of_term,
+            last_candidacy,
+        } = self.memory;
         let starts = [self.start.number, self.start.mark, start.number, start.mark];
-        let places = [term.0, index.0, last.term.0, last.index.0];
-        for (place, number) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(places)) {
-            place.copy_from_slice(&number.to_le_bytes());
+        let positions = [term.0, index.0, last.term.0, last.index.0];
+        for (offset, value) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(positions)) {
+            offset.copy_from_slice(&value.to_le_bytes());
         }
-        bytes[125] = u8::from(is_of_two)
-            | u8::from(is_old) << 1
+        bytes[125] = u8::from(is_one_of_two)
+            | u8::from(is_rolled_back) << 1
             | u8::from(relays) << 2
             | u8::from(is_entry_of_term) << 3
             | u8::from(self.reports_conditions) << 4;
         bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
-        let sum = crc32fast::hash(&bytes[..134]);
-        bytes[134..].copy_from_slice(&sum.to_le_bytes());
+        let checksum = crc32fast::hash(&bytes[..134]);
+        bytes[134..].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
     /// The length of the greeting that begins with `head`, which needs at least `GREETING_HEAD_BYTES`.
-    pub fn length(head: &[u8]) -> Result<usize, BadGreeting> {
-        let head = head.get(..GREETING_HEAD_BYTES).ok_or(BadGreeting::Length(0))?;
+    pub fn length(head: &[u8]) -> Result<usize, GreetingError> {
+        let head = head.get(..GREETING_HEAD_BYTES).ok_or(GreetingError::Length(0))?;
         if !head.starts_with(MAGIC) {
-            return Err(BadGreeting::Magic);
+            return Err(GreetingError::Magic);
         }
         let length = u16::from_le_bytes([head[8], head[9]]);
         match usize::from(length) {
             bytes @ GREETING_BYTES_MIN..=GREETING_BYTES_MAX => Ok(bytes),
-            _ => Err(BadGreeting::Length(length)),
+            _ => Err(GreetingError::Length(length)),
         }
     }
 
     /// Decodes exactly as many bytes as `length` returned.
-    pub fn decode(bytes: &[u8]) -> Result<Greeting, BadGreeting> {
+    pub fn decode(bytes: &[u8]) -> Result<Greeting, GreetingError> {
         let length = Greeting::length(bytes)?;
-        let (fields, sum) = match bytes.split_last_chunk() {
-            Some((fields, sum)) if bytes.len() == length => (fields, u32::from_le_bytes(*sum)),
-            _ => return Err(BadGreeting::Length(u16::try_from(bytes.len()).unwrap_or(u16::MAX))),
+        let (fields, checksum) = match bytes.split_last_chunk() {
+            Some((fields, checksum)) if bytes.len() == length => (fields, u32::from_le_bytes(*checksum)),
+            _ => return Err(GreetingError::Length(u16::try_from(bytes.len()).unwrap_or(u16::MAX))),
         };
-        if crc32fast::hash(fields) != sum {
-            return Err(BadGreeting::Checksum);
+        if crc32fast::hash(fields) != checksum {
+            return Err(GreetingError::Checksum);
         }
         let purpose = match fields[14] {
             0 => Purpose::Urgent,
             1 => Purpose::Bulk,
-            2 => Purpose::Ask,
+            2 => Purpose::MemberList,
             3 => Purpose::Join,
             4 => Purpose::CaKey,
             5 => Purpose::Certificate,
-            code => return Err(BadGreeting::Purpose(code)),
+            code => return Err(GreetingError::Purpose(code)),
         };
-        let (lowest, highest) = (number(&fields[10..12]) as u16, number(&fields[12..14]) as u16);
-        if lowest > highest {
-            return Err(BadGreeting::Versions);
+        let (min_version, max_version) = (read_le(&fields[10..12]) as u16, read_le(&fields[12..14]) as u16);
+        if min_version > max_version {
+            return Err(GreetingError::Versions);
         }
         // Older versions omit the fields from offset 52 on.
-        let later = |place| fields.get(place..place + 8).map_or(0, number);
+        let optional = |offset| fields.get(offset..offset + 8).map_or(0, read_le);
         let flags = fields.get(125).copied().unwrap_or_default();
-        let start = |place| Start { number: later(place), mark: later(place + 8) };
+        let start = |offset| ProcessStart { number: optional(offset), mark: optional(offset + 8) };
         Ok(Greeting {
-            lowest,
-            highest,
+            min_version,
+            max_version,
             purpose,
-            verdict: Refusal::from_code(fields[15]),
-            cluster: ClusterId(number(&fields[16..24])),
-            from: NodeId(number(&fields[24..32])),
-            to: NodeId(number(&fields[32..40])),
-            frame_bytes_max: number(&fields[40..44]) as u32,
-            incarnation: number(&fields[44..52]),
-            known_as: later(52),
-            is_led: fields.get(60).is_some_and(|is_led| *is_led != 0),
+            refusal: PeerRejection::from_code(fields[15]),
+            cluster: ClusterId(read_le(&fields[16..24])),
+            from: NodeId(read_le(&fields[24..32])),
+            to: NodeId(read_le(&fields[32..40])),
+            frame_bytes_max: read_le(&fields[40..44]) as u32,
+            incarnation: read_le(&fields[44..52]),
+            your_incarnation: optional(52),
+            has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
             reports_conditions: flags & 16 != 0,
             start: start(61),
-            memory: Memory {
+            memory: PeerMemory {
                 start: start(77),
-                term: Term(later(93)),
-                index: Index(later(101)),
-                last: EntryId::new(later(109), later(117)),
-                is_of_two: flags & 1 != 0,
-                is_old: flags & 2 != 0,
+                term: Term(optional(93)),
+                index: Index(optional(101)),
+                last: EntryId::new(optional(109), optional(117)),
+                is_one_of_two: flags & 1 != 0,
+                is_rolled_back: flags & 2 != 0,
                 relays: flags & 4 != 0,
                 is_entry_of_term: flags & 8 != 0,
-                last_candidacy: Term(later(126)),
+                last_candidacy: Term(optional(126)),
             },
         })
     }
 
     /// The highest version that both sides support.
     pub fn common_version(&self, other: &Greeting) -> Option<u16> {
-        let highest = self.highest.min(other.highest);
-        (highest >= self.lowest.max(other.lowest)).then_some(highest)
+        let max_version = self.max_version.min(other.max_version);
+        (max_version >= self.min_version.max(other.min_version)).then_some(max_version)
     }
 }
 
 /// Reads a little-endian integer of up to 8 bytes.
-fn number(bytes: &[u8]) -> u64 {
-    bytes.iter().rev().fold(0, |number, &byte| number << 8 | u64::from(byte))
+fn read_le(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |value, &byte| value << 8 | u64::from(byte))
 }
 
 #[cfg(test)]
@@ -414,26 +428,26 @@ mod tests {
     use super::*;
 
     const GREETING: Greeting = Greeting {
-        lowest: 1,
-        highest: 1,
+        min_version: 1,
+        max_version: 1,
         purpose: Purpose::Urgent,
-        verdict: None,
+        refusal: None,
         cluster: ClusterId(5),
         from: NodeId(1),
         to: NodeId(2),
         frame_bytes_max: 4 << 20,
         incarnation: 9,
-        known_as: 7,
-        is_led: true,
+        your_incarnation: 7,
+        has_leader: true,
         reports_conditions: false,
-        start: Start { number: 3, mark: 0x33 },
-        memory: Memory {
-            start: Start { number: 2, mark: 0x22 },
+        start: ProcessStart { number: 3, mark: 0x33 },
+        memory: PeerMemory {
+            start: ProcessStart { number: 2, mark: 0x22 },
             term: Term(6),
             index: Index(40),
             last: EntryId::new(7, 41),
-            is_of_two: true,
-            is_old: false,
+            is_one_of_two: true,
+            is_rolled_back: false,
             relays: false,
             is_entry_of_term: false,
             last_candidacy: Term(7),
@@ -443,20 +457,21 @@ mod tests {
     #[test]
     fn the_bytes_of_a_greeting() {
         let bytes = GREETING.encode();
-        let drawn = [
+        let expected = [
             0x53, 0x6f, 0x6c, 0x64, 0x65, 0x72, 0x50, 0x65, 0x8a, 0, 1, 0, 1, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0,
             0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x40, 0, 9, 0, 0, 0, 0, 0, 0, 0, 7, 0,
             0, 0, 0, 0, 0, 0, 1, 3, 0, 0, 0, 0, 0, 0, 0, 0x33, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0,
             0x22, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 40, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0,
             0, 41, 0, 0, 0, 0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 0x61, 0x5b, 0xa5, 0xe6,
         ];
-        assert_eq!(bytes, drawn, "{bytes:02x?}");
+        assert_eq!(bytes, expected, "{bytes:02x?}");
         assert_eq!(Greeting::decode(&bytes), Ok(GREETING));
     }
 
     #[test]
     fn the_term_of_the_accepted_entry_is_a_flag() {
-        let greeting = Greeting { memory: Memory { is_entry_of_term: true, ..GREETING.memory }, ..GREETING };
+        let greeting =
+            Greeting { memory: PeerMemory { is_entry_of_term: true, ..GREETING.memory }, ..GREETING };
         assert_eq!(greeting.encode()[125], 1 | 8);
         assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
     }
@@ -464,9 +479,9 @@ mod tests {
     #[test]
     fn every_refusal_has_its_number() {
         for code in 0..=255 {
-            let verdict = Refusal::from_code(code);
-            assert_eq!(verdict.map_or(0, Refusal::code), code);
-            let greeting = Greeting { verdict, purpose: Purpose::Bulk, ..GREETING };
+            let refusal = PeerRejection::from_code(code);
+            assert_eq!(refusal.map_or(0, PeerRejection::code), code);
+            let greeting = Greeting { refusal, purpose: Purpose::Bulk, ..GREETING };
             assert_eq!(Greeting::decode(&greeting.encode()), Ok(greeting));
         }
     }
@@ -476,7 +491,7 @@ mod tests {
         let purposes = [
             Purpose::Urgent,
             Purpose::Bulk,
-            Purpose::Ask,
+            Purpose::MemberList,
             Purpose::Join,
             Purpose::CaKey,
             Purpose::Certificate,
@@ -505,31 +520,31 @@ mod tests {
             bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
             Greeting::decode(&bytes)
         };
-        let memory = Memory { last_candidacy: Term(0), ..GREETING.memory };
+        let memory = PeerMemory { last_candidacy: Term(0), ..GREETING.memory };
         assert_eq!(shorter(126), Ok(Greeting { memory, ..GREETING }));
-        let without_starts = Greeting { start: Start::NONE, memory: Memory::NONE, ..GREETING };
+        let without_starts = Greeting { start: ProcessStart::NONE, memory: PeerMemory::NONE, ..GREETING };
         assert_eq!(shorter(61), Ok(without_starts));
-        assert_eq!(shorter(52), Ok(Greeting { known_as: 0, is_led: false, ..without_starts }));
+        assert_eq!(shorter(52), Ok(Greeting { your_incarnation: 0, has_leader: false, ..without_starts }));
     }
 
     #[test]
     fn invalid_greetings_are_refused() {
         let bytes = GREETING.encode();
-        for place in 0..GREETING_BYTES {
+        for offset in 0..GREETING_BYTES {
             let mut bad = bytes;
-            bad[place] ^= 0x10;
-            assert!(Greeting::decode(&bad).is_err(), "byte {place} is wrong");
-            assert!(Greeting::decode(&bytes[..place]).is_err(), "{place} bytes");
+            bad[offset] ^= 0x10;
+            assert!(Greeting::decode(&bad).is_err(), "byte {offset} is wrong");
+            assert!(Greeting::decode(&bytes[..offset]).is_err(), "{offset} bytes");
         }
-        assert_eq!(Greeting::length(b"GET / HTTP/1.1"), Err(BadGreeting::Magic));
-        assert_eq!(Greeting::length(b"SolderPe\xff\xff"), Err(BadGreeting::Length(0xffff)));
-        let upside_down = Greeting { lowest: 2, highest: 1, ..GREETING };
-        assert_eq!(Greeting::decode(&upside_down.encode()), Err(BadGreeting::Versions));
+        assert_eq!(Greeting::length(b"GET / HTTP/1.1"), Err(GreetingError::Magic));
+        assert_eq!(Greeting::length(b"SolderPe\xff\xff"), Err(GreetingError::Length(0xffff)));
+        let upside_down = Greeting { min_version: 2, max_version: 1, ..GREETING };
+        assert_eq!(Greeting::decode(&upside_down.encode()), Err(GreetingError::Versions));
     }
 
     #[test]
     fn the_highest_common_version_is_used() {
-        let of = |lowest, highest| Greeting { lowest, highest, ..GREETING };
+        let of = |min_version, max_version| Greeting { min_version, max_version, ..GREETING };
         assert_eq!(of(1, 3).common_version(&of(2, 5)), Some(3));
         assert_eq!(of(2, 5).common_version(&of(1, 3)), Some(3));
         assert_eq!(of(1, 1).common_version(&of(2, 5)), None);

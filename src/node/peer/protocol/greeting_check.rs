@@ -4,81 +4,85 @@ use std::collections::BTreeSet;
 
 use solder_base::types::NodeId;
 
-use super::greeting::{Greeting, Refusal};
+use super::greeting::{Greeting, PeerRejection};
 
 /// What this board knows about the sender of a greeting.
-pub(crate) struct Known<'a> {
+pub(crate) struct CallerInfo<'a> {
     pub(crate) is_member: bool,
     /// The incarnation in the member table for the caller's id; 0: unknown.
     pub(crate) incarnation: u64,
     /// The caller presented the key that the table lists for its ID, or the table lists none. For a guest, the caller
     /// presented a certificate for its ID.
-    pub(crate) is_key: bool,
+    pub(crate) key_matches: bool,
     /// The caller presented a certificate, or this board does not require one.
-    pub(crate) is_certified: bool,
+    pub(crate) has_certificate: bool,
     pub(crate) removed: &'a BTreeSet<NodeId>,
     /// See `PeerTable::accepts_guests`.
-    pub(crate) takes_guests: bool,
-    pub(crate) has_room_for_guests: bool,
+    pub(crate) accepts_guests: bool,
+    pub(crate) has_guest_slot: bool,
 }
 
-impl Known<'_> {
-    fn is_other(&self, incarnation: u64) -> bool {
+impl CallerInfo<'_> {
+    fn incarnation_differs(&self, incarnation: u64) -> bool {
         self.incarnation != 0 && self.incarnation != incarnation
     }
 }
 
 /// Checks the greeting of a caller.
-pub(crate) fn of_caller(mine: &Greeting, theirs: &Greeting, known: &Known<'_>) -> Option<Refusal> {
+pub(crate) fn check_incoming(
+    ours: &Greeting,
+    theirs: &Greeting,
+    caller: &CallerInfo<'_>,
+) -> Option<PeerRejection> {
     let refusal = match () {
-        () if mine.common_version(theirs).is_none() => Refusal::Version,
-        () if !known.is_certified => Refusal::NoCertificate,
-        () if theirs.cluster != mine.cluster => Refusal::OtherCluster,
-        () if theirs.to != mine.from => Refusal::WrongMember,
-        () if theirs.from == mine.from => Refusal::SameMember,
-        () if known.removed.contains(&theirs.from) => Refusal::Removed,
-        () if known.is_member && !known.is_key => Refusal::WrongKey,
-        () if known.is_other(theirs.incarnation) => Refusal::WipedDisk,
-        () if known.is_member => return None,
-        () if !known.takes_guests || theirs.from == NodeId(0) => Refusal::NotMember,
-        () if !known.is_key => Refusal::WrongKey,
-        () if !known.has_room_for_guests => Refusal::Busy,
+        () if ours.common_version(theirs).is_none() => PeerRejection::VersionMismatch,
+        () if !caller.has_certificate => PeerRejection::NoCertificate,
+        () if theirs.cluster != ours.cluster => PeerRejection::OtherCluster,
+        () if theirs.to != ours.from => PeerRejection::WrongMember,
+        () if theirs.from == ours.from => PeerRejection::DuplicateId,
+        () if caller.removed.contains(&theirs.from) => PeerRejection::Removed,
+        () if caller.is_member && !caller.key_matches => PeerRejection::WrongKey,
+        () if caller.incarnation_differs(theirs.incarnation) => PeerRejection::WipedDisk,
+        () if caller.is_member => return None,
+        () if !caller.accepts_guests || theirs.from == NodeId(0) => PeerRejection::NotMember,
+        () if !caller.key_matches => PeerRejection::WrongKey,
+        () if !caller.has_guest_slot => PeerRejection::Busy,
         () => return None,
     };
     Some(refusal)
 }
 
 /// Whether the caller knows this board's ID with a different incarnation, that is, a different data directory.
-pub(crate) fn is_disowned(mine: &Greeting, theirs: &Greeting) -> bool {
-    let is_of_us = theirs.cluster == mine.cluster && theirs.to == mine.from && theirs.from != mine.from;
-    is_of_us && theirs.known_as != 0 && theirs.known_as != mine.incarnation
+pub(crate) fn is_wrong_incarnation(ours: &Greeting, theirs: &Greeting) -> bool {
+    let is_for_us = theirs.cluster == ours.cluster && theirs.to == ours.from && theirs.from != ours.from;
+    is_for_us && theirs.your_incarnation != 0 && theirs.your_incarnation != ours.incarnation
 }
 
 /// Whether the two boards were in one cluster until one of them was recovered. Recovery keeps the member ID and the
 /// incarnation.
-pub(crate) fn is_split(caller: &Greeting, called: &Greeting) -> bool {
-    let is_same_data = caller.known_as != 0 && caller.known_as == called.incarnation;
-    caller.cluster != called.cluster && caller.to == called.from && is_same_data
+pub(crate) fn is_split_by_recovery(caller: &Greeting, callee: &Greeting) -> bool {
+    let same_incarnation = caller.your_incarnation != 0 && caller.your_incarnation == callee.incarnation;
+    caller.cluster != callee.cluster && caller.to == callee.from && same_incarnation
 }
 
 /// Checks the greeting that the dialled member sent in response.
-pub(crate) fn of_called(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
+pub(crate) fn check_response(ours: &Greeting, theirs: &Greeting) -> Option<PeerRejection> {
     match () {
-        () if theirs.verdict.is_some() => theirs.verdict,
-        () if mine.common_version(theirs).is_none() => Some(Refusal::Version),
-        () if theirs.cluster != mine.cluster => Some(Refusal::OtherCluster),
-        () if theirs.from != mine.to || theirs.to != mine.from => Some(Refusal::WrongMember),
-        () if theirs.purpose != mine.purpose => Some(Refusal::WrongMember),
+        () if theirs.refusal.is_some() => theirs.refusal,
+        () if ours.common_version(theirs).is_none() => Some(PeerRejection::VersionMismatch),
+        () if theirs.cluster != ours.cluster => Some(PeerRejection::OtherCluster),
+        () if theirs.from != ours.to || theirs.to != ours.from => Some(PeerRejection::WrongMember),
+        () if theirs.purpose != ours.purpose => Some(PeerRejection::WrongMember),
         () => None,
     }
 }
 
 /// Checks a greeting for a member list or join request. These need a common version and purpose, but no IDs.
-pub(crate) fn of_asking(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
+pub(crate) fn check_anonymous(ours: &Greeting, theirs: &Greeting) -> Option<PeerRejection> {
     match () {
-        () if theirs.verdict.is_some() => theirs.verdict,
-        () if mine.common_version(theirs).is_none() => Some(Refusal::Version),
-        () if theirs.purpose != mine.purpose => Some(Refusal::WrongMember),
+        () if theirs.refusal.is_some() => theirs.refusal,
+        () if ours.common_version(theirs).is_none() => Some(PeerRejection::VersionMismatch),
+        () if theirs.purpose != ours.purpose => Some(PeerRejection::WrongMember),
         () => None,
     }
 }
@@ -87,103 +91,130 @@ pub(crate) fn of_asking(mine: &Greeting, theirs: &Greeting) -> Option<Refusal> {
 mod tests {
     use super::*;
     use crate::peer::protocol::greeting::Purpose;
-    use solder_base::types::{ClusterId, Start};
-    use solder_core::raft::Memory;
+    use solder_base::types::{ClusterId, ProcessStart};
+    use solder_core::raft::PeerMemory;
 
     const MINE: Greeting = Greeting {
-        lowest: 2,
-        highest: 3,
+        min_version: 2,
+        max_version: 3,
         purpose: Purpose::Urgent,
-        verdict: None,
+        refusal: None,
         cluster: ClusterId(5),
         from: NodeId(1),
         to: NodeId(2),
         frame_bytes_max: 1,
         incarnation: 6,
-        known_as: 0,
-        is_led: false,
+        your_incarnation: 0,
+        has_leader: false,
         reports_conditions: false,
-        start: Start::NONE,
-        memory: Memory::NONE,
+        start: ProcessStart::NONE,
+        memory: PeerMemory::NONE,
     };
 
     const THEIRS: Greeting = Greeting { from: NodeId(2), to: NodeId(1), ..MINE };
 
-    fn judge(
+    fn check(
         theirs: Greeting,
         is_member: bool,
-        takes_guests: bool,
-        has_room_for_guests: bool,
-    ) -> Option<Refusal> {
+        accepts_guests: bool,
+        has_guest_slot: bool,
+    ) -> Option<PeerRejection> {
         let incarnation = if is_member { MINE.incarnation } else { 0 };
         let removed = BTreeSet::from([NodeId(9)]);
-        let known = Known {
+        let caller = CallerInfo {
             is_member,
             incarnation,
-            is_key: true,
-            is_certified: true,
+            key_matches: true,
+            has_certificate: true,
             removed: &removed,
-            takes_guests,
-            has_room_for_guests,
+            accepts_guests,
+            has_guest_slot,
         };
-        of_caller(&MINE, &theirs, &known)
+        check_incoming(&MINE, &theirs, &caller)
     }
 
     #[test]
     fn callers() {
-        let member = |theirs| judge(theirs, true, false, false);
+        let member = |theirs| check(theirs, true, false, false);
         assert_eq!(member(THEIRS), None);
-        assert_eq!(member(Greeting { lowest: 3, highest: 9, ..THEIRS }), None);
-        assert_eq!(member(Greeting { lowest: 4, highest: 9, ..THEIRS }), Some(Refusal::Version));
-        assert_eq!(member(Greeting { lowest: 1, highest: 1, ..THEIRS }), Some(Refusal::Version));
-        assert_eq!(member(Greeting { cluster: ClusterId(6), ..THEIRS }), Some(Refusal::OtherCluster));
-        assert_eq!(member(Greeting { to: NodeId(3), ..THEIRS }), Some(Refusal::WrongMember));
-        assert_eq!(member(Greeting { from: NodeId(1), ..THEIRS }), Some(Refusal::SameMember));
-        assert_eq!(member(Greeting { incarnation: 7, ..THEIRS }), Some(Refusal::WipedDisk));
-        assert_eq!(judge(Greeting { incarnation: 7, ..THEIRS }, false, true, true), None, "not known yet");
+        assert_eq!(member(Greeting { min_version: 3, max_version: 9, ..THEIRS }), None);
+        assert_eq!(
+            member(Greeting { min_version: 4, max_version: 9, ..THEIRS }),
+            Some(PeerRejection::VersionMismatch)
+        );
+        assert_eq!(
+            member(Greeting { min_version: 1, max_version: 1, ..THEIRS }),
+            Some(PeerRejection::VersionMismatch)
+        );
+        assert_eq!(member(Greeting { cluster: ClusterId(6), ..THEIRS }), Some(PeerRejection::OtherCluster));
+        assert_eq!(member(Greeting { to: NodeId(3), ..THEIRS }), Some(PeerRejection::WrongMember));
+        assert_eq!(member(Greeting { from: NodeId(1), ..THEIRS }), Some(PeerRejection::DuplicateId));
+        assert_eq!(member(Greeting { incarnation: 7, ..THEIRS }), Some(PeerRejection::WipedDisk));
+        assert_eq!(check(Greeting { incarnation: 7, ..THEIRS }, false, true, true), None, "not known yet");
         let removed = Greeting { from: NodeId(9), ..THEIRS };
-        assert_eq!(judge(removed, true, true, true), Some(Refusal::Removed));
-        assert_eq!(judge(THEIRS, false, false, true), Some(Refusal::NotMember));
-        assert_eq!(judge(THEIRS, false, true, false), Some(Refusal::Busy));
-        assert_eq!(judge(THEIRS, false, true, true), None);
+        assert_eq!(check(removed, true, true, true), Some(PeerRejection::Removed));
+        assert_eq!(check(THEIRS, false, false, true), Some(PeerRejection::NotMember));
+        assert_eq!(check(THEIRS, false, true, false), Some(PeerRejection::Busy));
+        assert_eq!(check(THEIRS, false, true, true), None);
         let nobody = Greeting { from: NodeId(0), ..THEIRS };
-        assert_eq!(judge(nobody, false, true, true), Some(Refusal::NotMember));
+        assert_eq!(check(nobody, false, true, true), Some(PeerRejection::NotMember));
     }
 
     #[test]
     fn callers_that_know_this_board_with_other_data() {
-        let known_as = |known_as| is_disowned(&MINE, &Greeting { known_as, ..THEIRS });
-        assert!(known_as(7) && !known_as(MINE.incarnation) && !known_as(0));
-        let stranger = Greeting { known_as: 7, cluster: ClusterId(6), ..THEIRS };
-        assert!(!is_disowned(&MINE, &stranger), "of another cluster");
-        assert!(!is_disowned(&MINE, &Greeting { known_as: 7, to: NodeId(3), ..THEIRS }), "of another member");
-        assert!(!is_disowned(&MINE, &Greeting { known_as: 7, from: NodeId(1), ..THEIRS }), "of itself");
+        let your_incarnation =
+            |your_incarnation| is_wrong_incarnation(&MINE, &Greeting { your_incarnation, ..THEIRS });
+        assert!(your_incarnation(7) && !your_incarnation(MINE.incarnation) && !your_incarnation(0));
+        let stranger = Greeting { your_incarnation: 7, cluster: ClusterId(6), ..THEIRS };
+        assert!(!is_wrong_incarnation(&MINE, &stranger), "of another cluster");
+        assert!(
+            !is_wrong_incarnation(&MINE, &Greeting { your_incarnation: 7, to: NodeId(3), ..THEIRS }),
+            "of another member"
+        );
+        assert!(
+            !is_wrong_incarnation(&MINE, &Greeting { your_incarnation: 7, from: NodeId(1), ..THEIRS }),
+            "of itself"
+        );
     }
 
     #[test]
     fn questions() {
-        let ask =
-            Greeting { purpose: Purpose::Ask, cluster: ClusterId(0), from: NodeId(0), to: NodeId(0), ..MINE };
+        let ask = Greeting {
+            purpose: Purpose::MemberList,
+            cluster: ClusterId(0),
+            from: NodeId(0),
+            to: NodeId(0),
+            ..MINE
+        };
         let asked = Greeting { cluster: ClusterId(5), from: NodeId(2), ..ask };
-        assert_eq!((of_asking(&ask, &asked), of_asking(&asked, &ask)), (None, None));
-        let newer = Greeting { lowest: 4, highest: 9, ..asked };
-        assert_eq!(of_asking(&ask, &newer), Some(Refusal::Version));
-        let refused = Greeting { verdict: Some(Refusal::Version), ..asked };
-        assert_eq!(of_asking(&ask, &refused), Some(Refusal::Version));
-        assert_eq!(of_asking(&ask, &MINE), Some(Refusal::WrongMember));
+        assert_eq!((check_anonymous(&ask, &asked), check_anonymous(&asked, &ask)), (None, None));
+        let newer = Greeting { min_version: 4, max_version: 9, ..asked };
+        assert_eq!(check_anonymous(&ask, &newer), Some(PeerRejection::VersionMismatch));
+        let refused = Greeting { refusal: Some(PeerRejection::VersionMismatch), ..asked };
+        assert_eq!(check_anonymous(&ask, &refused), Some(PeerRejection::VersionMismatch));
+        assert_eq!(check_anonymous(&ask, &MINE), Some(PeerRejection::WrongMember));
     }
 
     #[test]
     fn answers() {
-        assert_eq!(of_called(&MINE, &THEIRS), None);
-        let refused = Greeting { verdict: Some(Refusal::Removed), ..THEIRS };
-        assert_eq!(of_called(&MINE, &refused), Some(Refusal::Removed));
-        assert_eq!(of_called(&MINE, &Greeting { from: NodeId(3), ..THEIRS }), Some(Refusal::WrongMember));
-        assert_eq!(of_called(&MINE, &Greeting { to: NodeId(3), ..THEIRS }), Some(Refusal::WrongMember));
+        assert_eq!(check_response(&MINE, &THEIRS), None);
+        let refused = Greeting { refusal: Some(PeerRejection::Removed), ..THEIRS };
+        assert_eq!(check_response(&MINE, &refused), Some(PeerRejection::Removed));
         assert_eq!(
-            of_called(&MINE, &Greeting { cluster: ClusterId(6), ..THEIRS }),
-            Some(Refusal::OtherCluster)
+            check_response(&MINE, &Greeting { from: NodeId(3), ..THEIRS }),
+            Some(PeerRejection::WrongMember)
         );
-        assert_eq!(of_called(&MINE, &Greeting { lowest: 9, highest: 9, ..THEIRS }), Some(Refusal::Version));
+        assert_eq!(
+            check_response(&MINE, &Greeting { to: NodeId(3), ..THEIRS }),
+            Some(PeerRejection::WrongMember)
+        );
+        assert_eq!(
+            check_response(&MINE, &Greeting { cluster: ClusterId(6), ..THEIRS }),
+            Some(PeerRejection::OtherCluster)
+        );
+        assert_eq!(
+            check_response(&MINE, &Greeting { min_version: 9, max_version: 9, ..THEIRS }),
+            Some(PeerRejection::VersionMismatch)
+        );
     }
 }

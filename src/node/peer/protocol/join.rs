@@ -25,7 +25,7 @@ pub struct JoinRequest {
 
 /// A member's answer to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JoinAnswer {
+pub enum JoinResponse {
     Welcome {
         cluster: ClusterId,
         member: NodeId,
@@ -55,16 +55,16 @@ pub enum JoinFrame {
     },
     /// Sent instead of the member's proof, so it is not authenticated.
     Refused {
-        reason: NoProof,
+        reason: ProofRejection,
         why: String,
     },
     Request(JoinRequest),
-    Answer(JoinAnswer),
+    Answer(JoinResponse),
 }
 
 /// Why a member declines to send its proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NoProof {
+pub enum ProofRejection {
     /// It cannot admit boards now.
     Later,
     /// The token is unknown, expired or used up.

@@ -17,7 +17,7 @@ pub struct Limits {
     pub inbox_bytes_max: u64,
     /// The most pending connections, which have no greeting yet. A further connection evicts one of them. Each costs
     /// about 20 KB, or 140 KB at worst (a handshake message can take 64 KB).
-    pub strangers_max: usize,
+    pub pending_max: usize,
     /// The most guests, which are members that this board does not know yet. Membership changes one member at a time.
     pub guests_max: usize,
     /// The timeout from connecting until both greetings are exchanged. A TLS handshake takes half a second on the
@@ -29,11 +29,11 @@ pub struct Limits {
     /// A connection fails if sent data stays unacknowledged for this long. Links often fail for a second or two, and
     /// waiting that out is cheaper than a new handshake. But TCP retransmits with exponential backoff, so after a
     /// longer outage a new connection works sooner than the old one.
-    pub silence_timeout: Duration,
+    pub ack_timeout: Duration,
     /// The longest pause between two attempts to reach a peer.
     pub redial_max: Duration,
     /// The interval of the single timer that checks all connections and pings the urgent ones.
-    pub beat: Duration,
+    pub tick_interval: Duration,
 }
 
 impl Default for Limits {
@@ -42,13 +42,13 @@ impl Default for Limits {
             frame_bytes_max: 4 << 20,
             queue_bytes_max: 2 << 20,
             inbox_bytes_max: 2 << 20,
-            strangers_max: 32,
+            pending_max: 32,
             guests_max: 8,
             greeting_timeout: Duration::from_secs(5),
             join_timeout: Duration::from_secs(20),
-            silence_timeout: Duration::from_secs(5),
+            ack_timeout: Duration::from_secs(5),
             redial_max: Duration::from_secs(2),
-            beat: Duration::from_secs(10),
+            tick_interval: Duration::from_secs(10),
         }
     }
 }
@@ -67,10 +67,10 @@ pub(crate) const WRITE_BYTES: usize = 32 << 10;
 pub(crate) const READ_BYTES: usize = 4 << 10;
 
 /// A read buffer that has grown beyond this size is shrunk again, unless the next frame is also large.
-pub(crate) const READ_BYTES_KEPT: usize = 64 << 10;
+pub(crate) const READ_SHRINK_BYTES: usize = 64 << 10;
 
-/// A connection that is not needed is closed after this many `Limits::beat` intervals without a message.
-pub(crate) const IDLE_BEATS: u32 = 3;
+/// A connection that is not needed is closed after this many `Limits::tick_interval` intervals without a message.
+pub(crate) const IDLE_TICKS: u32 = 3;
 
 /// The timeout for sending `Bye` and closing a connection gracefully.
 pub(crate) const BYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -86,24 +86,27 @@ pub(crate) const JOIN_BYTES_MAX: u32 = 16 << 10;
 pub(crate) const JOINERS_MAX: usize = 16;
 
 /// The largest frame in a CA key or certificate exchange. A P-256 key is 138 bytes of PKCS #8.
-pub(crate) const CA_BYTES_MAX: u32 = 1 << 10;
+pub(crate) const CA_FRAME_BYTES_MAX: u32 = 1 << 10;
 
 /// A connection that lasted this long resets the reconnect backoff.
-pub(crate) const STEADY: Duration = Duration::from_secs(1);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The timeout for name resolution, which other timeouts exclude. A resolver tries each unreachable DNS server twice,
 /// for 5 s each. With two such servers, as after a move to another network, a result from a file or a third server
 /// takes up to 20 s.
-pub(crate) const LOOKUP_MAX: Duration = Duration::from_secs(21);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(21);
 
 /// The most concurrent name lookups. Each occupies a thread, which the system resolver may block for a long time.
 pub(crate) const LOOKUPS_MAX: usize = 4;
 
 /// The minimum interval between warnings that any host can trigger. The rest are logged at debug level.
-pub(crate) const WARN_EVERY: Duration = Duration::from_secs(10);
+pub(crate) const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs `work` with a timeout. Returns `None` if it times out.
-pub(crate) fn in_time<T>(time: Duration, work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+pub(crate) fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = Option<T>> {
     // Without the box, the compiler would reserve space for the future twice.
-    within(time, Box::pin(work))
+    within(limit, Box::pin(work))
 }

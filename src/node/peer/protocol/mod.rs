@@ -9,15 +9,10 @@ pub(super) mod join_proof;
 mod limits;
 mod member_list;
 
-pub(super) use self::{
-    frame::wire_bytes,
-    greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES},
-    limits::*,
-};
-pub use self::{
-    frame::{BadFrame, Bye, CaKey, FRAME_HEADER_BYTES, Frame, ListenerRequest},
-    greeting::{BadGreeting, GREETING_BYTES, Greeting, Purpose, Refusal},
-    join::{JoinAnswer, JoinFrame, JoinRequest, NoProof},
-    limits::Limits,
-    member_list::{ListedMember, MemberList},
-};
+pub use self::frame::{CaKey, CloseReason, FRAME_HEADER_BYTES, Frame, FrameError, HttpsCertRequest};
+pub use self::greeting::{GREETING_BYTES, Greeting, GreetingError, PeerRejection, Purpose};
+pub(super) use self::greeting::{GREETING_BYTES_MAX, GREETING_HEAD_BYTES};
+pub use self::join::{JoinFrame, JoinRequest, JoinResponse, ProofRejection};
+pub use self::limits::Limits;
+pub use self::member_list::{ListedMember, MemberList};
+pub(super) use self::{frame::wire_bytes, limits::*};

@@ -6,19 +6,17 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use rustls::{ClientConfig, ServerConfig};
-use solder_base::tls::{self, Clock, Ends, NO_CLOCK, Watched};
+use solder_base::tls::{self, Clock, Expiry, FIXED_CLOCK, Reloadable};
 
-use super::{
-    identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY},
-    verifier,
-};
+use super::identity::{CA_CERTIFICATE, MEMBER_CERTIFICATE, MEMBER_KEY};
+use super::verifier;
 
 /// Where keys and certificates come from.
 #[derive(Clone, Debug)]
 pub enum Tls {
     /// Files that an administrator provides. The certificates are for host names, and they expire.
     Files(TlsFiles),
-    /// The directory of a [`crate::peer::BoardTls`] that has a certificate. The certificates identify keys, and never
+    /// The directory of a [`crate::peer::TlsIdentity`] that has a certificate. The certificates identify keys, and never
     /// expire.
     Board(PathBuf),
 }
@@ -27,10 +25,10 @@ impl Tls {
     fn files(&self) -> TlsFiles {
         match self {
             Tls::Files(files) => files.clone(),
-            Tls::Board(folder) => TlsFiles {
-                cert: folder.join(MEMBER_CERTIFICATE),
-                key: folder.join(MEMBER_KEY),
-                trusted_ca: folder.join(CA_CERTIFICATE),
+            Tls::Board(dir) => TlsFiles {
+                cert: dir.join(MEMBER_CERTIFICATE),
+                key: dir.join(MEMBER_KEY),
+                trusted_ca: dir.join(CA_CERTIFICATE),
             },
         }
     }
@@ -47,38 +45,39 @@ pub struct TlsFiles {
     pub trusted_ca: PathBuf,
 }
 
-pub(super) type Credentials = Watched<Configs>;
+pub(super) type WatchedConfigs = Reloadable<TlsConfigs>;
 
 #[derive(Clone)]
-pub(super) struct Configs {
+pub(super) struct TlsConfigs {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
 }
 
 /// Loads the files. The error is one line that names the file and the problem.
-pub(super) fn read(tls: Tls, clock: Clock) -> Result<Credentials, String> {
+pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, String> {
     let (files, is_board) = (tls.files(), matches!(tls, Tls::Board(_)));
     let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
-    Watched::load("certificates of peers", paths, clock, move || load(&files, is_board, clock))
+    Reloadable::load("certificates of peers", paths, clock, move || load(&files, is_board, clock))
 }
 
-fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(Configs, Ends), String> {
-    let chain = tls::certificates(&files.cert)?;
-    let authorities = tls::certificates(&files.trusted_ca)?;
-    let key = tls::key(&files.key)?;
+fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(TlsConfigs, Expiry), String> {
+    let chain = tls::read_certificates(&files.cert)?;
+    let authorities = tls::read_certificates(&files.trusted_ca)?;
+    let key = tls::read_private_key(&files.key)?;
     // The certificates of `Tls::Board` never expire.
-    let ends = tls::ends(&files.cert, &chain).chain(tls::ends(&files.trusted_ca, &authorities)).min();
-    let ends = ends.filter(|_| !is_board);
+    let expiry =
+        tls::expiries(&files.cert, &chain).chain(tls::expiries(&files.trusted_ca, &authorities)).min();
+    let expiry = expiry.filter(|_| !is_board);
     // The CA certificate is sent along, so that a joining board can compare it with the fingerprint in its URL.
     let chain = if is_board { [chain, authorities.clone()].concat() } else { chain };
     let roots = tls::roots(authorities)
         .map_err(|error| format!("no CA certificate in {}: {error}", files.trusted_ca.display()))?;
-    let clock = if is_board { NO_CLOCK } else { clock };
-    let (server, client) = verifier::configs(chain, key, roots, is_board, clock).map_err(|error| {
+    let clock = if is_board { FIXED_CLOCK } else { clock };
+    let (server, client) = verifier::build_configs(chain, key, roots, is_board, clock).map_err(|error| {
         format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
     })?;
-    Ok((Configs { server: Arc::new(server), client: Arc::new(client) }, ends))
+    Ok((TlsConfigs { server: Arc::new(server), client: Arc::new(client) }, expiry))
 }
 
 /// How often to check the files for changes and expiry, even if no peer connects.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(60);
+pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(60);

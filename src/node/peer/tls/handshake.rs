@@ -2,34 +2,24 @@
 //! delay heartbeats.
 //!
 //! Each handshake is a task on that thread's executor. The main thread awaits the task to get the stream, or drops it
-//! to cancel. Callers bound the number of handshakes: `Limits::strangers_max` incoming, and one for each outgoing
+//! to cancel. Callers bound the number of handshakes: `Limits::pending_max` incoming, and one for each outgoing
 //! connection. Encryption after the handshake is cheap, so the main thread does it.
 //!
 //! The thread also reads the certificate files, which may be on a slow SD card.
 
-use std::{
-    io,
-    net::TcpStream,
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    thread,
-};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{io, net::TcpStream, path::PathBuf, thread};
 
 use async_io::{Async, Timer};
 use futures_lite::future::or;
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use rustls::{ClientConfig, pki_types::ServerName};
-use smol::{
-    Executor, Task,
-    channel::{Sender, bounded},
-};
+use smol::channel::{Sender, bounded};
+use smol::{Executor, Task};
 use solder_base::{input::Url, signal::returning, tls::Clock};
 
-use super::{
-    Shown, Stream, Tls,
-    credentials::{self, Configs, Credentials, LOOK_EVERY},
-    identity::NAME,
-};
+use super::credentials::{self, RELOAD_INTERVAL, TlsConfigs, WatchedConfigs};
+use super::{PeerStream, PresentedKeys, Tls, identity::MEMBER_NAME};
 
 /// A handshake needs little stack, as its state is on the heap.
 const STACK_BYTES: usize = 512 << 10;
@@ -38,29 +28,31 @@ const STACK_BYTES: usize = 512 << 10;
 const SEND_BUFFER_BYTES: usize = 32 << 10;
 
 /// A session after its handshake.
-pub(crate) struct Secured {
+pub(crate) struct TlsSession {
     pub(crate) session: TlsStream<Async<TcpStream>>,
     /// The keys that the other side presented, if any.
-    pub(crate) shown: Option<Shown>,
+    pub(crate) peer_keys: Option<PresentedKeys>,
 }
 
 /// A thread with an executor. It ends when this is dropped.
-pub(crate) struct Thread {
+pub(crate) struct HandshakeThread {
     executor: Arc<Executor<'static>>,
     _running: Sender<()>,
 }
 
-impl Thread {
-    /// The thread also runs `beside`.
-    pub(crate) fn start(beside: impl Future<Output = ()> + Send + 'static) -> Result<Thread, String> {
+impl HandshakeThread {
+    /// The thread also runs `background`.
+    pub(crate) fn start(
+        background: impl Future<Output = ()> + Send + 'static,
+    ) -> Result<HandshakeThread, String> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
         let tasks = executor.clone();
         // Nothing is ever sent, so `recv` waits until the sender is dropped.
-        let run = move || async_io::block_on(tasks.run(or(beside, returning(stopped.recv(), ()))));
+        let run = move || async_io::block_on(tasks.run(or(background, returning(stopped.recv(), ()))));
         let spawned = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run);
         spawned.map_err(|error| format!("cannot start the thread for TLS handshakes: {error}"))?;
-        Ok(Thread { executor, _running: running })
+        Ok(HandshakeThread { executor, _running: running })
     }
 
     /// `prepare` runs on the thread, because it may read files.
@@ -68,10 +60,10 @@ impl Thread {
         &self,
         socket: Async<TcpStream>,
         prepare: impl FnOnce() -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> + Send + 'static,
-    ) -> Task<io::Result<Stream>> {
+    ) -> Task<io::Result<PeerStream>> {
         self.executor.spawn(async move {
-            let (config, name) = prepare()?;
-            let mut stream = TlsConnector::from(config).connect(name, socket).await?;
+            let (config, host) = prepare()?;
+            let mut stream = TlsConnector::from(config).connect(host, socket).await?;
             stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
             established(TlsStream::Client(stream))
         })
@@ -82,35 +74,35 @@ impl Thread {
         &self,
         socket: Async<TcpStream>,
         config: Arc<ClientConfig>,
-    ) -> Task<io::Result<Stream>> {
-        self.connect_with(socket, move || Ok((config, name(NAME)?)))
+    ) -> Task<io::Result<PeerStream>> {
+        self.connect_with(socket, move || Ok((config, server_name(MEMBER_NAME)?)))
     }
 }
 
 /// Performs the handshakes of peer connections with this board's current credentials.
 pub(crate) struct Handshaker {
-    pub(crate) thread: Thread,
-    credentials: Arc<Mutex<Credentials>>,
+    pub(crate) thread: HandshakeThread,
+    credentials: Arc<Mutex<WatchedConfigs>>,
     /// The directory of the board's keys, if it uses `Tls::Board`.
-    pub(crate) board: Option<PathBuf>,
+    pub(crate) key_dir: Option<PathBuf>,
 }
 
 impl Handshaker {
     /// Loads the credentials and starts the thread. The error is one line that names the file and the problem.
     pub(crate) fn start(tls: Tls, clock: Clock) -> Result<Handshaker, String> {
-        let board = match &tls {
-            Tls::Board(folder) => Some(folder.clone()),
+        let key_dir = match &tls {
+            Tls::Board(dir) => Some(dir.clone()),
             Tls::Files(_) => None,
         };
-        let credentials = Arc::new(Mutex::new(credentials::read(tls, clock)?));
-        let thread = Thread::start(look(credentials.clone()))?;
-        Ok(Handshaker { thread, credentials, board })
+        let credentials = Arc::new(Mutex::new(credentials::watch(tls, clock)?));
+        let thread = HandshakeThread::start(reload_loop(credentials.clone()))?;
+        Ok(Handshaker { thread, credentials, key_dir })
     }
 
-    pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<Stream>> {
+    pub(crate) fn accept(&self, socket: Async<TcpStream>) -> Task<io::Result<PeerStream>> {
         let credentials = self.credentials.clone();
         self.thread.executor.spawn(async move {
-            let acceptor = TlsAcceptor::from(current(&credentials).server);
+            let acceptor = TlsAcceptor::from(current_configs(&credentials).server);
             let mut stream = acceptor.accept(socket).await?;
             stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
             established(TlsStream::Server(stream))
@@ -119,55 +111,56 @@ impl Handshaker {
 
     /// Performs a client handshake. With `Tls::Files`, the server's certificate must match `host`, a name or an
     /// address.
-    pub(crate) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<Stream>> {
-        let host = if self.board.is_some() { NAME } else { host }.to_owned();
+    pub(crate) fn connect(&self, socket: Async<TcpStream>, host: &str) -> Task<io::Result<PeerStream>> {
+        let host = if self.key_dir.is_some() { MEMBER_NAME } else { host }.to_owned();
         let credentials = self.credentials.clone();
-        self.thread.connect_with(socket, move || Ok((current(&credentials).client, name(&host)?)))
+        self.thread
+            .connect_with(socket, move || Ok((current_configs(&credentials).client, server_name(&host)?)))
     }
 }
 
 /// Starts TLS if the URL is `https`. Boards that are identified by keys reject plain TCP.
-pub(crate) async fn secure(
+pub(crate) async fn upgrade(
     tls: Option<&Handshaker>,
     socket: Async<TcpStream>,
     url: &Url,
-) -> io::Result<Stream> {
+) -> io::Result<PeerStream> {
     match tls {
         Some(tls) if url.is_tls => tls.connect(socket, &url.host).await,
-        None if url.is_tls => Err(no_tls()),
-        Some(tls) if tls.board.is_some() => Err(io::Error::other(
+        None if url.is_tls => Err(missing_tls_error()),
+        Some(tls) if tls.key_dir.is_some() => Err(io::Error::other(
             "this board identifies itself by its TLS key, so it connects to https:// peer URLs only: correct it with `solder \
              member update`",
         )),
-        _ => Ok(Stream::Plain(socket)),
+        _ => Ok(PeerStream::Plain(socket)),
     }
 }
 
-pub(crate) fn no_tls() -> io::Error {
+pub(crate) fn missing_tls_error() -> io::Error {
     let advice = "https:// peer URLs need --peer-cert-file, --peer-key-file and --peer-trusted-ca-file";
     io::Error::other(advice)
 }
 
-fn name(name: &str) -> io::Result<ServerName<'static>> {
-    ServerName::try_from(name.to_owned()).map_err(io::Error::other)
+fn server_name(host: &str) -> io::Result<ServerName<'static>> {
+    ServerName::try_from(host.to_owned()).map_err(io::Error::other)
 }
 
 /// Wraps a session whose handshake is complete, and extracts the peer's keys from its certificates.
-fn established(session: TlsStream<Async<TcpStream>>) -> io::Result<Stream> {
+fn established(session: TlsStream<Async<TcpStream>>) -> io::Result<PeerStream> {
     let chain = session.get_ref().1.peer_certificates().unwrap_or_default();
-    let shown = Shown::of(chain).map_err(io::Error::other)?;
-    Ok(Stream::Tls(Box::new(Secured { session, shown })))
+    let peer_keys = PresentedKeys::from_chain(chain).map_err(io::Error::other)?;
+    Ok(PeerStream::Tls(Box::new(TlsSession { session, peer_keys })))
 }
 
-fn current(credentials: &Mutex<Credentials>) -> Configs {
+fn current_configs(credentials: &Mutex<WatchedConfigs>) -> TlsConfigs {
     credentials.lock().unwrap_or_else(PoisonError::into_inner).current()
 }
 
 /// Periodically reloads changed certificate files, and warns before a certificate expires.
-async fn look(credentials: Arc<Mutex<Credentials>>) {
+async fn reload_loop(credentials: Arc<Mutex<WatchedConfigs>>) {
     loop {
-        Timer::after(LOOK_EVERY).await;
-        current(&credentials);
-        credentials.lock().unwrap_or_else(PoisonError::into_inner).warn_of_the_end();
+        Timer::after(RELOAD_INTERVAL).await;
+        current_configs(&credentials);
+        credentials.lock().unwrap_or_else(PoisonError::into_inner).warn_about_expiry();
     }
 }

@@ -6,8 +6,6 @@ mod identity;
 pub(super) mod stream;
 pub(super) mod verifier;
 
-pub use self::{
-    credentials::{Tls, TlsFiles},
-    identity::{BoardTls, CaCopy, ListenerTls, NextKey},
-};
-pub(super) use self::{handshake::Handshaker, identity::Shown, stream::Stream};
+pub use self::credentials::{Tls, TlsFiles};
+pub use self::identity::{CaBackup, HttpsIdentity, StagedKey, TlsIdentity};
+pub(super) use self::{handshake::Handshaker, identity::PresentedKeys, stream::PeerStream};

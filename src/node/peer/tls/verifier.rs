@@ -12,37 +12,36 @@
 
 use std::{io, sync::Arc};
 
-use rustls::{
-    ClientConfig, Error, RootCertStore, ServerConfig,
-    client::danger::ServerCertVerifier,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName},
-    server::danger::ClientCertVerifier,
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
+use solder_base::tls::{
+    ClientVerifier, Clock, FIXED_CLOCK, ONLY_TLS13, ServerVerifier, Trust, roots, server_config,
 };
-use solder_base::{
-    tls::{Clients, Clock, NO_CLOCK, ONLY_TLS13, Servers, Trust, roots, server_config},
-    types::Bytes,
-};
+use solder_base::types::Bytes;
 
-use super::identity::NAME;
+use super::identity::MEMBER_NAME;
 
 /// The ALPN name by which both sides agree that a joining board proves the secret by a signature (`join_proof`).
 pub(super) const JOIN_BY_SIGNATURE: &[u8] = b"solder-join-2";
 
-/// Builds the server and client configurations. With `takes_nobody`, the server also accepts callers without a
+/// Builds the server and client configurations. With `allow_anonymous`, the server also accepts callers without a
 /// certificate. Resumption is disabled, because a resumed session would skip verification even if the files have
 /// changed.
-pub(super) fn configs(
+pub(super) fn build_configs(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     authorities: Arc<RootCertStore>,
-    takes_nobody: bool,
+    allow_anonymous: bool,
     clock: Clock,
 ) -> Result<(ServerConfig, ClientConfig), Error> {
-    let callers = Clients::new(authorities.clone(), takes_nobody)?;
+    let client_verifier = ClientVerifier::new(authorities.clone(), allow_anonymous)?;
     // Members offer no protocol, so none is selected for them.
     let protocols = [JOIN_BY_SIGNATURE];
-    let server = server_config(chain.clone(), key.clone_key(), Some(callers), &protocols, ONLY_TLS13, clock)?;
-    let client = Servers::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
+    let server =
+        server_config(chain.clone(), key.clone_key(), Some(client_verifier), &protocols, ONLY_TLS13, clock)?;
+    let client = ServerVerifier::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
     Ok((server, client))
 }
 
@@ -51,8 +50,10 @@ pub(super) fn check_member(
     ca: &CertificateDer<'static>,
     certificate: &CertificateDer<'_>,
 ) -> Result<(), Error> {
-    check_server(ca, certificate, NAME)?;
-    Clients::new(roots([ca.clone()])?, false)?.verify_client_cert(certificate, &[], NO_CLOCK.now()).map(drop)
+    check_server(ca, certificate, MEMBER_NAME)?;
+    ClientVerifier::new(roots([ca.clone()])?, false)?
+        .verify_client_cert(certificate, &[], FIXED_CLOCK.now())
+        .map(drop)
 }
 
 /// Checks that this certificate is signed by this CA, and is for this name.
@@ -62,21 +63,22 @@ pub(super) fn check_server(
     name: &str,
 ) -> Result<(), Error> {
     let name = ServerName::try_from(name).expect("it is a name");
-    let servers = Servers::new(roots([ca.clone().into_owned()])?)?;
-    servers.verify_server_cert(certificate, &[], &name, &[], NO_CLOCK.now()).map(drop)
+    let servers = ServerVerifier::new(roots([ca.clone().into_owned()])?)?;
+    servers.verify_server_cert(certificate, &[], &name, &[], FIXED_CLOCK.now()).map(drop)
 }
 
-/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `pin`. Without a
+/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `fingerprint`. Without a
 /// pin any server is accepted, and the join protocol authenticates it.
-pub(crate) fn of_newcomer(pin: Option<Bytes>) -> ClientConfig {
-    let trust = pin.map_or(Trust::Any, |pin| Trust::Pinned(pin[..].try_into().unwrap_or_default()));
+pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfig {
+    let trust = fingerprint
+        .map_or(Trust::Any, |fingerprint| Trust::Pinned(fingerprint[..].try_into().unwrap_or_default()));
     let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
     config
 }
 
 /// Tells whether the handshake failed because of a certificate.
-pub(crate) fn is_distrust(error: &io::Error) -> bool {
+pub(crate) fn is_certificate_error(error: &io::Error) -> bool {
     let error = error.get_ref().and_then(|error| error.downcast_ref());
     matches!(error, Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented))
 }

@@ -1,77 +1,75 @@
 //! RPC handlers that create, list and revoke access tokens, the credentials that other machines use.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
-use solder_node::{auth::Rights, member::AccessInfo};
+use solder_node::{auth::Rights, member::AccessTokenInfo};
 
-use super::{Api, Caller, Code, HandlerResult, Refusal, Serve};
+use super::{Api, ApiError, Caller, Code, HandlerResult, UnaryHandler};
 use crate::api::key_rules;
 
 /// How long to wait for the leader to find out which boards are unreachable, and how often to poll.
-const TRIED_WITHIN: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(100);
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Serve for rpc::AccessNewRequest {
+impl UnaryHandler for rpc::AccessNewRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessNewResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
-            let why = "TTL: give seconds, or 0 for an access that does not end";
-            return Err(Refusal::told(Code::InvalidArgument, why).into());
+            let reason = "TTL: give seconds, or 0 for an access that does not end";
+            return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
         let rights = Rights { read_only: self.read_only, prefix: self.prefix };
-        let made = api.member.auth().access_new(&self.name, rights, self.ttl).await?;
+        let created = api.member.auth().create_token(&self.name, rights, self.ttl).await?;
         Ok(rpc::AccessNewResponse {
             header: Some(api.header()),
-            url: made.url,
-            ttl: made.ttl_s,
-            page: made.page_url,
+            url: created.url,
+            ttl: created.ttl_s,
+            page: created.web_ui_url,
         })
     }
 }
 
-impl Serve for rpc::AccessListRequest {
+impl UnaryHandler for rpc::AccessListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessListResponse> {
-        let accesses = api.member.auth().accesses().await?.into_iter().map(status).collect();
+        let accesses = api.member.auth().list_tokens().await?.into_iter().map(to_status).collect();
         Ok(rpc::AccessListResponse { header: Some(api.header()), accesses })
     }
 }
 
-fn status(info: AccessInfo) -> rpc::AccessStatus {
-    let AccessInfo { name, rights: Rights { read_only, prefix }, left_s } = info;
-    rpc::AccessStatus { name, read_only, prefix, ttl: left_s.unwrap_or(-1) }
+fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
+    let AccessTokenInfo { name, rights: Rights { read_only, prefix }, remaining_s } = info;
+    rpc::AccessStatus { name, read_only, prefix, ttl: remaining_s.unwrap_or(-1) }
 }
 
-impl Serve for rpc::AccessEndRequest {
+impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
-        let rights = api.member.auth().access_rights(&self.name).await?.ok_or_else(|| {
-            let why = format!("there is no access {:?}: see `solder access list`", self.name);
-            Refusal::told(Code::NotFound, why)
+        let rights = api.member.auth().token_rights(&self.name).await?.ok_or_else(|| {
+            let reason = format!("there is no access {:?}: see `solder access list`", self.name);
+            ApiError::new(Code::NotFound, reason)
         })?;
         if self.wires && rights.prefix.is_empty() {
-            let why = format!(
+            let reason = format!(
                 "the access {} was for all keys, so any wire may be its: it is not revoked. Revoke it without --wires, and remove wires with \
                  `solder gpio wire INPUT OUTPUT --remove`",
                 self.name
             );
-            return Err(Refusal::told(Code::InvalidArgument, why).into());
+            return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
-        api.member.auth().access_revoke(&self.name).await.map_err(Refusal::of_write)?;
+        api.member.auth().revoke_token(&self.name).await.map_err(ApiError::from_write)?;
         // The token stays revoked even if one of the following steps fails.
-        let but_revoked = |refusal: Refusal| {
-            let why = format!(
+        let after_revoke = |refusal: ApiError| {
+            let reason = format!(
                 "the access {} is revoked, but its wires were not all looked up or removed: see `solder gpio list`",
                 self.name
             );
-            refusal.because(why)
+            refusal.because(reason)
         };
         // List the wires only after the revocation, so that the token cannot create another wire in between.
         let wires = if rights.is_limited_writer() {
-            key_rules::automations_under(api, &rights.prefix).await.map_err(but_revoked)?
+            key_rules::automations_under(api, &rights.prefix).await.map_err(after_revoke)?
         } else {
             Vec::new()
         };
@@ -79,40 +77,44 @@ impl Serve for rpc::AccessEndRequest {
             for (key, _) in &wires {
                 let range = KeyRange::single(key.clone());
                 let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
-                api.member.propose(delete).await.map_err(|error| but_revoked(Refusal::of_write(error)))?;
+                api.member
+                    .propose(delete)
+                    .await
+                    .map_err(|error| after_revoke(ApiError::from_write(error)))?;
             }
         }
         Ok(rpc::AccessEndResponse {
             header: Some(api.header()),
             wires: wires.into_iter().map(|(_, ends)| ends).collect(),
-            unaware: unreached(api).await,
+            unaware: unreachable_boards(api).await,
         })
     }
 }
 
 /// Returns the names of the boards that miss a change because they are offline or not current.
 /// The list is also empty if this board cannot find that out.
-async fn unreached(api: &Api) -> Vec<String> {
-    let begun = Instant::now();
+async fn unreachable_boards(api: &Api) -> Vec<String> {
+    let started = Instant::now();
     let mut roles = api.member.membership().roles().await.unwrap_or_default();
     // A newly elected leader first has to try to contact the members.
-    while !api.member.health().awaited(&roles).is_empty() && begun.elapsed() < TRIED_WITHIN {
-        Timer::after(PAUSE).await;
+    while !api.member.health().undecided(&roles).is_empty() && started.elapsed() < CONTACT_TIMEOUT {
+        Timer::after(POLL_INTERVAL).await;
         roles = api.member.membership().roles().await.unwrap_or_default();
     }
-    let mut lost: BTreeSet<NodeId> = api.member.health().unreached(&roles).into_iter().collect();
-    let stale = api.member.health().cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
-    let stale = stale.filter_map(|one| u64::from_str_radix(&one.member, 16).ok()).map(NodeId);
+    let mut missing: BTreeSet<NodeId> = api.member.health().unreachable_members(&roles).into_iter().collect();
+    let stale =
+        api.member.health().cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
+    let stale = stale.filter_map(|item| u64::from_str_radix(&item.member, 16).ok()).map(NodeId);
     // This board has just applied the change.
-    lost.extend(stale.filter(|id| *id != api.member.id()));
-    let names = api.member.membership().named_members();
+    missing.extend(stale.filter(|id| *id != api.member.id()));
+    let names = api.member.membership().names_by_id();
     let name = |id: NodeId| names.get(&id).filter(|name| !name.is_empty()).cloned();
-    lost.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()
+    missing.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()
 }
 
-impl Serve for rpc::AccessOwnRequest {
+impl UnaryHandler for rpc::AccessOwnRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessOwnResponse> {
-        let url = api.member.auth().own_access().unwrap_or_default();
+        let url = api.member.auth().own_token_url().unwrap_or_default();
         Ok(rpc::AccessOwnResponse { header: Some(api.header()), url })
     }
 }

@@ -4,17 +4,17 @@ use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
 use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo, RenewalError};
 
-use super::{Api, Caller, Code, HandlerResult, Need, Needs, Refusal, Serve, invite};
+use super::{Api, ApiError, Caller, Code, HandlerResult, Need, Needs, UnaryHandler, invite};
 
-impl Serve for rpc::MemberListRequest {
+impl UnaryHandler for rpc::MemberListRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Known)
+        Needs::of(Need::Authenticated)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::KnownMembersResponse> {
-        let found = api.member.membership().members(self.linearizable).await?;
+        let found = api.member.membership().list(self.linearizable).await?;
         let mut keys = api.member.auth().https_keys();
-        let known = |info: MemberInfo| rpc::KnownMember {
+        let to_known = |info: MemberInfo| rpc::KnownMember {
             id: info.id.0,
             name: info.name,
             peer_urls: info.peer_urls,
@@ -22,45 +22,52 @@ impl Serve for rpc::MemberListRequest {
             is_learner: info.is_learner,
             https_key: keys.remove(&info.id).unwrap_or_default(),
         };
-        let members = found.into_iter().map(known).collect();
+        let members = found.into_iter().map(to_known).collect();
         Ok(rpc::KnownMembersResponse { header: header(api), members })
     }
 }
 
-impl Serve for rpc::MemberAddRequest {
+impl UnaryHandler for rpc::MemberAddRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberAddResponse> {
-        let added = api.member.membership().member_add(peer_urls(&self.peer_urls)?, self.is_learner).await;
-        let (new, all) = added.map_err(Refusal::of_write)?;
+        let added = api.member.membership().add(parse_peer_urls(&self.peer_urls)?, self.is_learner).await;
+        let (new, all) = added.map_err(ApiError::from_write)?;
         Ok(rpc::MemberAddResponse { header: header(api), member: Some(member(new)), members: members(all) })
     }
 }
 
 /// The reason that is logged when `--stolen` revokes all invitations.
-const STOLEN: &str = "the card of a board was stolen";
+const STOLEN_REASON: &str = "the card of a board was stolen";
 
-impl Serve for rpc::MemberEndRequest {
+impl UnaryHandler for rpc::MemberEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
         let id = NodeId(self.id);
         let mut accesses = Vec::new();
-        let mut invitations: Vec<String> =
-            api.member.joining().invitations().await.unwrap_or_default().into_iter().map(|one| one.id).collect();
+        let mut invitations: Vec<String> = api
+            .member
+            .joining()
+            .invitations()
+            .await
+            .unwrap_or_default()
+            .into_iter()
+            .map(|item| item.id)
+            .collect();
         // A member that removes itself stops soon afterwards, so it must do this before the removal.
         if self.stolen && id == api.member.id() {
-            invitations = invite::end_all(api, STOLEN).await?;
+            invitations = invite::revoke_all(api, STOLEN_REASON).await?;
             accesses = replace_ca(api).await?;
         }
-        let left = match api.member.membership().member_remove(id).await {
+        let remaining = match api.member.membership().remove(id).await {
             // The operator may learn only after the removal that the SD card was stolen.
             Err(Error::MemberNotFound) if self.stolen && api.member.membership().was_removed(id) => {
-                api.member.membership().members(true).await?
+                api.member.membership().list(true).await?
             }
-            left => left.map_err(Refusal::of_write)?,
+            remaining => remaining.map_err(ApiError::from_write)?,
         };
         if self.stolen && id != api.member.id() {
-            invitations = invite::end_all(api, STOLEN).await?;
+            invitations = invite::revoke_all(api, STOLEN_REASON).await?;
             accesses = replace_ca(api).await?;
         }
-        let (header, members) = (header(api), members(left));
+        let (header, members) = (header(api), members(remaining));
         Ok(rpc::MemberEndResponse { header, members, invitations, is_shut_out: self.stolen, accesses })
     }
 }
@@ -68,55 +75,59 @@ impl Serve for rpc::MemberEndRequest {
 /// Requests a new HTTPS CA, because a stolen voter's SD card holds the CA key.
 /// Returns the names of the access tokens, whose clients trust the old CA.
 async fn replace_ca(api: &Api) -> HandlerResult<Vec<String>> {
-    if api.member.certificates().want_https_ca().await.map_err(Refusal::of_write)? {
-        Ok(api.member.auth().accesses().await?.into_iter().map(|access| access.name).collect())
+    if api.member.certificates().request_new_https_ca().await.map_err(ApiError::from_write)? {
+        Ok(api.member.auth().list_tokens().await?.into_iter().map(|access| access.name).collect())
     } else {
         Ok(Vec::new())
     }
 }
 
-impl Serve for rpc::MemberUpdateRequest {
+impl UnaryHandler for rpc::MemberUpdateRequest {
     /// Validates the URLs first. etcd does not, and stops permanently after a URL that it cannot parse.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberUpdateResponse> {
-        let updated = api.member.membership().member_update(NodeId(self.id), peer_urls(&self.peer_urls)?).await;
-        let members = members(updated.map_err(Refusal::of_write)?);
+        let updated =
+            api.member.membership().update(NodeId(self.id), parse_peer_urls(&self.peer_urls)?).await;
+        let members = members(updated.map_err(ApiError::from_write)?);
         Ok(rpc::MemberUpdateResponse { header: header(api), members })
     }
 }
 
-impl Serve for rpc::MemberPromoteRequest {
+impl UnaryHandler for rpc::MemberPromoteRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberPromoteResponse> {
-        let promoted = api.member.membership().member_promote(NodeId(self.id)).await;
+        let promoted = api.member.membership().promote(NodeId(self.id)).await;
         api.counters.promoted(promoted.as_ref().err());
-        let members = members(promoted.map_err(Refusal::of_write)?);
+        let members = members(promoted.map_err(ApiError::from_write)?);
         Ok(rpc::MemberPromoteResponse { header: header(api), members })
     }
 }
 
 /// Renews the key of this member.
-impl Serve for rpc::MemberRenewKeyRequest {
+impl UnaryHandler for rpc::MemberRenewKeyRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-        renewed(api, api.member.certificates().renew_key().await)
+        renewal_response(api, api.member.certificates().renew_key().await)
     }
 }
 
-impl Serve for rpc::MemberRenewKeyOfRequest {
+impl UnaryHandler for rpc::MemberRenewKeyOfRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-        renewed(api, api.member.certificates().renew_key_of(NodeId(self.id)).await)
+        renewal_response(api, api.member.certificates().renew_member_key(NodeId(self.id)).await)
     }
 }
 
-fn renewed(api: &Api, key: Result<Bytes, RenewalError>) -> HandlerResult<rpc::MemberRenewKeyResponse> {
+fn renewal_response(
+    api: &Api,
+    key: Result<Bytes, RenewalError>,
+) -> HandlerResult<rpc::MemberRenewKeyResponse> {
     let key = key.map_err(|error| match error {
-        RenewalError::Refused(why) => Refusal::told(Code::FailedPrecondition, why),
-        RenewalError::Failed(error) => Refusal::of_write(error),
+        RenewalError::Refused(reason) => ApiError::new(Code::FailedPrecondition, reason),
+        RenewalError::Failed(error) => ApiError::from_write(error),
     })?;
     Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key) })
 }
 
-impl Serve for rpc::ClusterSettingsRequest {
+impl UnaryHandler for rpc::ClusterSettingsRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Known)
+        Needs::of(Need::Authenticated)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterSettingsResponse> {
@@ -124,22 +135,23 @@ impl Serve for rpc::ClusterSettingsRequest {
     }
 }
 
-impl Serve for rpc::ClusterSetRequest {
+impl UnaryHandler for rpc::ClusterSetRequest {
     /// Changes only the settings that the request specifies.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterSettingsResponse> {
-        let given = |number: u32| (number > 0).then_some(number);
+        let requested = |number: u32| (number > 0).then_some(number);
         let change = ClusterSettingsChange {
-            heartbeat_ms: given(self.heartbeat_interval),
-            election_ms: given(self.election_timeout),
+            heartbeat_ms: requested(self.heartbeat_interval),
+            election_ms: requested(self.election_timeout),
             voters_max: (self.voters != 0).then(|| u32::try_from(self.voters).unwrap_or(0)),
-            replace_after_s: given(self.replace_after),
-            learners_max: given(self.max_learners),
-            size: given(self.size),
+            replace_after_s: requested(self.replace_after),
+            learners_max: requested(self.max_learners),
+            size: requested(self.size),
         };
         if change == ClusterSettingsChange::default() {
-            return Err(Refusal::NO_SETTINGS.into());
+            return Err(ApiError::NO_SETTINGS.into());
         }
-        let changed = api.member.membership().change_cluster_settings(change).await.map_err(Refusal::of_write)?;
+        let changed =
+            api.member.membership().change_cluster_settings(change).await.map_err(ApiError::from_write)?;
         Ok(settings(api, &changed))
     }
 }
@@ -156,14 +168,19 @@ fn settings(api: &Api, settings: &ClusterSettings) -> rpc::ClusterSettingsRespon
     }
 }
 
-impl Serve for rpc::ClusterRolesRequest {
+impl UnaryHandler for rpc::ClusterRolesRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Known)
+        Needs::of(Need::Authenticated)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterRolesResponse> {
         let roles = api.member.membership().roles().await?;
-        let unreached = api.member.health().unreached(&roles).into_iter().map(|id| rpc::UnreachedMember { id: id.0 });
+        let unreached = api
+            .member
+            .health()
+            .unreachable_members(&roles)
+            .into_iter()
+            .map(|id| rpc::UnreachedMember { id: id.0 });
         let unreached = unreached.collect();
         let role =
             |role: member::MemberRole| rpc::MemberRole { id: role.id.0, since: role.since_s, why: role.why };
@@ -172,18 +189,19 @@ impl Serve for rpc::ClusterRolesRequest {
     }
 }
 
-impl Serve for rpc::ClusterPositionsRequest {
+impl UnaryHandler for rpc::ClusterPositionsRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Known)
+        Needs::of(Need::Authenticated)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterPositionsResponse> {
-        let positions = api.member.membership().positions().await.into_iter().map(|(one, age)| rpc::MemberPosition {
-            id: one.id.0,
-            source: one.source.0,
-            behind: one.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),
-            age: age.as_secs(),
-        });
+        let positions =
+            api.member.membership().positions().await.into_iter().map(|(item, age)| rpc::MemberPosition {
+                id: item.id.0,
+                source: item.source.0,
+                behind: item.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),
+                age: age.as_secs(),
+            });
         Ok(rpc::ClusterPositionsResponse { header: header(api), positions: positions.collect() })
     }
 }
@@ -208,13 +226,13 @@ fn member(info: MemberInfo) -> rpc::Member {
 }
 
 /// Validates peer URLs, and returns them trimmed and sorted, as etcd stores them.
-fn peer_urls(given: &[String]) -> Result<Vec<String>, Refusal> {
-    let mut urls: Vec<String> = given.iter().map(|url| url.trim().to_owned()).collect();
+fn parse_peer_urls(requested: &[String]) -> Result<Vec<String>, ApiError> {
+    let mut urls: Vec<String> = requested.iter().map(|url| url.trim().to_owned()).collect();
     urls.sort();
     if !urls.is_empty() && urls.iter().all(|url| is_peer_url(url)) {
         Ok(urls)
     } else {
-        Err(Refusal::MEMBER_URLS)
+        Err(ApiError::BAD_MEMBER_URLS)
     }
 }
 
@@ -230,15 +248,15 @@ mod tests {
     #[test]
     fn which_peer_urls_are_taken() {
         for good in ["http://127.0.0.1:2380", "https://[::1]:1", " http://board-1.local:1 "] {
-            assert_eq!(peer_urls(&[good.to_owned()]), Ok(vec![good.trim().to_owned()]));
+            assert_eq!(parse_peer_urls(&[good.to_owned()]), Ok(vec![good.trim().to_owned()]));
         }
         let bad = ["nonsense", "", "http://h", "http://h:1/path", "http://h:1/", "ftp://h:1", "http://:1"];
         for bad in bad.into_iter().chain(["unix://a:1", "http://h:65536"]) {
             let urls = ["http://h:1".to_owned(), bad.to_owned()];
-            assert_eq!(peer_urls(&urls), Err(Refusal::MEMBER_URLS), "{bad}");
+            assert_eq!(parse_peer_urls(&urls), Err(ApiError::BAD_MEMBER_URLS), "{bad}");
         }
-        assert_eq!(peer_urls(&[]), Err(Refusal::MEMBER_URLS));
+        assert_eq!(parse_peer_urls(&[]), Err(ApiError::BAD_MEMBER_URLS));
         let two = ["http://b:1".to_owned(), "http://a:1".to_owned()];
-        assert_eq!(peer_urls(&two), Ok(vec![two[1].clone(), two[0].clone()]));
+        assert_eq!(parse_peer_urls(&two), Ok(vec![two[1].clone(), two[0].clone()]));
     }
 }

@@ -5,7 +5,7 @@ use solder_base::types::{
     PutRequest, RangeRequest, Revision, SortOrder, SortTarget, TxnOp, TxnRequest,
 };
 use solder_client::rpc::{self, CompareOperand, CompareTarget, RequestOp};
-use solder_core::store::{self, Record, RevRecord};
+use solder_core::store::{self, RecordRef, RevRecord};
 use solder_node::member;
 
 pub(crate) fn header(header: member::Header) -> rpc::ResponseHeader {
@@ -29,7 +29,7 @@ pub(crate) fn key_value(record: RevRecord) -> rpc::KeyValue {
 }
 
 /// Like `key_value`, without copying the bytes.
-pub(crate) fn key_value_at(record: Record<'_>) -> rpc::KeyValueAt<'_> {
+pub(crate) fn key_value_ref(record: RecordRef<'_>) -> rpc::KeyValueAt<'_> {
     rpc::KeyValueAt {
         key: record.key,
         create_revision: record.create.0,
@@ -84,13 +84,13 @@ pub(crate) fn delete_range(request: rpc::DeleteRangeRequest) -> DeleteRangeReque
 /// Converts and validates a transaction. Like etcd, it reports the first error in the request: `TooManyOps`, an invalid
 /// comparison or operation, or `KeyNotFound` for an empty operation.
 pub(crate) fn txn(request: rpc::TxnRequest, ops_max: usize) -> Result<TxnRequest, Error> {
-    let widest = request.compare.len().max(request.success.len()).max(request.failure.len());
+    let op_count = request.compare.len().max(request.success.len()).max(request.failure.len());
     // A nested transaction may use the operations that its parent has left.
-    let ops_left = ops_max.checked_sub(widest).ok_or(Error::TooManyOps)?;
+    let ops_left = ops_max.checked_sub(op_count).ok_or(Error::TooManyOps)?;
     let branch =
         |ops: Vec<RequestOp>| ops.into_iter().map(|op| txn_op(op, ops_left)).collect::<Result<_, _>>();
-    let checked = |given| {
-        let compare = compare(given);
+    let checked = |requested| {
+        let compare = compare(requested);
         store::check_compare(&compare).map(|()| compare)
     };
     Ok(TxnRequest {

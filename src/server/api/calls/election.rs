@@ -4,90 +4,85 @@
 use std::collections::VecDeque;
 
 use futures_lite::future;
-use solder_base::{
-    signal::finished,
-    types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision},
-};
+use solder_base::signal::finished;
+use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision};
 use solder_client::rpc::{self, LeaderKey};
 use solder_core::store::RevRecord;
-use solder_node::{
-    member::{WatchId, WatchMessage, WatchNews, WatchRequest, WatchStream},
-    recipes,
-};
+use solder_node::member::{WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
+use solder_node::recipes;
 
+use super::queue::{self, QueueEntry};
 use super::{
-    Answer, Api, Caller, HandlerResult, Lines, Need, Needs, Refusal, Serve, ServeInto, ServeStream, convert,
-    size,
-    turn::{self, Turn},
-    watch,
+    Api, ApiError, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, StreamHandler,
+    StreamingCall, UnaryHandler, convert, size, watch,
 };
-use crate::http::Room;
+use crate::http::Backpressure;
 
 /// The only watch of an observer.
-const CANDIDATES: WatchId = WatchId(0);
+const CANDIDATES_WATCH: WatchId = WatchId(0);
 
-impl ServeInto for rpc::CampaignRequest {
+impl RawUnaryHandler for rpc::CampaignRequest {
     fn needs(&self) -> Needs {
-        turn::needs(&self.name, self.lease)
+        queue::needs(&self.name, self.lease)
     }
 
     /// Responds when the client becomes the leader. As in etcd, the header has the revision at which the client entered
     /// the election, not the revision at which it won.
-    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult {
-        let (name, turn) = Box::pin(stand(api, self)).await?;
+    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+        let (name, turn) = Box::pin(campaign(api, self)).await?;
         // Release the request's memory share: the value is stored, and the wait may be long.
-        answer.keep(None);
-        turn.wait(Refusal::candidate_gone(), answer).await?;
-        let place = &turn.place;
-        let leader = LeaderKey { name, key: place.key.clone(), rev: place.created.0, lease: turn.lease.0 };
-        let header = Some(api.header_at(place.revision));
-        answer.message(&rpc::CampaignResponse { header, leader: Some(leader) });
+        responder.hold_share(None);
+        turn.wait(ApiError::candidate_deleted(), responder).await?;
+        let entry = &turn.position;
+        let leader = LeaderKey { name, key: entry.key.clone(), rev: entry.created.0, lease: turn.lease.0 };
+        let header = Some(api.header_at(entry.revision));
+        responder.write_message(&rpc::CampaignResponse { header, leader: Some(leader) });
         Ok(())
     }
 }
 
 /// Adds the client to the queue of candidates. If its lease is already in the queue, updates the value instead.
-async fn stand(api: &Api, request: rpc::CampaignRequest) -> HandlerResult<(Bytes, Turn<'_>)> {
+async fn campaign(api: &Api, request: rpc::CampaignRequest) -> HandlerResult<(Bytes, QueueEntry<'_>)> {
     let rpc::CampaignRequest { name, lease, value } = request;
     check_size(api, &name, &value)?;
-    let mut turn = api.queue(&name, lease, value.clone()).await?;
+    let mut turn = api.enqueue(&name, lease, value.clone()).await?;
     // `take` frees the old value, which may be large, before the long wait.
-    if turn.place.found.take().is_some_and(|found| found != value) {
-        change(api, &turn.place.key, turn.place.created, turn.lease, value).await?;
+    if turn.position.existing_value.take().is_some_and(|found| found != value) {
+        proclaim(api, &turn.position.key, turn.position.created, turn.lease, value).await?;
     }
     Ok((name, turn))
 }
 
 /// Returns the permissions needed to use a leader key: read, for the comparison, and write.
-fn needs_of_leader(leader: Option<&LeaderKey>) -> Needs {
+fn leader_key_needs(leader: Option<&LeaderKey>) -> Needs {
     let key = KeyRange::single(leader.map(|leader| leader.key.clone()).unwrap_or_default());
     Needs::of(Need::Read(key.clone())).and(Need::Write(key))
 }
 
-impl Serve for rpc::ProclaimRequest {
+impl UnaryHandler for rpc::ProclaimRequest {
     fn needs(&self) -> Needs {
         let lease = self.leader.as_ref().map_or(0, |leader| leader.lease);
-        needs_of_leader(self.leader.as_ref()).taking_room().with_lease(lease, true)
+        leader_key_needs(self.leader.as_ref()).using_quota().with_lease(lease, true)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ProclaimResponse> {
-        let leader = self.leader.ok_or(Refusal::LEADER_FIELD)?;
+        let leader = self.leader.ok_or(ApiError::MISSING_LEADER)?;
         check_size(api, &leader.key, &self.value)?;
         let (created, lease) = (Revision(leader.rev), LeaseId(leader.lease));
-        let revision = change(api, &leader.key, created, lease, self.value).await?;
+        let revision = proclaim(api, &leader.key, created, lease, self.value).await?;
         Ok(rpc::ProclaimResponse { header: Some(api.header_at(revision)) })
     }
 }
 
-async fn change(
+async fn proclaim(
     api: &Api,
     key: &Bytes,
     created: Revision,
     lease: LeaseId,
     value: Bytes,
-) -> Result<Revision, Refusal> {
+) -> Result<Revision, ApiError> {
     let changed = recipes::proclaim(&api.member, key, created, lease, value).await;
-    changed.map_err(Refusal::of_write)?.ok_or(Refusal::NOT_ELECTED)
+    changed.map_err(ApiError::from_write)?.ok_or(ApiError::NOT_LEADER)
 }
 
 fn check_size(api: &Api, key: &Bytes, value: &Bytes) -> Result<(), Error> {
@@ -95,57 +90,57 @@ fn check_size(api: &Api, key: &Bytes, value: &Bytes) -> Result<(), Error> {
     size::check(&Command::Put(put), api.options.request_bytes_max)
 }
 
-impl Serve for rpc::ResignRequest {
+impl UnaryHandler for rpc::ResignRequest {
     fn needs(&self) -> Needs {
-        needs_of_leader(self.leader.as_ref())
+        leader_key_needs(self.leader.as_ref())
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ResignResponse> {
-        let leader = self.leader.ok_or(Refusal::LEADER_FIELD)?;
+        let leader = self.leader.ok_or(ApiError::MISSING_LEADER)?;
         let resigned = recipes::resign(&api.member, &leader.key, Revision(leader.rev)).await;
-        Ok(rpc::ResignResponse { header: Some(api.header_at(resigned.map_err(Refusal::of_write)?)) })
+        Ok(rpc::ResignResponse { header: Some(api.header_at(resigned.map_err(ApiError::from_write)?)) })
     }
 }
 
-impl Serve for rpc::LeaderRequest {
+impl UnaryHandler for rpc::LeaderRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Read(recipes::below(&self.name)))
+        Needs::of(Need::Read(recipes::queue_range(&self.name)))
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaderResponse> {
         let (leader, revision) = recipes::leader(&api.member, &self.name, false).await?;
-        Ok(response(api, leader.ok_or(Refusal::NONE_ELECTED)?, revision))
+        Ok(leader_response(api, leader.ok_or(ApiError::NO_LEADER)?, revision))
     }
 }
 
-fn response(api: &Api, leader: RevRecord, revision: Revision) -> rpc::LeaderResponse {
+fn leader_response(api: &Api, leader: RevRecord, revision: Revision) -> rpc::LeaderResponse {
     rpc::LeaderResponse { header: Some(api.header_at(revision)), kv: Some(convert::key_value(leader)) }
 }
 
-impl ServeStream for rpc::LeaderRequest {
+impl StreamHandler for rpc::LeaderRequest {
     fn needs(&self) -> Needs {
-        Serve::needs(self)
+        UnaryHandler::needs(self)
     }
 
     /// Sends the leader and its value, then each new value and each new leader.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
+    async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         let request =
-            lines.only_request().await.map_err(|fault| fault.map(|refusal| api.explain(refusal)))?;
+            call.single_request().await.map_err(|error| error.map(|refusal| api.explain(refusal)))?;
         let observer = Observer::new(api, caller, request).await;
-        let mut observer = observer.map_err(|refusal| api.explain(refusal.of_recipe()))?;
-        let room = lines.room();
-        let mut end = lines.ending.of_long(api);
+        let mut observer = observer.map_err(|refusal| api.explain(refusal.for_lock_service()))?;
+        let backpressure = call.backpressure();
+        let mut deadline = call.deadline.expiry(api);
         loop {
-            let news = async { Some(observer.next(&room).await.map_err(Refusal::from)) };
-            let gone = async { Some(Err(finished(&mut end).await)) };
-            let ended = async {
-                while let Ok(true) = lines.receive().await {}
+            let next_leader = async { Some(observer.next(&backpressure).await.map_err(ApiError::from)) };
+            let expired = async { Some(Err(finished(&mut deadline).await)) };
+            let disconnected = async {
+                while let Ok(true) = call.receive().await {}
                 None
             };
-            match future::or(ended, future::or(news, gone)).await {
-                None => return Ok(lines.end().await?),
-                Some(Err(refusal)) => return Err(api.explain(refusal.of_recipe()).into()),
-                Some(Ok((leader, revision))) => lines.respond(response(api, leader, revision)).await?,
+            match future::or(disconnected, future::or(next_leader, expired)).await {
+                None => return Ok(call.finish().await?),
+                Some(Err(refusal)) => return Err(api.explain(refusal.for_lock_service()).into()),
+                Some(Ok((leader, revision))) => call.respond(leader_response(api, leader, revision)).await?,
             }
         }
     }
@@ -157,15 +152,15 @@ struct Observer<'a> {
     name: Bytes,
     /// Watches the keys of all candidates.
     stream: WatchStream,
-    state: State,
+    state: LeaderState,
     /// Leader records that are waiting to be sent, each with the revision for the response header.
-    news: VecDeque<(RevRecord, Revision)>,
+    pending: VecDeque<(RevRecord, Revision)>,
 }
 
-enum State {
-    /// The leader has to be looked up. If `here` is set, a serializable read is enough, because the local store has
+enum LeaderState {
+    /// The leader has to be looked up. If `is_local` is set, a serializable read is enough, because the local store has
     /// already applied the deletion of the previous leader.
-    Unknown { here: bool },
+    Unknown { is_local: bool },
     /// The leader's key, if there is a leader, as of this revision.
     Known { leader: Option<Bytes>, at: Revision },
 }
@@ -175,66 +170,72 @@ impl Observer<'_> {
         api: &'a Api,
         caller: &Caller,
         request: rpc::LeaderRequest,
-    ) -> Result<Observer<'a>, Refusal> {
-        api.check(caller, || Serve::needs(&request)).await?;
-        api.member.replayed().await;
+    ) -> Result<Observer<'a>, ApiError> {
+        api.authorize_with(caller, || UnaryHandler::needs(&request)).await?;
+        api.member.wait_replayed().await;
         let (name, stream) = (request.name, api.member.watch_stream());
-        let mut observer =
-            Observer { api, name, stream, state: State::Unknown { here: false }, news: VecDeque::new() };
+        let mut observer = Observer {
+            api,
+            name,
+            stream,
+            state: LeaderState::Unknown { is_local: false },
+            pending: VecDeque::new(),
+        };
         observer.watch()?;
         Ok(observer)
     }
 
     /// Starts the watch. Call it before looking up the leader, so that no later change is missed.
     fn watch(&mut self) -> Result<(), Error> {
-        let request = WatchRequest { range: recipes::below(&self.name), ..WatchRequest::default() };
-        self.stream.create(CANDIDATES, request)
+        let request = WatchRequest { range: recipes::queue_range(&self.name), ..WatchRequest::default() };
+        self.stream.create(CANDIDATES_WATCH, request)
     }
 
     /// Waits for the next leader, or the next value of the current leader. Cancel-safe.
-    async fn next(&mut self, room: &Room) -> Result<(RevRecord, Revision), Error> {
+    async fn next(&mut self, backpressure: &Backpressure) -> Result<(RevRecord, Revision), Error> {
         loop {
-            if let Some(told) = self.news.pop_front() {
-                return Ok(told);
+            if let Some(leader_record) = self.pending.pop_front() {
+                return Ok(leader_record);
             }
-            if let State::Unknown { here } = self.state {
-                let (leader, at) = recipes::leader(&self.api.member, &self.name, here).await?;
-                self.state = State::Known { leader: leader.as_ref().map(|leader| leader.key.clone()), at };
-                self.news.extend(leader.map(|leader| (leader, at)));
+            if let LeaderState::Unknown { is_local } = self.state {
+                let (leader, at) = recipes::leader(&self.api.member, &self.name, is_local).await?;
+                self.state =
+                    LeaderState::Known { leader: leader.as_ref().map(|leader| leader.key.clone()), at };
+                self.pending.extend(leader.map(|leader| (leader, at)));
                 continue;
             }
-            let message = watch::next_message(&mut self.stream, room).await?;
-            self.read(message)?;
+            let message = watch::next_message(&mut self.stream, backpressure).await?;
+            self.apply_message(message)?;
         }
     }
 
-    fn read(&mut self, WatchMessage { revision, what, .. }: WatchMessage) -> Result<(), Error> {
-        let events = match what {
-            WatchNews::Events(events) | WatchNews::Part(events) => events,
-            WatchNews::Progress => return Ok(()),
-            WatchNews::Compacted(_) => {
-                self.state = State::Unknown { here: false };
+    fn apply_message(&mut self, WatchMessage { revision, payload, .. }: WatchMessage) -> Result<(), Error> {
+        let events = match payload {
+            WatchUpdate::Events(events) | WatchUpdate::Fragment(events) => events,
+            WatchUpdate::Progress => return Ok(()),
+            WatchUpdate::Compacted(_) => {
+                self.state = LeaderState::Unknown { is_local: false };
                 return self.watch();
             }
         };
         for event in events {
-            self.see(&event.record, revision);
+            self.apply_record(&event.record, revision);
         }
         Ok(())
     }
 
-    fn see(&mut self, record: &RevRecord, revision: Revision) {
-        let State::Known { leader, at } = &mut self.state else { return };
-        let is_led = leader.as_ref().is_some_and(|leader| *leader != record.key);
-        if record.rev.main <= *at || is_led {
+    fn apply_record(&mut self, record: &RevRecord, revision: Revision) {
+        let LeaderState::Known { leader, at } = &mut self.state else { return };
+        let has_other_leader = leader.as_ref().is_some_and(|leader| *leader != record.key);
+        if record.rev.main <= *at || has_other_leader {
             return;
         }
         if record.tombstone {
-            self.state = State::Unknown { here: true };
+            self.state = LeaderState::Unknown { is_local: true };
             return;
         }
         // If there was no candidate, the first new key becomes the leader.
         *leader = Some(record.key.clone());
-        self.news.push_back((record.clone(), revision));
+        self.pending.push_back((record.clone(), revision));
     }
 }

@@ -3,10 +3,13 @@
 
 use solder_client::rpc::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 
-use super::{Api, Caller, Code, HandlerResult, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
+use super::{
+    Api, ApiError, Caller, Code, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler,
+    UserRule,
+};
 
 fn needs() -> Needs {
-    Needs::of(Need::Known).for_users(OfUsers::Nothing)
+    Needs::of(Need::Authenticated).for_users(UserRule::NoLogin)
 }
 
 /// The empty service name means the whole server. No other name is known.
@@ -14,29 +17,29 @@ fn status(request: &HealthCheckRequest) -> ServingStatus {
     if request.service.is_empty() { ServingStatus::Serving } else { ServingStatus::ServiceUnknown }
 }
 
-impl Serve for HealthCheckRequest {
+impl UnaryHandler for HealthCheckRequest {
     fn needs(&self) -> Needs {
         needs()
     }
 
     async fn serve(self, _: &Api, _: &Caller) -> HandlerResult<HealthCheckResponse> {
         match status(&self) {
-            ServingStatus::ServiceUnknown => Err(Refusal::told(Code::NotFound, "unknown service").into()),
+            ServingStatus::ServiceUnknown => Err(ApiError::new(Code::NotFound, "unknown service").into()),
             status => Ok(HealthCheckResponse { status }),
         }
     }
 }
 
-impl ServeStream for HealthCheckRequest {
+impl StreamHandler for HealthCheckRequest {
     fn needs(&self) -> Needs {
         needs()
     }
 
     /// Sends the status once, because it never changes while the server responds.
-    async fn serve(_: &Api, _: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
-        let request = lines.only_request().await?;
-        lines.respond(HealthCheckResponse { status: status(&request) }).await?;
-        while lines.receive().await? {}
-        Ok(lines.end().await?)
+    async fn serve(_: &Api, _: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
+        let request = call.single_request().await?;
+        call.respond(HealthCheckResponse { status: status(&request) }).await?;
+        while call.receive().await? {}
+        Ok(call.finish().await?)
     }
 }

@@ -1,49 +1,50 @@
 //! RPC handlers for etcd's lease service: grant, revoke, keep-alive, time to live and list.
 
 use futures_lite::future;
-use solder_base::{
-    signal::returning,
-    types::{Error, KeyRange, LeaseId, limits},
-};
+use solder_base::signal::returning;
+use solder_base::types::{Error, KeyRange, LeaseId, limits};
 use solder_client::rpc;
 
-use super::{Api, Caller, Closed, HandlerResult, Lines, Need, Needs, OfUsers, Refusal, Serve, ServeStream};
+use super::{
+    Api, ApiError, Caller, Closed, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler,
+    UserRule,
+};
 
-impl Serve for rpc::LeaseGrantRequest {
+impl UnaryHandler for rpc::LeaseGrantRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Change).taking_room()
+        Needs::of(Need::Mutate).using_quota()
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseGrantResponse> {
         if self.ttl > limits::LEASE_TTL_MAX_S {
             return Err(Error::LeaseTtlTooLarge.into());
         }
-        let granted = api.member.lease_handle().lease_grant(LeaseId(self.id), self.ttl).await;
-        let (id, ttl) = granted.map_err(Refusal::of_write)?;
+        let granted = api.member.leases().grant(LeaseId(self.id), self.ttl).await;
+        let (id, ttl) = granted.map_err(ApiError::from_write)?;
         Ok(rpc::LeaseGrantResponse { header: Some(api.header()), id: id.0, ttl, error: String::new() })
     }
 }
 
-impl Serve for rpc::LeaseRevokeRequest {
+impl UnaryHandler for rpc::LeaseRevokeRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Change).with_lease(self.id, true)
+        Needs::of(Need::Mutate).with_lease(self.id, true)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseRevokeResponse> {
-        api.member.lease_handle().lease_revoke(LeaseId(self.id)).await.map_err(Refusal::of_write)?;
+        api.member.leases().revoke(LeaseId(self.id)).await.map_err(ApiError::from_write)?;
         Ok(rpc::LeaseRevokeResponse { header: Some(api.header()) })
     }
 }
 
-impl Serve for rpc::LeaseTimeToLiveRequest {
+impl UnaryHandler for rpc::LeaseTimeToLiveRequest {
     fn needs(&self) -> Needs {
-        let needs = Needs::of(Need::Known);
+        let needs = Needs::of(Need::Authenticated);
         if self.keys { needs.with_lease(self.id, false) } else { needs }
     }
 
     /// The remaining time of an unknown lease is -1.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
-        let found = api.member.lease_handle().lease_time_to_live(LeaseId(self.id), self.keys).await?;
+        let found = api.member.leases().time_to_live(LeaseId(self.id), self.keys).await?;
         let (header, id) = (Some(api.header()), self.id);
         Ok(match found {
             Some(found) => rpc::LeaseTimeToLiveResponse {
@@ -58,59 +59,59 @@ impl Serve for rpc::LeaseTimeToLiveRequest {
     }
 }
 
-impl Serve for rpc::LeaseLeasesRequest {
+impl UnaryHandler for rpc::LeaseLeasesRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Read(KeyRange::all())).for_users(OfUsers::EveryLease)
+        Needs::of(Need::Read(KeyRange::all())).for_users(UserRule::EveryLease)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseLeasesResponse> {
-        let leases = api.member.lease_handle().leases().await?;
+        let leases = api.member.leases().list().await?;
         let leases = leases.into_iter().map(|id| rpc::LeaseStatus { id: id.0 }).collect();
         Ok(rpc::LeaseLeasesResponse { header: Some(api.header()), leases })
     }
 }
 
-impl ServeStream for rpc::LeaseKeepAliveRequest {
+impl StreamHandler for rpc::LeaseKeepAliveRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Change).with_lease(self.id, true).for_users(OfUsers::Login)
+        Needs::of(Need::Mutate).with_lease(self.id, true).for_users(UserRule::Login)
     }
 
     /// One response for each request, in order; ends after the last request.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
-        let ending = lines.ending;
-        let late = returning(ending.timeout(), Err(Closed));
-        Ok(future::or(keep_alive(api, caller, lines), late).await?)
+    async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
+        let deadline = call.deadline;
+        let timeout = returning(deadline.timeout(), Err(Closed));
+        Ok(future::or(keep_alive(api, caller, call), timeout).await?)
     }
 }
 
-async fn keep_alive(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> Result<(), Closed> {
+async fn keep_alive(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> Result<(), Closed> {
     let mut is_first = true;
     loop {
-        while let Some(request) = lines.request() {
+        while let Some(request) = call.next_request() {
             let response = match request {
-                Ok(request) => renewed(api, caller, request).await,
+                Ok(request) => renew(api, caller, request).await,
                 // As in etcd, an invalid request after a valid one ends the stream.
-                Err(_) if !is_first => return lines.end().await,
-                Err(refusal) => Err(refusal),
+                Err(_) if !is_first => return call.finish().await,
+                Err(error) => Err(error),
             };
             match response {
-                Ok(response) => lines.respond(response).await?,
-                Err(refusal) => return lines.fail(&api.explain(refusal)).await,
+                Ok(response) => call.respond(response).await?,
+                Err(error) => return call.fail(&api.explain(error)).await,
             }
             is_first = false;
         }
-        if !lines.receive_more().await? {
-            return lines.end().await;
+        if !call.receive_more().await? {
+            return call.finish().await;
         }
     }
 }
 
-async fn renewed(
+async fn renew(
     api: &Api,
     caller: &Caller,
     request: rpc::LeaseKeepAliveRequest,
-) -> Result<rpc::LeaseKeepAliveResponse, Refusal> {
-    api.check(caller, || request.needs()).await.map_err(Refusal::plain)?;
-    let ttl = api.member.lease_handle().lease_keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
+) -> Result<rpc::LeaseKeepAliveResponse, ApiError> {
+    api.authorize_with(caller, || request.needs()).await.map_err(ApiError::without_explanation)?;
+    let ttl = api.member.leases().keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })
 }

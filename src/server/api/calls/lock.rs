@@ -3,26 +3,28 @@
 use solder_base::types::{Bytes, Command, DeleteRangeRequest, KeyRange, Outcome};
 use solder_client::rpc;
 
-use super::{Answer, Api, Caller, HandlerResult, Need, Needs, Refusal, Serve, ServeInto, turn};
+use super::{
+    Api, ApiError, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, UnaryHandler, queue,
+};
 
-impl ServeInto for rpc::LockRequest {
+impl RawUnaryHandler for rpc::LockRequest {
     fn needs(&self) -> Needs {
-        turn::needs(&self.name, self.lease)
+        queue::needs(&self.name, self.lease)
     }
 
     /// Responds when the client has acquired the lock.
-    async fn serve(self, api: &Api, _: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult {
-        answer.keep(None);
+    async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+        responder.hold_share(None);
         // Boxed, so that this future's memory is freed before the wait.
-        let turn = Box::pin(api.queue(&self.name, self.lease, Bytes::new())).await?;
-        let revision = turn.wait(Refusal::SESSION_EXPIRED, answer).await?;
-        let (header, key) = (Some(api.header_at(revision)), turn.place.key.clone());
-        answer.message(&rpc::LockResponse { header, key });
+        let turn = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;
+        let revision = turn.wait(ApiError::SESSION_EXPIRED, responder).await?;
+        let (header, key) = (Some(api.header_at(revision)), turn.position.key.clone());
+        responder.write_message(&rpc::LockResponse { header, key });
         Ok(())
     }
 }
 
-impl Serve for rpc::UnlockRequest {
+impl UnaryHandler for rpc::UnlockRequest {
     fn needs(&self) -> Needs {
         Needs::of(Need::Delete(KeyRange::single(self.key.clone())))
     }

@@ -19,36 +19,30 @@ mod kv;
 mod lease;
 mod lock;
 mod maintenance;
+mod queue;
 mod response;
 mod serve;
 mod size;
-mod turn;
 mod users;
 mod watch;
 
 use std::pin::Pin;
 
-pub(crate) use self::{
-    convert::{alarm_type, header},
-    counters::Counters,
-    maintenance::Hashes,
-    size::check as check_size,
-    turn::Turns,
-    watch::{next_message, next_while_connected},
-};
-use crate::{
-    api::{
-        Api,
-        forms::{Answer, Code, Fault, HandlerResult, Lines, Refusal},
-        rights::{Caller, Needs, OfUsers},
-    },
-    http::Closed,
-};
+pub(crate) use self::convert::{alarm_type, header};
+pub(crate) use self::counters::CallCounters;
+pub(crate) use self::maintenance::HashCache;
+pub(crate) use self::queue::WaiterLimit;
+pub(crate) use self::size::check as check_size;
+pub(crate) use self::watch::{next_message, next_while_connected};
+use crate::api::Api;
+use crate::api::auth::{Caller, Needs, UserRule};
+use crate::api::codec::{ApiError, Code, HandlerError, HandlerResult, Responder, StreamingCall};
+use crate::http::Closed;
 use solder_client::rpc::{self, Call, StreamCall, Target};
 use solder_node::auth::Need;
 
 /// The handler of a unary call.
-trait Serve: Call {
+trait UnaryHandler: Call {
     /// The permissions that the request needs. By default, only operators may make a call.
     fn needs(&self) -> Needs {
         Needs::manage()
@@ -58,119 +52,127 @@ trait Serve: Call {
 }
 
 /// The handler of a unary call that writes its own response, because the response is large or involves a long wait.
-trait ServeInto: Call {
+trait RawUnaryHandler: Call {
     fn needs(&self) -> Needs;
 
-    async fn serve(self, api: &Api, caller: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult;
+    async fn serve(self, api: &Api, caller: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult;
 }
 
-impl<C: Serve> ServeInto for C {
+impl<C: UnaryHandler> RawUnaryHandler for C {
     fn needs(&self) -> Needs {
-        Serve::needs(self)
+        UnaryHandler::needs(self)
     }
 
-    async fn serve(self, api: &Api, caller: &Caller, answer: &mut Answer<'_, '_>) -> HandlerResult {
-        answer.message(&Serve::serve(self, api, caller).await?);
+    async fn serve(self, api: &Api, caller: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
+        responder.write_message(&UnaryHandler::serve(self, api, caller).await?);
         Ok(())
     }
 }
 
 /// The handler of a call with a stream of responses.
-trait ServeStream: StreamCall + 'static {
+trait StreamHandler: StreamCall + 'static {
     fn needs(&self) -> Needs;
 
-    /// If this returns a `Refusal`, the caller sends it to the client and ends the stream.
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult;
+    /// If this returns a `ApiError`, the caller sends it to the client and ends the stream.
+    async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult;
 }
 
 /// One entry of the routing table `CALLS`.
-pub(crate) struct Row {
+pub(crate) struct Endpoint {
     pub(crate) target: Target,
     /// An alias for the call's path, from earlier versions of etcd.
-    old_path: Option<&'static str>,
-    server: Server,
+    alias: Option<&'static str>,
+    handler: HandlerFn,
     /// Returns the permissions that an empty request needs.
     needs: fn() -> Needs,
     /// A learner also serves this call, although its data may be stale.
-    suits_learners: bool,
+    serves_on_learners: bool,
     /// Permissions are checked once at the start, not for as long as the call runs. Writes are checked again on apply.
-    is_decided_once: bool,
+    is_authorized_once: bool,
     /// The call waits in a lock or election queue and handles its own timeout. It has to leave the queue, so that the
     /// next waiter is not blocked by a client that has given up.
-    is_turn: bool,
+    is_queued: bool,
 }
 
 #[derive(Clone, Copy)]
-enum Server {
-    Unary(Unary),
-    Stream(Stream),
+enum HandlerFn {
+    UnaryFn(UnaryFn),
+    StreamFn(StreamFn),
 }
 
-type Unary = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Answer<'_, '_>) -> Serving<'a>;
-type Stream = for<'a> fn(&'a Api, &'a Caller, &'a mut Lines<'_, '_>) -> Serving<'a>;
+type UnaryFn = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
+type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
 
 /// Boxed, so that each call allocates only the size of its own future and small calls use little memory.
-type Serving<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
+type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
-const fn unary<C: ServeInto>() -> Row {
-    row(C::TARGET, Server::Unary(serve::unary::<C>), || C::default().needs())
+const fn unary<C: RawUnaryHandler>() -> Endpoint {
+    endpoint(C::TARGET, HandlerFn::UnaryFn(serve::unary::<C>), || C::default().needs())
 }
 
-const fn stream<C: ServeStream>() -> Row {
-    let serve: Stream = |api, caller, lines| Box::pin(C::serve(api, caller, lines));
-    row(C::TARGET, Server::Stream(serve), || C::default().needs())
+const fn stream<C: StreamHandler>() -> Endpoint {
+    let serve: StreamFn = |api, caller, call| Box::pin(C::serve(api, caller, call));
+    endpoint(C::TARGET, HandlerFn::StreamFn(serve), || C::default().needs())
 }
 
-const fn row(target: Target, server: Server, needs: fn() -> Needs) -> Row {
-    let is_decided_once = matches!(server, Server::Unary(_));
-    Row { target, old_path: None, server, needs, suits_learners: false, is_decided_once, is_turn: false }
+const fn endpoint(target: Target, handler: HandlerFn, needs: fn() -> Needs) -> Endpoint {
+    let is_authorized_once = matches!(handler, HandlerFn::UnaryFn(_));
+    Endpoint {
+        target,
+        alias: None,
+        handler,
+        needs,
+        serves_on_learners: false,
+        is_authorized_once,
+        is_queued: false,
+    }
 }
 
-impl Row {
-    const fn also_at(self, path: &'static str) -> Row {
-        Row { old_path: Some(path), ..self }
+impl Endpoint {
+    const fn with_alias(self, path: &'static str) -> Endpoint {
+        Endpoint { alias: Some(path), ..self }
     }
 
-    const fn on_learners(self) -> Row {
-        Row { suits_learners: true, ..self }
+    const fn on_learners(self) -> Endpoint {
+        Endpoint { serves_on_learners: true, ..self }
     }
 
     /// Marks a call that may run for a long time, during which the client may lose its permission.
-    const fn waits(self) -> Row {
-        Row { is_decided_once: false, ..self }
+    const fn long_running(self) -> Endpoint {
+        Endpoint { is_authorized_once: false, ..self }
     }
 
-    const fn waits_for_turn(self) -> Row {
-        Row { is_turn: true, ..self.waits() }
+    const fn queued(self) -> Endpoint {
+        Endpoint { is_queued: true, ..self.long_running() }
     }
 
-    pub(crate) fn is_decided_once(&self) -> bool {
-        self.is_decided_once
+    pub(crate) fn is_authorized_once(&self) -> bool {
+        self.is_authorized_once
     }
 
-    pub(crate) fn may_last_long(&self) -> bool {
-        self.is_turn || matches!(self.server, Server::Stream(_))
+    pub(crate) fn is_long_lived(&self) -> bool {
+        self.is_queued || matches!(self.handler, HandlerFn::StreamFn(_))
     }
 
     /// Returns whether this endpoint handles requests of type `C`.
-    pub(crate) fn takes<C: Call>(&self) -> bool {
+    pub(crate) fn handles<C: Call>(&self) -> bool {
         self.target == C::TARGET
     }
 }
 
-static CALLS: &[Row] = &[
+static CALLS: &[Endpoint] = &[
     // A linearizable read waits until this member has applied all acknowledged writes.
-    unary::<rpc::RangeRequest>().on_learners().waits(),
+    unary::<rpc::RangeRequest>().on_learners().long_running(),
     unary::<rpc::PutRequest>(),
     unary::<rpc::DeleteRangeRequest>(),
     unary::<rpc::TxnRequest>(),
     unary::<rpc::CompactionRequest>(),
     stream::<rpc::WatchRequest>(),
     unary::<rpc::LeaseGrantRequest>(),
-    unary::<rpc::LeaseRevokeRequest>().also_at("/v3/kv/lease/revoke"),
+    unary::<rpc::LeaseRevokeRequest>().with_alias("/v3/kv/lease/revoke"),
     stream::<rpc::LeaseKeepAliveRequest>(),
-    unary::<rpc::LeaseTimeToLiveRequest>().also_at("/v3/kv/lease/timetolive"),
-    unary::<rpc::LeaseLeasesRequest>().also_at("/v3/kv/lease/leases"),
+    unary::<rpc::LeaseTimeToLiveRequest>().with_alias("/v3/kv/lease/timetolive"),
+    unary::<rpc::LeaseLeasesRequest>().with_alias("/v3/kv/lease/leases"),
     unary::<rpc::MemberAddRequest>(),
     unary::<rpc::MemberEndRequest>(),
     unary::<rpc::MemberUpdateRequest>(),
@@ -198,9 +200,9 @@ static CALLS: &[Row] = &[
     stream::<rpc::FullSnapshotRequest>().on_learners(),
     unary::<rpc::MoveLeaderRequest>(),
     unary::<rpc::DowngradeRequest>(),
-    unary::<rpc::LockRequest>().waits_for_turn(),
+    unary::<rpc::LockRequest>().queued(),
     unary::<rpc::UnlockRequest>(),
-    unary::<rpc::CampaignRequest>().waits_for_turn(),
+    unary::<rpc::CampaignRequest>().queued(),
     unary::<rpc::ProclaimRequest>(),
     unary::<rpc::LeaderRequest>(),
     stream::<rpc::LeaderRequest>(),
@@ -226,28 +228,28 @@ static CALLS: &[Row] = &[
     stream::<rpc::HealthCheckRequest>().on_learners(),
 ];
 
-pub(crate) fn find(path: &str) -> Option<&'static Row> {
-    CALLS.iter().find(|row| row.target.path == path || row.old_path == Some(path))
+pub(crate) fn find(path: &str) -> Option<&'static Endpoint> {
+    CALLS.iter().find(|endpoint| endpoint.target.path == path || endpoint.alias == Some(path))
 }
 
 /// Finds a call by its gRPC path, such as `/etcdserverpb.KV/Range`.
-pub(crate) fn find_method(path: &str) -> Option<&'static Row> {
+pub(crate) fn find_method(path: &str) -> Option<&'static Endpoint> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
-    CALLS.iter().find(|row| row.target.method == method && row.target.service == service)
+    CALLS.iter().find(|endpoint| endpoint.target.method == method && endpoint.target.service == service)
 }
 
 /// Describes a call, for tests and documentation.
-pub struct Declared {
+pub struct CallInfo {
     pub target: Target,
     pub old_path: Option<&'static str>,
     /// The permissions that an empty request needs, for access tokens and for users.
     pub needs: String,
 }
 
-pub fn calls() -> impl Iterator<Item = Declared> {
-    CALLS.iter().map(|row| Declared {
-        target: row.target,
-        old_path: row.old_path,
-        needs: (row.needs)().to_string(),
+pub fn calls() -> impl Iterator<Item = CallInfo> {
+    CALLS.iter().map(|endpoint| CallInfo {
+        target: endpoint.target,
+        old_path: endpoint.alias,
+        needs: (endpoint.needs)().to_string(),
     })
 }

@@ -5,105 +5,110 @@ use futures_lite::future;
 use solder_base::types::Error;
 use solder_client::rpc::{Call, service};
 
+use super::counters::CallGuard;
 use super::{
-    Answer, Api, Caller, Closed, Code, Fault, Lines, Refusal, Row, ServeInto, Server, Serving, Stream, Unary,
-    counters::Running,
+    Api, ApiError, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn, HandlerFuture, RawUnaryHandler,
+    Responder, StreamFn, StreamingCall, UnaryFn,
 };
 #[cfg(feature = "grpc")]
-use crate::api::forms::Grpc;
-use crate::{
-    api::forms::{Ending, refuse},
-    http::{BodyError, Exchange},
-};
+use crate::api::codec::GrpcCall;
+use crate::api::codec::{Deadline, send_error};
+use crate::http::{BodyError, Exchange};
 
 /// Decodes and authorizes a unary request, and runs its handler.
-pub(super) fn unary<'a, C: ServeInto>(
+pub(super) fn unary<'a, C: RawUnaryHandler>(
     api: &'a Api,
     caller: &'a Caller,
     body: Vec<u8>,
-    answer: &'a mut Answer<'_, '_>,
-) -> Serving<'a> {
+    responder: &'a mut Responder<'_, '_>,
+) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let request: C = answer.request(&body)?;
+        let request: C = responder.decode_request(&body)?;
         // Free the body now, because the call may wait for a long time.
         drop(body);
         let served = async {
-            api.check(caller, || request.needs()).await?;
-            request.serve(api, caller, answer).await
+            api.authorize_with(caller, || request.needs()).await?;
+            request.serve(api, caller, responder).await
         };
-        served.await.map_err(as_in_etcd::<C>)
+        served.await.map_err(map_etcd_codes::<C>)
     })
 }
 
 /// Maps the error codes of the lock and election services, which differ from the other services in etcd.
-fn as_in_etcd<C: Call>(fault: Fault) -> Fault {
+fn map_etcd_codes<C: Call>(error: HandlerError) -> HandlerError {
     match C::TARGET.service {
-        service::LOCK | service::ELECTION => fault.map(Refusal::of_recipe),
-        _ => fault,
+        service::LOCK | service::ELECTION => error.map(ApiError::for_lock_service),
+        _ => error,
     }
 }
 
 /// A request whose headers have been read.
-struct Request<'a> {
+struct PendingCall<'a> {
     api: &'a Api,
-    row: &'static Row,
+    endpoint: &'static Endpoint,
     caller: &'a Caller,
-    ending: Ending,
-    running: Running<'a>,
+    deadline: Deadline,
+    guard: CallGuard<'a>,
 }
 
 impl Api {
-    pub(crate) async fn call(
+    pub(crate) async fn serve_call(
         &self,
-        row: &'static Row,
+        endpoint: &'static Endpoint,
         caller: &Caller,
         exchange: &mut Exchange<'_>,
     ) -> Result<(), Closed> {
         let is_socket = exchange.wants_websocket();
         if !is_socket && exchange.method() != "POST" {
-            return refuse(exchange, &Refusal::METHOD).await;
+            return send_error(exchange, &ApiError::METHOD_NOT_ALLOWED).await;
         }
-        let ending = match Ending::of(&exchange.requester()) {
-            Ok(ending) => ending,
-            Err(refusal) => return refuse(exchange, &refusal).await,
+        let deadline = match Deadline::from_headers(&exchange.requester()) {
+            Ok(deadline) => deadline,
+            Err(error) => return send_error(exchange, &error).await,
         };
-        let request = Request { api: self, row, caller, ending, running: self.counters.start(row.target) };
+        let request = PendingCall {
+            api: self,
+            endpoint,
+            caller,
+            deadline,
+            guard: self.counters.start(endpoint.target),
+        };
         // Boxed, so that an idle connection does not reserve memory for these futures.
         if is_socket {
-            Box::pin(request.by_socket(exchange)).await
+            Box::pin(request.serve_websocket(exchange)).await
         } else {
-            Box::pin(request.by_http(exchange)).await
+            Box::pin(request.serve_http(exchange)).await
         }
     }
 
     /// Serves a call over gRPC.
     #[cfg(feature = "grpc")]
-    pub(crate) async fn call_by_grpc(
+    pub(crate) async fn serve_grpc_call(
         &self,
-        row: &'static Row,
+        endpoint: &'static Endpoint,
         caller: &Caller,
-        grpc: &mut Grpc<'_>,
+        grpc: &mut GrpcCall<'_>,
     ) -> Result<(), Closed> {
-        let ending = match Ending::of(&grpc.stream.requester()) {
-            Ok(ending) => ending,
-            Err(refusal) => return grpc.end(Err(&refusal)),
+        let deadline = match Deadline::from_headers(&grpc.stream.requester()) {
+            Ok(deadline) => deadline,
+            Err(error) => return grpc.finish(Err(&error)),
         };
-        let running = self.counters.start(row.target);
-        let request = Request { api: self, row, caller, ending, running };
-        if let Err(refusal) = request.check_leader() {
-            return request.reject_grpc(&refusal, grpc);
+        let guard = self.counters.start(endpoint.target);
+        let request = PendingCall { api: self, endpoint, caller, deadline, guard };
+        if let Err(error) = request.check_leader() {
+            return request.reject_grpc(&error, grpc);
         }
         // Boxed, so that a long-lived watch does not reserve memory for the unary future.
-        match row.server {
-            Server::Unary(serve) => Box::pin(request.by_grpc(serve, grpc)).await,
-            Server::Stream(serve) => {
-                grpc.stream.forget_headers();
-                Box::pin(request.stream(serve, Lines::grpc(grpc))).await
+        match endpoint.handler {
+            HandlerFn::UnaryFn(serve) => Box::pin(request.serve_grpc(serve, grpc)).await,
+            HandlerFn::StreamFn(serve) => {
+                grpc.stream.drop_headers();
+                Box::pin(request.run_stream(serve, StreamingCall::grpc(grpc))).await
             }
         }
     }
 
-    async fn body(&self, exchange: &mut Exchange<'_>) -> Result<Result<Vec<u8>, Refusal>, Closed> {
+    async fn read_body(&self, exchange: &mut Exchange<'_>) -> Result<Result<Vec<u8>, ApiError>, Closed> {
         match exchange.body(self.options.body_bytes_max()).await {
             Ok(body) => Ok(Ok(body)),
             Err(BodyError::Closed) => Err(Closed),
@@ -111,71 +116,73 @@ impl Api {
                 let length =
                     exchange.header("content-length").and_then(|text| std::str::from_utf8(text).ok());
                 let bytes = length.and_then(|text| text.parse().ok()).unwrap_or(bytes_max.saturating_add(1));
-                Ok(Err(Refusal::too_large(bytes / 4 * 3, self.options.message_bytes_max())))
+                Ok(Err(ApiError::too_large(bytes / 4 * 3, self.options.message_bytes_max())))
             }
-            Err(BodyError::Malformed) => Ok(Err(Refusal::MALFORMED_BODY)),
-            Err(BodyError::Busy) => Ok(Err(Refusal::BUSY)),
+            Err(BodyError::Malformed) => Ok(Err(ApiError::MALFORMED_BODY)),
+            Err(BodyError::Busy) => Ok(Err(ApiError::BUSY)),
         }
     }
 }
 
-impl Request<'_> {
-    async fn by_http(self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+impl PendingCall<'_> {
+    async fn serve_http(self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let body = match self.check_leader() {
-            Ok(()) => self.api.body(exchange).await?,
-            Err(refusal) => Err(refusal),
+            Ok(()) => self.api.read_body(exchange).await?,
+            Err(error) => Err(error),
         };
-        match (self.row.server, body) {
-            (Server::Unary(serve), Ok(body)) => self.answer(serve, body, Answer::http(exchange)).await,
-            (Server::Stream(serve), Ok(body)) => {
-                // Release the body's memory share: the requests are decoded soon, but the stream may last forever.
-                exchange.keep(None);
-                self.stream(serve, Lines::http(exchange, body)).await
+        match (self.endpoint.handler, body) {
+            (HandlerFn::UnaryFn(serve), Ok(body)) => {
+                self.run_unary(serve, body, Responder::http(exchange)).await
             }
-            (server, Err(refusal)) => {
-                self.running.end(refusal.code);
-                match server {
-                    Server::Unary(_) => refuse(exchange, &refusal).await,
-                    Server::Stream(_) => Lines::http(exchange, Vec::new()).fail(&refusal).await,
+            (HandlerFn::StreamFn(serve), Ok(body)) => {
+                // Release the body's memory share: the requests are decoded soon, but the stream may last forever.
+                exchange.hold_memory(None);
+                self.run_stream(serve, StreamingCall::http(exchange, body)).await
+            }
+            (handler, Err(error)) => {
+                self.guard.finish(error.code);
+                match handler {
+                    HandlerFn::UnaryFn(_) => send_error(exchange, &error).await,
+                    HandlerFn::StreamFn(_) => StreamingCall::http(exchange, Vec::new()).fail(&error).await,
                 }
             }
         }
     }
 
     /// The first message of the WebSocket takes the place of the body.
-    async fn by_socket(self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    async fn serve_websocket(self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         let mut socket = exchange.websocket(self.api.options.body_bytes_max()).await?;
-        if let Err(refusal) = self.check_leader() {
-            self.running.end(refusal.code);
-            return Lines::socket(socket, Vec::new()).fail(&refusal).await;
+        if let Err(error) = self.check_leader() {
+            self.guard.finish(error.code);
+            return StreamingCall::socket(socket, Vec::new()).fail(&error).await;
         }
         let Some(body) = socket.receive().await? else { return socket.close().await };
-        match self.row.server {
-            Server::Unary(serve) => self.answer(serve, body, Answer::socket(&mut socket)).await,
-            Server::Stream(serve) => self.stream(serve, Lines::socket(socket, body)).await,
+        match self.endpoint.handler {
+            HandlerFn::UnaryFn(serve) => self.run_unary(serve, body, Responder::socket(&mut socket)).await,
+            HandlerFn::StreamFn(serve) => self.run_stream(serve, StreamingCall::socket(socket, body)).await,
         }
     }
 
     #[cfg(feature = "grpc")]
-    async fn by_grpc(self, serve: Unary, grpc: &mut Grpc<'_>) -> Result<(), Closed> {
+    async fn serve_grpc(self, serve: UnaryFn, grpc: &mut GrpcCall<'_>) -> Result<(), Closed> {
         match grpc.receive().await {
-            Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&Refusal::STOPPED, grpc),
+            Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&ApiError::STOPPED, grpc),
             // Treat a missing message as an empty request.
-            Ok(body) => self.answer(serve, body.unwrap_or_default(), Answer::grpc(grpc)).await,
-            Err(Fault::Refused(refusal)) => self.reject_grpc(&refusal, grpc),
-            Err(Fault::Closed) => Err(Closed),
+            Ok(body) => self.run_unary(serve, body.unwrap_or_default(), Responder::grpc(grpc)).await,
+            Err(HandlerError::Api(error)) => self.reject_grpc(&error, grpc),
+            Err(HandlerError::Closed) => Err(Closed),
         }
     }
 
     #[cfg(feature = "grpc")]
-    fn reject_grpc(self, refusal: &Refusal, grpc: &mut Grpc<'_>) -> Result<(), Closed> {
-        self.running.end(refusal.code);
-        grpc.end(Err(refusal))
+    fn reject_grpc(self, error: &ApiError, grpc: &mut GrpcCall<'_>) -> Result<(), Closed> {
+        self.guard.finish(error.code);
+        grpc.finish(Err(error))
     }
 
     /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.
-    fn check_leader(&self) -> Result<(), Refusal> {
-        if self.ending.wants_leader && !self.api.member.health().is_current() {
+    fn check_leader(&self) -> Result<(), ApiError> {
+        if self.deadline.requires_leader && !self.api.member.health().is_current() {
             Err(self.api.explain(Error::NoLeader.into()))
         } else {
             Ok(())
@@ -184,46 +191,51 @@ impl Request<'_> {
 
     /// Rejects calls that a learner does not serve. Its data may be stale, so clients should not depend on it.
     fn check_learner(&self) -> Result<(), Error> {
-        let is_refused = !self.row.suits_learners && self.api.member.only_listens();
-        if is_refused { Err(Error::IsLearner) } else { Ok(()) }
+        let is_rejected = !self.endpoint.serves_on_learners && self.api.member.rejects_clients();
+        if is_rejected { Err(Error::IsLearner) } else { Ok(()) }
     }
 
-    async fn answer(self, serve: Unary, body: Vec<u8>, mut answer: Answer<'_, '_>) -> Result<(), Closed> {
-        answer.ending = self.ending;
+    async fn run_unary(
+        self,
+        serve: UnaryFn,
+        body: Vec<u8>,
+        mut responder: Responder<'_, '_>,
+    ) -> Result<(), Closed> {
+        responder.deadline = self.deadline;
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),
             Ok(()) => {
-                let serving = serve(self.api, self.caller, body, &mut answer);
-                if self.ending.is_limited() && !self.row.is_turn {
+                let serving = serve(self.api, self.caller, body, &mut responder);
+                if self.deadline.has_timeout() && !self.endpoint.is_queued {
                     // Boxed, because few requests have a timeout.
-                    let late = async { Err(self.ending.timeout().await.into()) };
-                    Box::pin(future::or(serving, late)).await
+                    let timeout = async { Err(self.deadline.timeout().await.into()) };
+                    Box::pin(future::or(serving, timeout)).await
                 } else {
                     serving.await
                 }
             }
         };
-        self.running.end(match &result {
+        self.guard.finish(match &result {
             Ok(()) => Code::Ok,
-            Err(Fault::Refused(refusal)) => refusal.code,
-            Err(Fault::Closed) => Code::Canceled,
+            Err(HandlerError::Api(refusal)) => refusal.code,
+            Err(HandlerError::Closed) => Code::Canceled,
         });
         let result = result.map_err(|fault| fault.map(|refusal| self.api.explain(refusal)));
-        answer.conclude(result).await
+        responder.finish(result).await
     }
 
-    async fn stream(self, serve: Stream, mut lines: Lines<'_, '_>) -> Result<(), Closed> {
-        lines.ending = self.ending;
+    async fn run_stream(self, serve: StreamFn, mut call: StreamingCall<'_, '_>) -> Result<(), Closed> {
+        call.deadline = self.deadline;
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),
-            Ok(()) => serve(self.api, self.caller, &mut lines).await,
+            Ok(()) => serve(self.api, self.caller, &mut call).await,
         };
         let result = match result {
             Ok(()) => Ok(()),
-            Err(Fault::Refused(refusal)) => lines.fail(&refusal).await,
-            Err(Fault::Closed) => Err(Closed),
+            Err(HandlerError::Api(refusal)) => call.fail(&refusal).await,
+            Err(HandlerError::Closed) => Err(Closed),
         };
-        self.running.end(if result.is_ok() { Code::Ok } else { Code::Canceled });
+        self.guard.finish(if result.is_ok() { Code::Ok } else { Code::Canceled });
         result
     }
 }

@@ -7,7 +7,7 @@ use solder_base::types::{AuthChange, AuthError, AuthState, KeyRange, Permission}
 use solder_client::rpc::{self, AuthChangeResponse, Call, PermissionType};
 use solder_node::{auth::Credential, member::Login};
 
-use super::{Api, Caller, HandlerResult, Need, Needs, OfUsers, Refusal, Serve, invite};
+use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
 
 /// Applies a change to users or roles, and logs who made it.
 async fn apply_change<C: Call>(
@@ -15,92 +15,99 @@ async fn apply_change<C: Call>(
     caller: &Caller,
     change: AuthChange,
 ) -> HandlerResult<AuthChangeResponse> {
-    api.member.auth().change_users(change).await.map_err(Refusal::of_write)?;
-    log::info!("users and roles: {} by {caller} at {}", C::TARGET.method, api.from);
+    api.member.auth().change_users(change).await.map_err(ApiError::from_write)?;
+    log::info!("users and roles: {} by {caller} at {}", C::TARGET.method, api.client_ip);
     Ok(AuthChangeResponse { header: Some(api.header()) })
 }
 
-impl Serve for rpc::AuthEnableRequest {
+impl UnaryHandler for rpc::AuthEnableRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<AuthChangeResponse> {
-        let users = api.member.auth().newest_users().await?;
+        let users = api.member.auth().users_linearizable().await?;
         // Try the change on a copy first, so that a rejected request does not revoke the invitations.
-        let is_news = AuthState::clone(&users).apply(&AuthChange::Enable)?;
-        if is_news {
-            invite::end_all(api, "authentication is enabled").await?;
+        let is_changed = AuthState::clone(&users).apply(&AuthChange::Enable)?;
+        if is_changed {
+            invite::revoke_all(api, "authentication is enabled").await?;
         }
-        api.member.auth().change_users(AuthChange::Enable).await.map_err(Refusal::of_write)?;
-        if is_news {
+        api.member.auth().change_users(AuthChange::Enable).await.map_err(ApiError::from_write)?;
+        if is_changed {
             log::warn!(
                 "authentication is enabled: every client needs a credential now, commands and scripts on this board, too: `--user \
                  NAME:PASSWORD` or SOLDER_USER, or an access made by `solder access new NAME`"
             );
             // Also revoke invitations that were created concurrently.
-            invite::end_all(api, "authentication is enabled").await?;
+            invite::revoke_all(api, "authentication is enabled").await?;
         }
         Ok(AuthChangeResponse { header: Some(api.header()) })
     }
 }
 
-impl Serve for rpc::AuthDisableRequest {
+impl UnaryHandler for rpc::AuthDisableRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         apply_change::<Self>(api, caller, AuthChange::Disable).await
     }
 }
 
-impl Serve for rpc::AuthStatusRequest {
+impl UnaryHandler for rpc::AuthStatusRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Known).for_users(OfUsers::RoleRoot)
+        Needs::of(Need::Authenticated).for_users(UserRule::RootRole)
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthStatusResponse> {
-        let users = api.member.auth().newest_users().await?;
+        let users = api.member.auth().users_linearizable().await?;
         let (enabled, auth_revision) = (users.is_enabled, users.revision);
         Ok(rpc::AuthStatusResponse { header: Some(api.header()), enabled, auth_revision })
     }
 }
 
-impl Serve for rpc::AuthenticateRequest {
+impl UnaryHandler for rpc::AuthenticateRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Known).for_users(OfUsers::Nothing)
+        Needs::of(Need::Authenticated).for_users(UserRule::NoLogin)
     }
 
     /// Also accepts the name and secret of an access token, and returns them joined as the token. An access token needs
     /// no login, but etcd clients have no other way to pass a credential.
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
-        let credential = Credential::of(self.name.clone(), &self.password);
-        if let Some(credential) = credential.filter(|credential| api.access(credential.clone()).is_some()) {
-            return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token: credential.token() });
+        let credential = Credential::from_parts(self.name.clone(), &self.password);
+        if let Some(credential) =
+            credential.filter(|credential| api.access_caller(credential.clone()).is_some())
+        {
+            return Ok(rpc::AuthenticateResponse {
+                header: Some(api.header()),
+                token: credential.to_token(),
+            });
         }
-        if matches!(caller, Caller::Stranger(_)) && !api.member.auth().users().is_enabled {
+        if matches!(caller, Caller::Unauthenticated(_)) && !api.member.auth().users().is_enabled {
             return Err(AuthError::WrongPassword.into());
         }
-        let at = api.check_password(&self.name, self.password).await?;
-        let token = api.make_token(Login { user: self.name, at }).await?;
+        let revision = api.check_password(&self.name, self.password).await?;
+        let token = api.issue_token(Login { user: self.name, auth_revision: revision }).await?;
         Ok(rpc::AuthenticateResponse { header: Some(api.header()), token })
     }
 }
 
-impl Serve for rpc::AuthUserAddRequest {
+impl UnaryHandler for rpc::AuthUserAddRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         // Check the name first, because hashing the password is slow.
         match &*self.name {
             "" => return Err(AuthError::UserNameEmpty.into()),
-            name if api.member.auth().users().users.contains_key(name) => return Err(AuthError::UserExists.into()),
+            name if api.member.auth().users().users.contains_key(name) => {
+                return Err(AuthError::UserExists.into());
+            }
             _ => {}
         }
-        let has_none = self.options.is_some_and(|options| options.no_password);
-        let password = if has_none { None } else { Some(api.passwords.hash(self.password).await?) };
+        let is_passwordless = self.options.is_some_and(|options| options.no_password);
+        let password = if is_passwordless { None } else { Some(api.passwords.hash(self.password).await?) };
         apply_change::<Self>(api, caller, AuthChange::AddUser { name: self.name, password }).await
     }
 }
 
-impl Serve for rpc::AuthUserGetRequest {
+impl UnaryHandler for rpc::AuthUserGetRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Manage).for_users(OfUsers::User(self.name.clone()))
+        Needs::of(Need::Admin).for_users(UserRule::User(self.name.clone()))
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserGetResponse> {
-        let users = api.member.auth().newest_users().await?;
+        let users = api.member.auth().users_linearizable().await?;
         let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
         Ok(rpc::AuthUserGetResponse {
             header: Some(api.header()),
@@ -109,22 +116,22 @@ impl Serve for rpc::AuthUserGetRequest {
     }
 }
 
-impl Serve for rpc::AuthUserListRequest {
+impl UnaryHandler for rpc::AuthUserListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserListResponse> {
-        let users = api.member.auth().newest_users().await?.users.keys().cloned().collect();
+        let users = api.member.auth().users_linearizable().await?.users.keys().cloned().collect();
         Ok(rpc::AuthUserListResponse { header: Some(api.header()), users })
     }
 }
 
-impl Serve for rpc::AuthUserDeleteRequest {
+impl UnaryHandler for rpc::AuthUserDeleteRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         apply_change::<Self>(api, caller, AuthChange::DeleteUser { name: self.name }).await
     }
 }
 
-impl Serve for rpc::AuthUserChangePasswordRequest {
+impl UnaryHandler for rpc::AuthUserChangePasswordRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
-        if !api.member.auth().newest_users().await?.users.contains_key(&self.name) {
+        if !api.member.auth().users_linearizable().await?.users.contains_key(&self.name) {
             return Err(AuthError::UserNotFound.into());
         }
         let password = api.passwords.hash(self.password).await?;
@@ -132,60 +139,60 @@ impl Serve for rpc::AuthUserChangePasswordRequest {
     }
 }
 
-impl Serve for rpc::AuthUserGrantRoleRequest {
+impl UnaryHandler for rpc::AuthUserGrantRoleRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         apply_change::<Self>(api, caller, AuthChange::GrantRole { user: self.user, role: self.role }).await
     }
 }
 
-impl Serve for rpc::AuthUserRevokeRoleRequest {
+impl UnaryHandler for rpc::AuthUserRevokeRoleRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         apply_change::<Self>(api, caller, AuthChange::RevokeRole { user: self.name, role: self.role }).await
     }
 }
 
-impl Serve for rpc::AuthRoleAddRequest {
+impl UnaryHandler for rpc::AuthRoleAddRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         apply_change::<Self>(api, caller, AuthChange::AddRole { name: self.name }).await
     }
 }
 
-impl Serve for rpc::AuthRoleGetRequest {
+impl UnaryHandler for rpc::AuthRoleGetRequest {
     fn needs(&self) -> Needs {
-        Needs::of(Need::Manage).for_users(OfUsers::Role(self.role.clone()))
+        Needs::of(Need::Admin).for_users(UserRule::Role(self.role.clone()))
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleGetResponse> {
-        let users = api.member.auth().newest_users().await?;
+        let users = api.member.auth().users_linearizable().await?;
         let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
         Ok(rpc::AuthRoleGetResponse {
             header: Some(api.header()),
-            perm: permissions.iter().map(told).collect(),
+            perm: permissions.iter().map(to_rpc_permission).collect(),
         })
     }
 }
 
-impl Serve for rpc::AuthRoleListRequest {
+impl UnaryHandler for rpc::AuthRoleListRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleListResponse> {
-        let roles = api.member.auth().newest_users().await?.roles.keys().cloned().collect();
+        let roles = api.member.auth().users_linearizable().await?.roles.keys().cloned().collect();
         Ok(rpc::AuthRoleListResponse { header: Some(api.header()), roles })
     }
 }
 
-impl Serve for rpc::AuthRoleDeleteRequest {
+impl UnaryHandler for rpc::AuthRoleDeleteRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         apply_change::<Self>(api, caller, AuthChange::DeleteRole { name: self.role }).await
     }
 }
 
-impl Serve for rpc::AuthRoleGrantPermissionRequest {
+impl UnaryHandler for rpc::AuthRoleGrantPermissionRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         let permission = from_rpc_permission(self.perm.ok_or(AuthError::PermissionNotGiven)?);
         apply_change::<Self>(api, caller, AuthChange::GrantPermission { role: self.name, permission }).await
     }
 }
 
-impl Serve for rpc::AuthRoleRevokePermissionRequest {
+impl UnaryHandler for rpc::AuthRoleRevokePermissionRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         let range = KeyRange { key: self.key, range_end: self.range_end };
         apply_change::<Self>(api, caller, AuthChange::RevokePermission { role: self.role, range }).await
@@ -193,13 +200,13 @@ impl Serve for rpc::AuthRoleRevokePermissionRequest {
 }
 
 /// As in etcd, an unknown type permits nothing.
-fn from_rpc_permission(given: rpc::Permission) -> Permission {
-    let reads = matches!(given.perm_type, PermissionType::Read | PermissionType::ReadWrite);
-    let writes = matches!(given.perm_type, PermissionType::Write | PermissionType::ReadWrite);
-    Permission { range: KeyRange { key: given.key, range_end: given.range_end }, reads, writes }
+fn from_rpc_permission(requested: rpc::Permission) -> Permission {
+    let reads = matches!(requested.perm_type, PermissionType::Read | PermissionType::ReadWrite);
+    let writes = matches!(requested.perm_type, PermissionType::Write | PermissionType::ReadWrite);
+    Permission { range: KeyRange { key: requested.key, range_end: requested.range_end }, reads, writes }
 }
 
-fn told(permission: &Permission) -> rpc::Permission {
+fn to_rpc_permission(permission: &Permission) -> rpc::Permission {
     let Permission { range: KeyRange { key, range_end }, reads, writes } = permission.clone();
     let perm_type = match (reads, writes) {
         (true, true) => PermissionType::ReadWrite,

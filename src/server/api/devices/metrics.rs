@@ -4,15 +4,15 @@ use solder_base::types::KeyRange;
 use solder_control::device::{Level, Report, UNKNOWN};
 
 use super::{Api, Caller, Need, View};
-use crate::api::monitoring::metrics::{Page, escape, metrics};
+use crate::api::monitoring::metrics::{MetricsWriter, escape, metrics};
 
 /// Writes the report budget, and the states of the devices that the client may read.
-pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut Page) {
-    let Some(devices) = api.devices.as_ref().and_then(View::own) else { return };
-    let reported = devices.reported();
+pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut MetricsWriter) {
+    let Some(devices) = api.devices.as_ref().and_then(View::agent) else { return };
+    let reported = devices.report_stats();
     metrics! { page,
         counter "solder_device_reports_bytes_total" = reported.bytes, "What the devices of this member have written into the log since its start.";
-        gauge "solder_device_reports_limit_bytes_per_day" = reported.bytes_a_day, "What they may write in a day: --device-report-bytes.";
+        gauge "solder_device_reports_limit_bytes_per_day" = reported.bytes_per_day, "What they may write in a day: --device-report-bytes.";
     }
     let (board, mut readable) = (api.member.name(), Vec::new());
     for (name, report) in devices.reports().await {

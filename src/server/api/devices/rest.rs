@@ -17,22 +17,16 @@
 use serde_json::json;
 use solder_base::input;
 use solder_control::device::{DeviceName, Overview};
-use solder_edge::devices::{Command, When, find, sensor_names};
+use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
 use super::{
-    Api, Caller, Code, Exchange, Fault, HandlerResult, Refusal, client, overview, parse_command,
-    send_command, withdraw, wrong,
+    Api, ApiError, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request, client, overview,
+    parse_command, send_command, withdraw,
 };
-use crate::{
-    api::{
-        forms::{
-            query, refuse,
-            text::{self, send_json},
-        },
-        key_rules::COMMAND_BYTES_MAX,
-    },
-    http::{BodyError, Closed},
-};
+use crate::api::codec::text::{self, send_json};
+use crate::api::codec::{query, send_error};
+use crate::api::key_rules::COMMAND_BYTES_MAX;
+use crate::http::{BodyError, Closed};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
@@ -45,20 +39,20 @@ pub(crate) async fn handle(
 ) -> Result<(), Closed> {
     let name = path.trim_matches('/');
     let result = match exchange.method() {
-        "GET" | "HEAD" => read(api, caller, name, exchange).await,
-        "PUT" | "POST" if !name.is_empty() => change(api, caller, name, exchange).await,
+        "GET" | "HEAD" => get(api, caller, name, exchange).await,
+        "PUT" | "POST" if !name.is_empty() => put(api, caller, name, exchange).await,
         "DELETE" if !name.is_empty() => cancel(api, caller, name, exchange).await,
         _ => return text::method_not_allowed(exchange, ALLOW).await,
     };
     match result {
-        Err(Fault::Refused(refusal)) => refuse(exchange, &api.explain(refusal)).await,
+        Err(HandlerError::Api(error)) => send_error(exchange, &api.explain(error)).await,
         Ok(()) => Ok(()),
-        Err(Fault::Closed) => Err(Closed),
+        Err(HandlerError::Closed) => Err(Closed),
     }
 }
 
-async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    query::strict(exchange.query(), &[])?;
+async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    query::parse_strict(exchange.query(), &[])?;
     let mut overview = overview(api, caller, true).await?;
     let text = match name {
         "" => {
@@ -69,55 +63,57 @@ async fn read(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_
             serde_json::to_string(&overview)
         }
         name => {
-            let device = found(name, &overview)?;
+            let device = resolve_name(name, &overview)?;
             let state = overview.devices.get(&device.to_string());
             let state =
-                state.ok_or_else(|| Refusal::told(Code::NotFound, format!("{device} is a free line")))?;
+                state.ok_or_else(|| ApiError::new(Code::NotFound, format!("{device} is a free line")))?;
             serde_json::to_string(state)
         }
     };
     send_json(exchange, text.expect("texts and numbers")).await
 }
 
-async fn change(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["command", "for", "when", "as"])?;
+async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let query = query::parse_strict(exchange.query(), &["command", "for", "when", "as"])?;
     let text = match query.first("command") {
         Some(text) => text.to_owned(),
         None => match exchange.body(COMMAND_BYTES_MAX).await {
             Ok(body) => String::from_utf8_lossy(&body).into_owned(),
-            Err(BodyError::Closed) => return Err(Fault::Closed),
-            Err(error) => return Err(wrong(error.to_string()).into()),
+            Err(BodyError::Closed) => return Err(HandlerError::Closed),
+            Err(error) => return Err(bad_request(error.to_string()).into()),
         },
     };
-    let text = query.first("for").map_or(text.clone(), |time| format!("{} for {time}", input::bare(&text)));
+    let text =
+        query.first("for").map_or(text.clone(), |time| format!("{} for {time}", input::unquote(&text)));
     let when = match query.first("when") {
-        None | Some("now") => When::Now,
-        Some("back") => When::Back,
-        Some(other) => return Err(wrong(format!("when={other} is neither now nor back")).into()),
+        None | Some("now") => IfOffline::Fail,
+        Some("back") => IfOffline::Wait,
+        Some(other) => return Err(bad_request(format!("when={other} is neither now nor back")).into()),
     };
     let overview = overview(api, caller, false).await?;
-    let device = found(name, &overview)?;
-    let client_name = query.first("as").filter(|_| matches!(caller, Caller::Open));
-    let by = client(api, caller, exchange, client_name.unwrap_or("a client"));
-    let command = parse_command(&text).map_err(wrong)?;
-    let done = send_command(api, caller, &device, &command, &by, when).await?;
+    let device = resolve_name(name, &overview)?;
+    let client_name = query.first("as").filter(|_| matches!(caller, Caller::Trusted));
+    let sender = client(api, caller, exchange, client_name.unwrap_or("a client"));
+    let command = parse_command(&text).map_err(bad_request)?;
+    let done = send_command(api, caller, &device, &command, &sender, when).await?;
     let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
-    let is_pulse = is_momentary && !matches!(command, Command::Act(action) if !action.level().is_on());
-    let answer = json!({
-        "device": device.to_string(), "state": done.state, "shared": done.is_shared, "quorum": api.member.health().is_current(),
+    let is_pulse = is_momentary && !matches!(command, Command::Action(action) if !action.level().is_on());
+    let response = json!({
+        "device": device.to_string(), "state": done.state, "shared": done.is_replicated, "quorum": api.member.health().is_current(),
         "pulsed": is_pulse, "notes": overview.notes,
     });
-    send_json(exchange, answer).await
+    send_json(exchange, response).await
 }
 
 async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    query::strict(exchange.query(), &[])?;
-    let device = found(name, &overview(api, caller, false).await?)?;
+    query::parse_strict(exchange.query(), &[])?;
+    let device = resolve_name(name, &overview(api, caller, false).await?)?;
     withdraw(api, caller, &device).await?;
     send_json(exchange, json!({ "device": device.to_string() })).await
 }
 
-fn found(name: &str, overview: &Overview) -> Result<DeviceName, Refusal> {
-    let name = crate::http::decode_path(name).map_err(|_| Refusal::ESCAPE)?;
-    find(&String::from_utf8_lossy(&name), overview).map_err(|error| Refusal::told(Code::NotFound, error))
+fn resolve_name(name: &str, overview: &Overview) -> Result<DeviceName, ApiError> {
+    let name = crate::http::decode_path(name).map_err(|_| ApiError::BAD_ESCAPE)?;
+    resolve_device(&String::from_utf8_lossy(&name), overview)
+        .map_err(|error| ApiError::new(Code::NotFound, error))
 }

@@ -1,17 +1,15 @@
 //! Devices in the web UI: commands, the validation of automations, and the `devices` events of its event stream.
 
 use serde_json::{Value, json};
-use solder_control::device::{Automation, Changed, DeviceName, House, ListedLine, Part};
-use solder_edge::devices::{Follower, When};
+use solder_control::device::{Automation, ChangeSet, DeviceName, DeviceRegistry, KeyPart, ListedLine};
+use solder_edge::devices::{IfOffline, Subscription};
 
 use super::{
-    Api, Caller, Exchange, Fault, HandlerResult, Readable, Refusal, client, device_json, overview,
-    parse_command, send_command, view, withdraw, wrong,
+    Api, ApiError, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
+    device_json, overview, parse_command, send_command, view, withdraw,
 };
-use crate::api::{
-    forms::text::{self, send_json},
-    page::body,
-};
+use crate::api::codec::text::{self, send_json};
+use crate::api::page::body;
 
 /// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;
@@ -37,24 +35,25 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
     let request = body(exchange).await?;
     let [board, name, value] =
         ["board", "name", "value"].map(|part| request[part].as_str().unwrap_or_default());
-    let device = DeviceName::exact(&format!("{board}/{name}")).ok_or_else(|| wrong("that is no device"))?;
-    let when = if request["when"] == "back" { When::Back } else { When::Now };
-    let done = match value {
+    let device =
+        DeviceName::parse(&format!("{board}/{name}")).ok_or_else(|| bad_request("that is no device"))?;
+    let when = if request["when"] == "back" { IfOffline::Wait } else { IfOffline::Fail };
+    let result = match value {
         "cancel" => withdraw(api, caller, &device).await,
         value => {
-            let by = client(api, caller, exchange, "the page");
-            send_command(api, caller, &device, &parse_command(value).map_err(wrong)?, &by, when)
+            let sender = client(api, caller, exchange, "the page");
+            send_command(api, caller, &device, &parse_command(value).map_err(bad_request)?, &sender, when)
                 .await
                 .map(drop)
         }
     };
-    match done {
+    match result {
         // The web UI receives the new state through its event stream, as for any other device.
         Ok(()) => send_json(exchange, json!({})).await,
-        Err(Fault::Refused(refusal)) => {
+        Err(HandlerError::Api(refusal)) => {
             send_json(exchange, json!({ "error": api.explain(refusal).text() })).await
         }
-        Err(fault) => Err(fault),
+        Err(error) => Err(error),
     }
 }
 
@@ -63,37 +62,39 @@ async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_
     let request = body(exchange).await?;
     let [output, source, value] =
         ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
-    let (output, part) =
-        (DeviceName::exact(output).ok_or_else(|| wrong("that is no device"))?, Part::of_source(source));
-    let automation = Automation::parse(&part, value).map_err(wrong)?;
-    api.check_value(caller, &output.key(&part), value.as_bytes()).await?;
-    overview(api, caller, false).await?.check(&output, &part, &automation).map_err(wrong)?;
+    let (output, part) = (
+        DeviceName::parse(output).ok_or_else(|| bad_request("that is no device"))?,
+        KeyPart::from_automation_id(source),
+    );
+    let automation = Automation::parse(&part, value).map_err(bad_request)?;
+    api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
+    overview(api, caller, false).await?.check_automation(&output, &part, &automation).map_err(bad_request)?;
     send_json(exchange, json!({ "value": automation.to_string() })).await
 }
 
 /// A server-sent event: its name and its JSON data.
-type Event = (&'static str, String);
+type SseEvent = (&'static str, String);
 
 /// Produces the device events for one web UI. It is idle until it is started.
 #[derive(Default)]
-pub(crate) struct Feed(Option<(Follower, Readable)>);
+pub(crate) struct DeviceFeed(Option<(Subscription, ReadScope)>);
 
-impl Feed {
+impl DeviceFeed {
     /// Starts to follow the devices. Returns the events that list all of them, or a `denied` event.
-    pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> Result<Vec<Event>, Refusal> {
+    pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> Result<Vec<SseEvent>, ApiError> {
         let denied =
-            |error: Refusal| ("denied", json!({ "show": "devices", "why": error.text() }).to_string());
-        let readable = match Readable::of(api, caller).await {
+            |error: ApiError| ("denied", json!({ "show": "devices", "why": error.text() }).to_string());
+        let readable = match ReadScope::for_caller(api, caller).await {
             Ok(readable) => readable,
             Err(refusal) => return Ok(vec![denied(refusal)]),
         };
-        let mut follower = view(api)?.follow();
+        let mut follower = view(api)?.subscribe();
         let all = follower.loaded().await;
         Ok(events(api, self.0.insert((follower, readable)), &all, true))
     }
 
     /// Waits for a change. Cancel-safe.
-    pub(crate) async fn changed(&mut self) -> Changed {
+    pub(crate) async fn changed(&mut self) -> ChangeSet {
         match &mut self.0 {
             Some((follower, _)) => follower.changed().await,
             None => std::future::pending().await,
@@ -101,9 +102,9 @@ impl Feed {
     }
 
     /// Returns the events for `changed` and for all changes since.
-    pub(crate) fn drain(&self, api: &Api, mut changed: Changed) -> Vec<Event> {
+    pub(crate) fn drain(&self, api: &Api, mut changed: ChangeSet) -> Vec<SseEvent> {
         let Some(source) = &self.0 else { return Vec::new() };
-        changed.add(source.0.take());
+        changed.merge(source.0.take_changes());
         events(api, source, &changed, false)
     }
 }
@@ -111,16 +112,16 @@ impl Feed {
 /// Encodes the changed boards and devices that the client may read. There is always at least one event.
 fn events(
     api: &Api,
-    (follower, readable): &(Follower, Readable),
-    changed: &Changed,
+    (follower, readable): &(Subscription, ReadScope),
+    changed: &ChangeSet,
     is_all: bool,
-) -> Vec<Event> {
+) -> Vec<SseEvent> {
     let mut items: Vec<Value> = Vec::new();
-    if let Some(house) = follower.house() {
-        let boards = changed.boards.iter().filter(|board| readable.has(api, board));
-        items.extend(boards.map(|board| lines(board, &house)));
-        let devices = changed.devices.iter().filter(|device| readable.has(api, &device.to_string()));
-        items.extend(devices.map(|device| device_json(device, &house)));
+    if let Some(registry) = follower.registry() {
+        let boards = changed.boards.iter().filter(|board| readable.contains(api, board));
+        items.extend(boards.map(|board| lines(board, &registry)));
+        let devices = changed.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
+        items.extend(devices.map(|device| device_json(device, &registry)));
     }
     let (mut rest, mut events) = (&*items, Vec::new());
     while events.is_empty() || !rest.is_empty() {
@@ -133,11 +134,11 @@ fn events(
 }
 
 /// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use the free ones.
-fn lines(board: &str, house: &House) -> Value {
-    let list = house.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
+fn lines(board: &str, registry: &DeviceRegistry) -> Value {
+    let list = registry.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
     let lines = list.map(|list| &*list.lines).unwrap_or_default();
-    let simulated = lines.iter().filter(|line| line.place.starts_with("simulated:"));
-    let (free, used): (Vec<_>, Vec<_>) = simulated.partition(|line| line.user.is_empty());
+    let simulated = lines.iter().filter(|line| line.address.starts_with("simulated:"));
+    let (free, used): (Vec<_>, Vec<_>) = simulated.partition(|line| line.consumer.is_empty());
     let names = |lines: Vec<&ListedLine>| Vec::from_iter(lines.into_iter().map(|line| line.name.clone()));
     json!({ "board": board, "lines": { "used": names(used), "free": names(free) } })
 }
@@ -146,11 +147,11 @@ fn lines(board: &str, house: &House) -> Value {
 mod tests {
     #[test]
     fn simulated_lines() {
-        use solder_control::device::{BoardList, House, ListedLine};
+        use solder_control::device::{BoardList, DeviceRegistry, ListedLine};
         let line = |name: &str, place: &str, user: &str| ListedLine {
             name: name.into(),
-            place: place.into(),
-            user: user.into(),
+            address: place.into(),
+            consumer: user.into(),
             ..ListedLine::default()
         };
         let lines = vec![
@@ -158,16 +159,16 @@ mod tests {
             line("GPIO6", "simulated:6", "x"),
             line("GPIO7", "pinctrl-bcm2711:7", ""),
         ];
-        let mut house = House::new(None);
-        house.hear_list("hall", Some(BoardList { lines, ..BoardList::default() }));
+        let mut registry = DeviceRegistry::new(None);
+        registry.apply_list("hall", Some(BoardList { lines, ..BoardList::default() }));
         assert_eq!(
-            lines_text("hall", &house),
+            lines_text("hall", &registry),
             r#"{"board":"hall","lines":{"free":["GPIO5"],"used":["GPIO6"]}}"#
         );
-        assert_eq!(lines_text("attic", &house), r#"{"board":"attic","lines":{"free":[],"used":[]}}"#);
+        assert_eq!(lines_text("attic", &registry), r#"{"board":"attic","lines":{"free":[],"used":[]}}"#);
     }
 
-    fn lines_text(board: &str, house: &solder_control::device::House) -> String {
-        super::lines(board, house).to_string()
+    fn lines_text(board: &str, registry: &solder_control::device::DeviceRegistry) -> String {
+        super::lines(board, registry).to_string()
     }
 }

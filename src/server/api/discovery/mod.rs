@@ -23,48 +23,33 @@
 //! the order of registration.
 
 mod document;
-mod makers;
-mod place;
+mod error;
+mod path;
 mod poll;
+mod rate_limit;
 mod register;
 mod registry;
 mod tokens;
-mod trouble;
 
 use std::time::Duration;
 
 use solder_base::types::{Error, limits};
 use solder_node::auth::Need;
 
-use self::{
-    poll::Wanted,
-    register::register,
-    trouble::{Fault, Kind, Trouble},
-};
-use crate::{
-    api::{
-        Api,
-        forms::{
-            Refusal,
-            query::{self, Query},
-            refuse, status,
-        },
-        rights::Caller,
-    },
-    http::{BodyError, Closed, Exchange, Head, decode_query},
-};
+use self::error::{DiscoveryError, V2Error, V2ErrorKind};
+use self::{poll::WaitFilter, register::register};
+use crate::api::codec::query::{self, Query};
+use crate::api::codec::{ApiError, send_error, status};
+use crate::api::{Api, auth::Caller};
+use crate::http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
 
-pub(super) use self::{
-    makers::Makers,
-    place::{Place, find},
-};
-pub use self::{
-    place::Token,
-    registry::{Node, Registry},
-};
+pub use self::path::Token;
+pub(super) use self::path::{DiscoveryPath, find};
+pub(super) use self::rate_limit::TokenRateLimiter;
+pub use self::registry::{Registry, RegistryNode};
 
 /// The long-poll timeout. As with etcd's public service, the client then gets an empty response and polls again.
-const POLL: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum size of a form body. Every byte of the value may be percent-encoded.
 const FORM_BYTES_MAX: usize = 4 * limits::DISCOVERY_VALUE_BYTES_MAX;
@@ -74,23 +59,23 @@ pub struct Options {
     /// Whether remote clients may also create tokens.
     pub public: bool,
     /// Whether to serve only discovery and the monitoring endpoints.
-    pub alone: bool,
+    pub standalone: bool,
     /// The base of token URLs if a request has no usable `Host` header.
     pub url: String,
     /// The maximum number of tokens that can exist at a time.
     pub tokens_max: u64,
     /// The long-poll timeout.
-    pub poll: Duration,
+    pub poll_timeout: Duration,
 }
 
 impl Default for Options {
     fn default() -> Options {
         Options {
             public: false,
-            alone: false,
+            standalone: false,
             url: "http://localhost:2379".to_owned(),
             tokens_max: limits::DISCOVERY_TOKENS_MAX,
-            poll: POLL,
+            poll_timeout: POLL_TIMEOUT,
         }
     }
 }
@@ -103,62 +88,67 @@ impl Default for Options {
 pub(super) async fn handle(
     api: &Api,
     caller: &Caller,
-    place: Place,
+    path: DiscoveryPath,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
-    let has_token = matches!(place, Place::Below(..)) || api.options.discovery.public;
-    if matches!(caller, Caller::Stranger(_)) && has_token && !exchange.is_tls() {
-        api.member.allow(None);
-    } else if let Err(refusal) = api.require(caller, Need::Manage).await {
-        return refuse(exchange, &refusal).await;
+    let has_token = matches!(path, DiscoveryPath::Token(..)) || api.options.discovery.public;
+    if matches!(caller, Caller::Unauthenticated(_)) && has_token && !exchange.is_tls() {
+        api.member.authorize(None);
+    } else if let Err(error) = api.require(caller, Need::Admin).await {
+        return send_error(exchange, &error).await;
     }
-    let Place::Below(token, name) = place else {
+    let DiscoveryPath::Token(token, name) = path else {
         return tokens::handle(api, exchange).await;
     };
-    let done = match exchange.method() {
-        _ if api.member.only_listens() => Err(Refusal::from(Error::IsLearner).into()),
+    let result = match exchange.method() {
+        _ if api.member.rejects_clients() => Err(ApiError::from(Error::IsLearner).into()),
         "GET" | "HEAD" => get(api, &token, &name, exchange).await,
         "PUT" => put(api, &token, &name, exchange).await,
-        "DELETE" => {
-            Err(Kind::ReadOnly.because("members of a token are never removed: make a new token").into())
-        }
-        _ => Err(Kind::Method.because("only GET and PUT are supported").into()),
+        "DELETE" => Err(V2ErrorKind::ReadOnly
+            .with_cause("members of a token are never removed: make a new token")
+            .into()),
+        _ => Err(V2ErrorKind::Method.with_cause("only GET and PUT are supported").into()),
     };
-    match done {
-        Err(Fault::Refused(trouble)) => trouble.reply(exchange).await,
-        Err(Fault::Closed) => Err(Closed),
+    match result {
+        Err(DiscoveryError::Rejected(trouble)) => trouble.reply(exchange).await,
+        Err(DiscoveryError::Closed) => Err(Closed),
         Ok(()) => Ok(()),
     }
 }
 
-async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    let query = query::lenient(exchange.query());
-    if is_set(&query, "wait")? {
-        let wanted = Wanted { name, since: wait_index(&query)? };
-        return poll::wait(api, token, wanted, exchange).await;
+async fn get(
+    api: &Api,
+    token: &Token,
+    name: &str,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), DiscoveryError> {
+    let query = query::parse_lenient(exchange.query());
+    if parse_flag(&query, "wait")? {
+        let filter = WaitFilter { name, min_index: wait_index(&query)? };
+        return poll::wait(api, token, filter, exchange).await;
     }
     let registry = Registry::read(api, token).await?;
     let index = registry.index();
     let body = match name {
         "" => document::directory(token, &registry),
         name => {
-            let node = registry.node(name).ok_or_else(|| Trouble::no_key(token, name, index))?;
+            let node = registry.node(name).ok_or_else(|| V2Error::key_not_found(token, name, index))?;
             document::found(token, &node)
         }
     };
     Ok(reply(exchange, status::OK, index, &body).await?)
 }
 
-async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) -> Result<(), Fault> {
-    let query = query::lenient(exchange.query());
+async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) -> Result<(), DiscoveryError> {
+    let query = query::parse_lenient(exchange.query());
     if query.first("prevExist").is_some_and(|value| value != "false") {
         let cause = "a registration cannot be changed, only made: use prevExist=false";
-        return Err(Kind::Field.because(cause).into());
+        return Err(V2ErrorKind::InvalidField.with_cause(cause).into());
     }
     let form = read_form(exchange).await?;
     let value = match &form[..] {
         [(name, value)] if name == "value" => value,
-        _ => return Err(Kind::Form.because("one field is expected: value=NAME=URL").into()),
+        _ => return Err(V2ErrorKind::InvalidForm.with_cause("one field is expected: value=NAME=URL").into()),
     };
     let node = register(api, token, id, value).await?;
     let body = document::created(token, &node);
@@ -166,35 +156,37 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
 }
 
 /// Reads the body as a form, as browsers and etcd send it.
-async fn read_form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, Fault> {
+async fn read_form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, DiscoveryError> {
     let body = match exchange.body(FORM_BYTES_MAX).await {
         Ok(body) => body,
-        Err(BodyError::Closed) => return Err(Fault::Closed),
-        Err(BodyError::Busy) => return Err(Refusal::BUSY.into()),
-        Err(error) => return Err(Kind::Form.because(error.to_string()).into()),
+        Err(BodyError::Closed) => return Err(DiscoveryError::Closed),
+        Err(BodyError::Busy) => return Err(ApiError::BUSY.into()),
+        Err(error) => return Err(V2ErrorKind::InvalidForm.with_cause(error.to_string()).into()),
     };
     let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());
-    pairs.ok_or_else(|| Kind::Form.because("the form is not well encoded").into())
+    pairs.ok_or_else(|| V2ErrorKind::InvalidForm.with_cause("the form is not well encoded").into())
 }
 
 /// Sends a response. `index` is the token's current index.
 async fn reply(exchange: &mut Exchange<'_>, status: u16, index: u64, body: &[u8]) -> Result<(), Closed> {
     let headers = &[("X-Etcd-Index", &*index.to_string())];
-    exchange.reply(Head { status, content_type: "application/json", headers }, body).await
+    exchange.reply(ResponseHead { status, content_type: "application/json", headers }, body).await
 }
 
-fn is_set(query: &Query, name: &str) -> Result<bool, Trouble> {
+fn parse_flag(query: &Query, name: &str) -> Result<bool, V2Error> {
     match query.first(name) {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(_) => Err(Kind::Field.because(format!("invalid value for {name:?}"))),
+        Some(_) => Err(V2ErrorKind::InvalidField.with_cause(format!("invalid value for {name:?}"))),
     }
 }
 
 /// Parses `waitIndex`. 0 means to wait for the next change.
-fn wait_index(query: &Query) -> Result<u64, Trouble> {
+fn wait_index(query: &Query) -> Result<u64, V2Error> {
     match query.first("waitIndex") {
         None | Some("") => Ok(0),
-        Some(text) => text.parse().map_err(|_| Kind::NotIndex.because("invalid value for \"waitIndex\"")),
+        Some(text) => {
+            text.parse().map_err(|_| V2ErrorKind::InvalidIndex.with_cause("invalid value for \"waitIndex\""))
+        }
     }
 }

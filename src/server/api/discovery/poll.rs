@@ -1,26 +1,28 @@
 //! Long polling for the next member of a token. A watch only wakes the task. The result is always read from the store,
 //! so past and future indexes are handled the same way.
 
-use solder_node::member::{WatchId, WatchNews, WatchRequest};
+use solder_node::member::{WatchId, WatchRequest, WatchUpdate};
 
-use super::{Api, Exchange, Fault, Node, Refusal, Registry, Token, document, reply, status};
+use super::{
+    Api, ApiError, DiscoveryError, Exchange, Registry, RegistryNode, Token, document, reply, status,
+};
 use crate::api::calls::next_while_connected;
 
 /// What a client waits for.
-pub(super) struct Wanted<'n> {
+pub(super) struct WaitFilter<'n> {
     /// A member ID or `_config/size`. Empty means any member.
     pub(super) name: &'n str,
     /// The lowest index that matches. 0 means the next index.
-    pub(super) since: u64,
+    pub(super) min_index: u64,
 }
 
-impl Wanted<'_> {
-    fn find<'r>(&self, registry: &'r Registry) -> Option<Node<'r>> {
+impl WaitFilter<'_> {
+    fn find<'r>(&self, registry: &'r Registry) -> Option<RegistryNode<'r>> {
         let node = match self.name {
-            "" => registry.members().find(|node| node.index >= self.since),
+            "" => registry.members().find(|node| node.index >= self.min_index),
             name => registry.node(name),
         };
-        node.filter(|node| node.index >= self.since)
+        node.filter(|node| node.index >= self.min_index)
     }
 }
 
@@ -28,29 +30,32 @@ impl Wanted<'_> {
 pub(super) async fn wait(
     api: &Api,
     token: &Token,
-    mut wanted: Wanted<'_>,
+    mut filter: WaitFilter<'_>,
     exchange: &mut Exchange<'_>,
-) -> Result<(), Fault> {
+) -> Result<(), DiscoveryError> {
     // Opened before anything is read, so that no later change is missed.
     let mut stream = api.member.watch_stream();
-    let progress_notify = Some(api.options.discovery.poll);
+    let progress_notify = Some(api.options.discovery.poll_timeout);
     let request = WatchRequest { range: token.keys(), progress_notify, ..WatchRequest::default() };
     stream.create(WatchId(0), request)?;
     loop {
         let registry = Registry::read(api, token).await?;
         let index = registry.index();
-        if wanted.since == 0 {
-            wanted.since = index + 1;
+        if filter.min_index == 0 {
+            filter.min_index = index + 1;
         }
-        if let Some(node) = wanted.find(&registry) {
+        if let Some(node) = filter.find(&registry) {
             let body = document::created(token, &node);
             return Ok(reply(exchange, status::OK, index, &body).await?);
         }
         drop(registry);
-        match next_while_connected(&mut stream, exchange).await.map(|next| next.map(|message| message.what)) {
-            Some(Err(error)) => return Err(Refusal::from(error).into()),
-            Some(Ok(WatchNews::Events(_) | WatchNews::Part(_))) => {}
-            Some(Ok(WatchNews::Progress | WatchNews::Compacted(_))) | None => {
+        match next_while_connected(&mut stream, exchange)
+            .await
+            .map(|next| next.map(|message| message.payload))
+        {
+            Some(Err(error)) => return Err(ApiError::from(error).into()),
+            Some(Ok(WatchUpdate::Events(_) | WatchUpdate::Fragment(_))) => {}
+            Some(Ok(WatchUpdate::Progress | WatchUpdate::Compacted(_))) | None => {
                 return Ok(reply(exchange, status::OK, index, b"").await?);
             }
         }

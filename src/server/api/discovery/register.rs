@@ -3,11 +3,8 @@
 use solder_base::types::RangeRequest;
 use solder_core::store::RevRecord;
 
-use super::{
-    Api, Fault, Kind, Registry, Token, Trouble,
-    place::SIZE,
-    registry::{Node, check},
-};
+use super::registry::{RegistryNode, validate_registration};
+use super::{Api, DiscoveryError, Registry, Token, V2Error, V2ErrorKind, path::SIZE_PATH};
 
 /// More rows than a valid token has. The limit is needed because any client can write keys under the token's prefix,
 /// and a token is read into memory whole.
@@ -15,12 +12,13 @@ const ROWS_MAX: i64 = 64;
 
 impl Registry {
     /// Reads the registry linearizably. Fails if the token does not exist or has expired.
-    pub(super) async fn read(api: &Api, token: &Token) -> Result<Registry, Fault> {
+    pub(super) async fn read(api: &Api, token: &Token) -> Result<Registry, DiscoveryError> {
         let request = RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
         let reader = api.member.range(request, false).await?;
         let revision = reader.revision();
         let rows: Vec<RevRecord> = reader.filter_map(|row| Some(row.into())).await?;
-        Registry::of(token, &rows, revision).ok_or_else(|| Trouble::no_key(token, SIZE, 0).into())
+        Registry::from_rows(token, &rows, revision)
+            .ok_or_else(|| V2Error::key_not_found(token, SIZE_PATH, 0).into())
     }
 }
 
@@ -31,23 +29,23 @@ pub(super) async fn register<'m>(
     token: &Token,
     id: &'m str,
     value: &'m str,
-) -> Result<Node<'m>, Fault> {
-    check(id, value)?;
+) -> Result<RegistryNode<'m>, DiscoveryError> {
+    validate_registration(id, value)?;
     loop {
         let registry = Registry::read(api, token).await?;
         let index = registry.index();
         if registry.node(id).is_some() {
-            return Err(Kind::Exists.because(format!("/{token}/{id}")).at(index).into());
+            return Err(V2ErrorKind::Exists.with_cause(format!("/{token}/{id}")).at_index(index).into());
         }
         if registry.is_full() {
-            let size = registry.node(SIZE).map_or("?", |node| node.value);
+            let size = registry.node(SIZE_PATH).map_or("?", |node| node.value);
             let count = registry.members().count();
             let cause = format!("{count} members have registered for a cluster of {size}: make a new token");
-            return Err(Kind::ReadOnly.because(cause).at(index).into());
+            return Err(V2ErrorKind::ReadOnly.with_cause(cause).at_index(index).into());
         }
         // The transaction fails if the registry has changed since it was read.
-        if api.propose_txn(registry.enlist(token, id, value)).await?.succeeded {
-            return Ok(Node { name: id, value, index: index + 1 });
+        if api.propose_txn(registry.register_txn(token, id, value)).await?.succeeded {
+            return Ok(RegistryNode { name: id, value, index: index + 1 });
         }
     }
 }

@@ -7,10 +7,8 @@ use solder_base::types::{
 use solder_control::device::txn::put;
 use solder_core::store::RevRecord;
 
-use super::{
-    Kind, Token, Trouble,
-    place::{SIZE, is_id},
-};
+use super::path::{SIZE_PATH, is_id};
+use super::{Token, V2Error, V2ErrorKind};
 
 /// The index of the size entry. The members' indexes follow it.
 const SIZE_INDEX: u64 = 1;
@@ -20,18 +18,18 @@ pub struct Registry {
     size: String,
     lease: LeaseId,
     /// In the order of registration.
-    members: Vec<Member>,
+    members: Vec<Registration>,
     revision: Revision,
 }
 
-struct Member {
+struct Registration {
     created: Revision,
     id: String,
     value: String,
 }
 
 /// A key below a token, with its value and index.
-pub struct Node<'r> {
+pub struct RegistryNode<'r> {
     pub name: &'r str,
     pub value: &'r str,
     pub index: u64,
@@ -39,14 +37,14 @@ pub struct Node<'r> {
 
 impl Registry {
     /// Builds the registry from all the token's rows at `revision`. Returns `None` if the token does not exist.
-    pub fn of(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
+    pub fn from_rows(token: &Token, rows: &[RevRecord], revision: Revision) -> Option<Registry> {
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        let size = rows.iter().find(|row| row.key == token.size())?;
+        let size = rows.iter().find(|row| row.key == token.size_key())?;
         let member = |row: &RevRecord| {
-            let id = token.id_of(&row.key)?.to_owned();
-            Some(Member { created: row.create, id, value: text(&row.value) })
+            let id = token.member_id(&row.key)?.to_owned();
+            Some(Registration { created: row.create, id, value: text(&row.value) })
         };
-        let mut members: Vec<Member> = rows.iter().filter_map(member).collect();
+        let mut members: Vec<Registration> = rows.iter().filter_map(member).collect();
         members.sort_by_key(|member| member.created);
         Some(Registry { size: text(&size.value), lease: size.lease, members, revision })
     }
@@ -57,14 +55,14 @@ impl Registry {
     }
 
     /// In the order of registration.
-    pub fn members(&self) -> impl Iterator<Item = Node<'_>> {
+    pub fn members(&self) -> impl Iterator<Item = RegistryNode<'_>> {
         let members = self.members.iter().zip(SIZE_INDEX + 1..);
-        members.map(|(Member { id, value, .. }, index)| Node { name: id, value, index })
+        members.map(|(Registration { id, value, .. }, index)| RegistryNode { name: id, value, index })
     }
 
-    pub fn node(&self, name: &str) -> Option<Node<'_>> {
+    pub fn node(&self, name: &str) -> Option<RegistryNode<'_>> {
         match name {
-            SIZE => Some(Node { name: SIZE, value: &self.size, index: SIZE_INDEX }),
+            SIZE_PATH => Some(RegistryNode { name: SIZE_PATH, value: &self.size, index: SIZE_INDEX }),
             name => self.members().find(|node| node.name == name),
         }
     }
@@ -77,23 +75,23 @@ impl Registry {
 
     /// Returns the transaction that appends a member. It succeeds only if the token still exists and no member was
     /// added since this registry was read.
-    pub fn enlist(&self, token: &Token, id: &str, value: &str) -> TxnRequest {
+    pub fn register_txn(&self, token: &Token, id: &str, value: &str) -> TxnRequest {
         let compare =
             |range, result, revision| Compare { range, result, value: CompareValue::Create(revision) };
-        let there = compare(KeyRange::single(token.size()), CompareResult::Greater, Revision(0));
+        let exists = compare(KeyRange::single(token.size_key()), CompareResult::Greater, Revision(0));
         let none_newer = compare(token.members(), CompareResult::Less, self.revision.next());
-        let put = put(token.member(id), value, self.lease);
-        TxnRequest { compare: vec![there, none_newer], success: vec![put], failure: Vec::new() }
+        let put = put(token.member_key(id), value, self.lease);
+        TxnRequest { compare: vec![exists, none_newer], success: vec![put], failure: Vec::new() }
     }
 }
 
 /// Validates a registration. It can never be removed, so an invalid one would break the token for all boards.
-pub(super) fn check(id: &str, value: &str) -> Result<(), Trouble> {
-    if id.is_empty() || id == SIZE {
-        return Err(Kind::ReadOnly.because("a token cannot be changed"));
+pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error> {
+    if id.is_empty() || id == SIZE_PATH {
+        return Err(V2ErrorKind::ReadOnly.with_cause("a token cannot be changed"));
     }
     if !is_id(id) {
-        return Err(Kind::Field.because("an id has letters, digits, - and ., at most 64"));
+        return Err(V2ErrorKind::InvalidField.with_cause("an id has letters, digits, - and ., at most 64"));
     }
     let is_named =
         |part: &str| part.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"));
@@ -102,7 +100,7 @@ pub(super) fn check(id: &str, value: &str) -> Result<(), Trouble> {
             "the value is not NAME=URL[,NAME=URL], of at most {} bytes",
             limits::DISCOVERY_VALUE_BYTES_MAX
         );
-        return Err(Kind::Field.because(cause));
+        return Err(V2ErrorKind::InvalidField.with_cause(cause));
     }
     Ok(())
 }
@@ -115,14 +113,14 @@ mod tests {
     fn what_can_be_registered() {
         let longest = format!("a=http://{}", "b".repeat(limits::DISCOVERY_VALUE_BYTES_MAX - 9));
         for good in ["a=http://b:1", "a=http://b:1,a=https://[::1]:2", &longest] {
-            assert!(check("8e9e05c52164694d", good).is_ok(), "{good}");
+            assert!(validate_registration("8e9e05c52164694d", good).is_ok(), "{good}");
         }
         for bad in ["", "a", "=http://b:1", "a=b", "a=http://b:1,", "a=http://b:1,c", &format!("{longest}b")]
         {
-            assert!(check("8e9e05c52164694d", bad).is_err(), "{bad}");
+            assert!(validate_registration("8e9e05c52164694d", bad).is_err(), "{bad}");
         }
-        for bad in ["", SIZE, "_config", "a/b"] {
-            assert!(check(bad, "a=http://b:1").is_err(), "{bad}");
+        for bad in ["", SIZE_PATH, "_config", "a/b"] {
+            assert!(validate_registration(bad, "a=http://b:1").is_err(), "{bad}");
         }
     }
 }

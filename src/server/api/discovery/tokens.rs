@@ -2,18 +2,16 @@
 
 use std::time::Instant;
 
-use solder_base::{
-    input::Url,
-    types::{Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits},
+use solder_base::input::Url;
+use solder_base::types::{
+    Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnRequest, limits,
 };
 use solder_control::device::txn::put;
 use solder_node::member;
 
-use super::{Api, Closed, Exchange, FORM_BYTES_MAX, Refusal, Token, query, status};
-use crate::api::forms::{
-    Fault, HandlerResult, reply_refusal,
-    text::{self, text_head},
-};
+use super::{Api, ApiError, Closed, Exchange, FORM_BYTES_MAX, Token, query, status};
+use crate::api::codec::text::{self, text_head};
+use crate::api::codec::{HandlerError, HandlerResult, send_error_with};
 
 /// The default cluster size, as in etcd's public discovery service.
 const SIZE_DEFAULT: u8 = 3;
@@ -24,46 +22,48 @@ pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(),
     if !allowed.contains(&exchange.method()) {
         return text::method_not_allowed(exchange, &allowed.join(", ")).await;
     }
-    match make(api, exchange).await {
+    match create_token(api, exchange).await {
         Ok(url) => exchange.reply(text_head(status::OK), url.as_bytes()).await,
-        Err(Fault::Refused(refusal)) => {
-            let text = format!("{}\n", refusal.message);
-            reply_refusal(exchange, &refusal, text_head(refusal.status()), text.as_bytes()).await
+        Err(HandlerError::Api(error)) => {
+            let text = format!("{}\n", error.message);
+            send_error_with(exchange, &error, text_head(error.status()), text.as_bytes()).await
         }
-        Err(Fault::Closed) => Err(Closed),
+        Err(HandlerError::Closed) => Err(Closed),
     }
 }
 
-async fn make(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
+async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     let options = &api.options.discovery;
-    if !options.public && !exchange.is_from_here() {
-        return Err(Refusal::TOKEN_OF_STRANGER.into());
+    if !options.public && !exchange.is_local() {
+        return Err(ApiError::REMOTE_TOKEN_DENIED.into());
     }
     // The protocol creates tokens with GET, which any website can send without a CORS preflight.
     // So reject cross-site requests.
     if !matches!(exchange.header("sec-fetch-site"), None | Some(b"none" | b"same-origin")) {
-        return Err(Refusal::TOKEN_OF_PAGE.into());
+        return Err(ApiError::CROSS_SITE_TOKEN.into());
     }
-    if api.member.only_listens() {
-        return Err(Refusal::from(Error::IsLearner).into());
+    if api.member.rejects_clients() {
+        return Err(ApiError::from(Error::IsLearner).into());
     }
     let size = requested_size(exchange).await?;
-    let _place = api.makers.place().ok_or(Refusal::TOKENS_AT_ONCE)?;
-    if api.count(Token::all(), false).await? >= options.tokens_max {
-        return Err(Refusal::too_many_tokens(options.tokens_max).into());
+    let _permit = api.token_limiter.try_permit().ok_or(ApiError::TOKENS_BUSY)?;
+    if api.count_keys(Token::all_markers(), false).await? >= options.tokens_max {
+        return Err(ApiError::too_many_tokens(options.tokens_max).into());
     }
-    if !exchange.is_from_here() {
-        api.makers.may(exchange.peer(), Instant::now()).map_err(Refusal::too_many_tokens_of_stranger)?;
+    if !exchange.is_local() {
+        api.token_limiter
+            .try_acquire(exchange.peer(), Instant::now())
+            .map_err(ApiError::token_rate_limited)?;
     }
-    let token = Token::new(member::draw());
+    let token = Token::new(member::random_secret());
     let ttl_s = limits::DISCOVERY_TTL_S;
-    let (lease, _) = api.member.lease_handle().lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?;
-    if let Err(refusal) = keep(api, &token, size, lease).await {
+    let (lease, _) = api.member.leases().grant(LeaseId::NONE, ttl_s).await.map_err(ApiError::from_write)?;
+    if let Err(error) = store_token(api, &token, size, lease).await {
         // If it cannot be revoked now, it expires.
-        let _ = api.member.lease_handle().lease_revoke(lease).await;
-        return Err(refusal.into());
+        let _ = api.member.leases().revoke(lease).await;
+        return Err(error.into());
     }
-    Ok(match exchange.header("host").and_then(authority) {
+    Ok(match exchange.header("host").and_then(usable_host) {
         Some(host) => format!("http://{host}/{token}"),
         None => format!("{}/{token}", options.url.trim_end_matches('/')),
     })
@@ -72,27 +72,27 @@ async fn make(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
 /// The size from the query, or from the form in the body.
 async fn requested_size(exchange: &mut Exchange<'_>) -> HandlerResult<u8> {
     let body = exchange.body(FORM_BYTES_MAX).await?;
-    let form = std::str::from_utf8(&body).map_err(|_| Refusal::ESCAPE)?;
+    let form = std::str::from_utf8(&body).map_err(|_| ApiError::BAD_ESCAPE)?;
     let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());
-    let query = query::strict(Some(&pairs), &["size"])?;
+    let query = query::parse_strict(Some(&pairs), &["size"])?;
     match query.first("size") {
         None | Some("") => Ok(SIZE_DEFAULT),
-        Some(text) => size_of(text).ok_or(Refusal::TOKEN_SIZE.into()),
+        Some(text) => parse_size(text).ok_or(ApiError::BAD_CLUSTER_SIZE.into()),
     }
 }
 
-fn size_of(text: &str) -> Option<u8> {
+fn parse_size(text: &str) -> Option<u8> {
     let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
     let size = text.parse().ok().filter(|_| is_digits)?;
     (1..=limits::DISCOVERY_SIZE_MAX).contains(&size).then_some(size)
 }
 
-async fn keep(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), Refusal> {
-    let (range, value) = (KeyRange::single(token.size()), CompareValue::Create(Revision(0)));
+async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), ApiError> {
+    let (range, value) = (KeyRange::single(token.size_key()), CompareValue::Create(Revision(0)));
     let is_new = Compare { range, result: CompareResult::Equal, value };
     let txn = TxnRequest {
         compare: vec![is_new],
-        success: vec![put(token.size(), &*size.to_string(), lease), put(token.mark(), "", lease)],
+        success: vec![put(token.size_key(), &*size.to_string(), lease), put(token.marker_key(), "", lease)],
         failure: Vec::new(),
     };
     let outcome = api.propose_txn(txn).await?;
@@ -102,7 +102,7 @@ async fn keep(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), 
 
 /// Returns the `Host` that the client used to reach this board, if other boards can use it too: `board.local`,
 /// `10.0.0.1:2379`, `[fd00::1]:2379`.
-fn authority(host: &[u8]) -> Option<&str> {
+fn usable_host(host: &[u8]) -> Option<&str> {
     let host = std::str::from_utf8(host).ok()?;
     let is_url = |host: &str| Url::parse(&format!("http://{host}")).is_ok_and(|url| url.port > 0);
     // A zone such as `%eth0` names an interface, which is only meaningful on one machine.
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn hosts_that_can_be_called() {
         for good in ["board", "board.local:80", "10.0.0.1:2379", "[fd00::1]", "[fd00::1]:2379"] {
-            assert_eq!(authority(good.as_bytes()), Some(good));
+            assert_eq!(usable_host(good.as_bytes()), Some(good));
         }
         for bad in [
             "",
@@ -133,7 +133,7 @@ mod tests {
             "[::1]1",
             "[a]:1",
         ] {
-            assert_eq!(authority(bad.as_bytes()), None, "{bad}");
+            assert_eq!(usable_host(bad.as_bytes()), None, "{bad}");
         }
     }
 
@@ -142,7 +142,7 @@ mod tests {
         for (text, size) in
             [("1", Some(1)), ("9", Some(9)), ("0", None), ("10", None), ("-1", None), ("+3", None)]
         {
-            assert_eq!(size_of(text), size, "{text}");
+            assert_eq!(parse_size(text), size, "{text}");
         }
     }
 }

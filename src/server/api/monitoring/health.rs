@@ -4,31 +4,23 @@ use solder_base::types::{AlarmKind, Error, KeyRange, RangeRequest};
 use solder_client::rpc;
 use solder_node::member::Status;
 
-use crate::{
-    api::{
-        Api, CLUSTER_VERSION, SERVER_VERSION,
-        calls::alarm_type,
-        forms::{
-            Refusal,
-            query::{self, Query},
-            status,
-            text::{self, text_head},
-        },
-        routes::{Check, Page},
-    },
-    http::{Closed, Exchange, Head},
-};
+use crate::api::codec::query::{self, Query};
+use crate::api::codec::text::{self, text_head};
+use crate::api::codec::{ApiError, status};
+use crate::api::routes::{Probe, ProbeCheck};
+use crate::api::{Api, CLUSTER_VERSION, SERVER_VERSION, calls::alarm_type};
+use crate::http::{Closed, Exchange, ResponseHead};
 
-pub(crate) async fn handle(api: &Api, page: Page, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+pub(crate) async fn handle(api: &Api, probe: Probe, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     if exchange.method() != "GET" {
         return text::method_not_allowed(exchange, "GET").await;
     }
-    let query = query::lenient(exchange.query());
-    match page {
-        Page::Version => version(api, exchange).await,
-        Page::Health => health(api, &query, exchange).await,
-        Page::Livez(only) => checks(api, only, Check::LIVEZ, &query, exchange).await,
-        Page::Readyz(only) => checks(api, only, Check::READYZ, &query, exchange).await,
+    let query = query::parse_lenient(exchange.query());
+    match probe {
+        Probe::Version => version(api, exchange).await,
+        Probe::Health => health(api, &query, exchange).await,
+        Probe::Livez(only) => run_checks(api, only, ProbeCheck::LIVEZ, &query, exchange).await,
+        Probe::Readyz(only) => run_checks(api, only, ProbeCheck::READYZ, &query, exchange).await,
     }
 }
 
@@ -45,10 +37,10 @@ async fn version(api: &Api, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
 async fn health(api: &Api, query: &Query, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
     let serializable = query.first("serializable") == Some("true");
     let excluded: Vec<&str> = query.all("exclude").collect();
-    if let Some(reason) = sickness(api, &excluded, serializable).await {
+    if let Some(reason) = failure_reason(api, &excluded, serializable).await {
         return unhealthy(exchange, &reason).await;
     }
-    let head = Head { status: status::OK, content_type: "text/plain; charset=utf-8", headers: &[] };
+    let head = ResponseHead { status: status::OK, content_type: "text/plain; charset=utf-8", headers: &[] };
     exchange.reply(head, br#"{"health":"true","reason":""}"#).await
 }
 
@@ -59,7 +51,7 @@ pub(crate) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Resu
     exchange.reply(text_head(status::UNAVAILABLE), &body).await
 }
 
-async fn sickness(api: &Api, excluded: &[&str], serializable: bool) -> Option<String> {
+async fn failure_reason(api: &Api, excluded: &[&str], serializable: bool) -> Option<String> {
     let status = match api.member.maintenance().status().await {
         Ok(status) => status,
         Err(error) => return Some(format!("RANGE ERROR:{error}")),
@@ -71,75 +63,75 @@ async fn sickness(api: &Api, excluded: &[&str], serializable: bool) -> Option<St
     if !serializable && status.leader.is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }
-    let error = read(api, serializable).await.err()?;
+    let error = probe_read(api, serializable).await.err()?;
     Some(format!("RANGE ERROR:{error}"))
 }
 
 /// Reads a single key.
-async fn read(api: &Api, serializable: bool) -> Result<(), Error> {
+async fn probe_read(api: &Api, serializable: bool) -> Result<(), Error> {
     let request = RangeRequest { range: KeyRange::single(b"health"), limit: 1, ..RangeRequest::default() };
     let mut reader = api.member.range(request, serializable).await?;
     reader.next().await.map(drop)
 }
 
 /// Handles /livez and /readyz, or one of their checks.
-async fn checks(
+async fn run_checks(
     api: &Api,
-    only: Option<Check>,
-    all: &[Check],
+    only: Option<ProbeCheck>,
+    all: &[ProbeCheck],
     query: &Query,
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     let excluded: Vec<&str> = query.all("exclude").collect();
-    let asked = all.iter().copied().filter(|check| match only {
+    let selected = all.iter().copied().filter(|check| match only {
         Some(only) => *check == only,
         None => !excluded.contains(&check.name()),
     });
-    let (mut list, mut good) = (String::new(), true);
-    for check in asked {
+    let (mut report, mut is_healthy) = (String::new(), true);
+    for check in selected {
         let name = check.name();
-        let is_read = matches!(check, Check::SerializableRead | Check::LinearizableRead);
-        let passed = match api.member.health().starting().filter(|_| is_read) {
+        let is_read = matches!(check, ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead);
+        let passed = match api.member.health().replay_status().filter(|_| is_read) {
             // The process is alive, and a restart would only repeat the startup.
-            Some(_) if all == Check::LIVEZ => Ok(()),
-            Some(progress) => Err(Refusal::unknown(progress)),
-            None => passes(api, check).await,
+            Some(_) if all == ProbeCheck::LIVEZ => Ok(()),
+            Some(progress) => Err(ApiError::unknown(progress)),
+            None => run_check(api, check).await,
         };
         match passed {
-            Ok(()) => list += &format!("[+]{name} ok\n"),
-            Err(refusal) => {
-                good = false;
-                list += &format!("[-]{name} failed: {}\n", api.explain(refusal).text());
+            Ok(()) => report += &format!("[+]{name} ok\n"),
+            Err(error) => {
+                is_healthy = false;
+                report += &format!("[-]{name} failed: {}\n", api.explain(error).text());
             }
         }
     }
-    if !good {
-        list.push('\n');
-        return exchange.reply(text_head(status::UNAVAILABLE), list.as_bytes()).await;
+    if !is_healthy {
+        report.push('\n');
+        return exchange.reply(text_head(status::UNAVAILABLE), report.as_bytes()).await;
     }
     let verbose = query.first("verbose").is_some();
-    let text = if verbose { list + "ok\n" } else { "ok\n".to_owned() };
+    let text = if verbose { report + "ok\n" } else { "ok\n".to_owned() };
     exchange.reply(text_head(status::OK), text.as_bytes()).await
 }
 
-async fn passes(api: &Api, check: Check) -> Result<(), Refusal> {
+async fn run_check(api: &Api, check: ProbeCheck) -> Result<(), ApiError> {
     let corrupt = |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
-    if check == Check::LinearizableRead
+    if check == ProbeCheck::LinearizableRead
         && !api.member.health().is_current()
-        && let Some(why) = api.member.health().why_stale()
+        && let Some(reason) = api.member.health().explain_stale()
     {
-        return Err(Refusal::unknown(why.to_string()));
+        return Err(ApiError::unknown(reason.to_string()));
     }
     match check {
-        Check::SerializableRead => Ok(read(api, true).await?),
-        Check::LinearizableRead => Ok(read(api, false).await?),
-        Check::DataCorruption if corrupt(&api.member.maintenance().status().await?) => {
-            Err(Refusal::unknown("alarm activated: CORRUPT".to_owned()))
+        ProbeCheck::SerializableRead => Ok(probe_read(api, true).await?),
+        ProbeCheck::LinearizableRead => Ok(probe_read(api, false).await?),
+        ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status().await?) => {
+            Err(ApiError::unknown("alarm activated: CORRUPT".to_owned()))
         }
         // If the cluster chooses its voters automatically, a learner serves every request and passes this check.
-        Check::NonLearner if api.member.only_listens() => {
-            Err(Refusal::unknown("not supported for learner".to_owned()))
+        ProbeCheck::NonLearner if api.member.rejects_clients() => {
+            Err(ApiError::unknown("not supported for learner".to_owned()))
         }
-        Check::DataCorruption | Check::NonLearner => Ok(()),
+        ProbeCheck::DataCorruption | ProbeCheck::NonLearner => Ok(()),
     }
 }

@@ -1,34 +1,23 @@
 //! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning, so that dashboards
 //! for etcd work.
 
-use std::{
-    collections::BTreeSet,
-    fmt::{Display, Write},
-    time::Duration,
-};
+use std::fmt::{Display, Write};
+use std::{collections::BTreeSet, time::Duration};
 
 use solder_base::types::{Histogram, KeyRange, NodeId};
-use solder_node::member::{Figures, PeerFigures, Status};
+use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
-use crate::{
-    api::{
-        Api, SERVER_VERSION,
-        calls::Counters,
-        devices,
-        forms::status,
-        monitoring::{Wear, process::Process},
-        rights::Caller,
-    },
-    http::{Closed, Exchange, Head, Traffic},
-};
+use crate::api::monitoring::{Wear, process::ProcessStats};
+use crate::api::{Api, SERVER_VERSION, auth::Caller, calls::CallCounters, codec::status, devices};
+use crate::http::{Closed, Exchange, ResponseHead, Traffic};
 
 /// The value of etcd's `cluster_version` label, which omits the patch version.
 const CLUSTER_MINOR: &str = "3.5";
 
 pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    let mut page = Page(String::with_capacity(8 << 10));
-    page.member(&api.member.health().figures());
-    page.peers(api.member.id(), &api.member.health().peer_figures());
+    let mut page = MetricsWriter(String::with_capacity(8 << 10));
+    page.member(&api.member.health().metrics());
+    page.peers(api.member.id(), &api.member.health().peer_metrics());
     page.positions(api);
     page.conditions(api);
     page.promotions(&api.counters);
@@ -37,26 +26,26 @@ pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'
         page.store(&status);
     }
     // The first count scans the store slice by slice. Later counts reuse most of the result.
-    if let Ok(keys) = api.count(KeyRange::all(), true).await {
+    if let Ok(keys) = api.count_keys(KeyRange::all(), true).await {
         page.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keys);
     }
     page.calls(&api.counters);
     page.traffic(exchange.traffic());
     devices::write_metrics(api, caller, &mut page).await;
-    page.process(&Process::look());
-    if let Some(wear) = api.wear.wear() {
+    page.process(&ProcessStats::read());
+    if let Some(wear) = api.wear.measure() {
         page.wear(&wear);
     }
-    page.build();
+    page.build_info();
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
-    exchange.reply(Head { status: status::OK, content_type, headers: &[] }, page.0.as_bytes()).await
+    exchange.reply(ResponseHead { status: status::OK, content_type, headers: &[] }, page.0.as_bytes()).await
 }
 
 /// A response body in the Prometheus text format.
-pub(crate) struct Page(String);
+pub(crate) struct MetricsWriter(String);
 
 /// Writing to a `String` cannot fail.
-const WRITTEN: &str = "a string takes what memory takes";
+const INFALLIBLE: &str = "a string takes what memory takes";
 
 /// Writes metrics: kind, name, value or values, and help.
 macro_rules! metrics {
@@ -66,22 +55,22 @@ macro_rules! metrics {
 }
 pub(crate) use metrics;
 
-impl Page {
-    fn one(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
-        self.about(name, kind, help);
-        writeln!(self.0, "{name} {value}").expect(WRITTEN);
+impl MetricsWriter {
+    fn single(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
+        self.describe(name, kind, help);
+        writeln!(self.0, "{name} {value}").expect(INFALLIBLE);
     }
 
-    fn about(&mut self, name: &str, kind: &str, help: &str) {
-        writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(WRITTEN);
+    fn describe(&mut self, name: &str, kind: &str, help: &str) {
+        writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}").expect(INFALLIBLE);
     }
 
     pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.one(name, "gauge", help, value);
+        self.single(name, "gauge", help, value);
     }
 
     pub(crate) fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.one(name, "counter", help, value);
+        self.single(name, "counter", help, value);
     }
 
     fn histogram<const FIRST_US: u64, const BUCKETS: usize>(
@@ -90,7 +79,7 @@ impl Page {
         help: &str,
         histogram: &Histogram<FIRST_US, BUCKETS>,
     ) {
-        self.about(name, "histogram", help);
+        self.describe(name, "histogram", help);
         self.buckets(name, "", histogram);
     }
 
@@ -102,18 +91,19 @@ impl Page {
         histogram: &Histogram<FIRST_US, BUCKETS>,
     ) {
         for (bound, count) in histogram.buckets() {
-            writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound)).expect(WRITTEN);
+            writeln!(self.0, "{name}_bucket{{{label}le=\"{}\"}} {count}", seconds(bound)).expect(INFALLIBLE);
         }
         let (count, sum) = (histogram.count(), seconds(histogram.sum()));
-        let alone = label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
+        let labels = label.strip_suffix(',').map(|label| format!("{{{label}}}")).unwrap_or_default();
         let infinite = format!("{name}_bucket{{{label}le=\"+Inf\"}} {count}");
-        writeln!(self.0, "{infinite}\n{name}_sum{alone} {sum}\n{name}_count{alone} {count}").expect(WRITTEN);
+        writeln!(self.0, "{infinite}\n{name}_sum{labels} {sum}\n{name}_count{labels} {count}")
+            .expect(INFALLIBLE);
     }
 
     /// Values of one metric, each with its labels.
     fn samples(&mut self, name: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
         for (labels, value) in values {
-            writeln!(self.0, "{name}{{{labels}}} {value}").expect(WRITTEN);
+            writeln!(self.0, "{name}{{{labels}}} {value}").expect(INFALLIBLE);
         }
     }
 
@@ -123,53 +113,53 @@ impl Page {
         help: &str,
         values: impl IntoIterator<Item = (String, impl Display)>,
     ) {
-        self.about(name, "gauge", help);
+        self.describe(name, "gauge", help);
         self.samples(name, values);
     }
 
     fn counters(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
-        self.about(name, "counter", help);
+        self.describe(name, "counter", help);
         self.samples(name, values);
     }
 
     /// Writes the per-peer metrics, with etcd's labels.
-    fn peers(&mut self, me: NodeId, peers: &[PeerFigures]) {
+    fn peers(&mut self, own_id: NodeId, peers: &[PeerMetrics]) {
         metrics! { self,
-            gauges "etcd_server_id" = [(format!("server_id=\"{me}\""), 1)], "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.";
+            gauges "etcd_server_id" = [(format!("server_id=\"{own_id}\""), 1)], "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.";
         }
         // A board that is alone has no peers to report.
         if peers.is_empty() {
             return;
         }
-        let of = |label: &str, value: fn(&PeerFigures) -> u64| {
+        let labelled = |label: &str, value: fn(&PeerMetrics) -> u64| {
             let values = peers.iter().map(|peer| (format!("{label}=\"{}\"", peer.id), value(peer)));
             values.collect::<Vec<_>>()
         };
         metrics! { self,
-            gauges "etcd_network_active_peers" = of(&format!("Local=\"{me}\",Remote"), |peer| peer.is_active.into()), "The current number of active peer connections.";
-            counters "etcd_network_peer_sent_bytes_total" = of("To", |peer| peer.bytes_sent), "The total number of bytes sent to peers.";
-            counters "etcd_network_peer_received_bytes_total" = of("From", |peer| peer.bytes_received), "The total number of bytes received from peers.";
-            counters "etcd_network_peer_sent_failures_total" = of("To", |peer| peer.dropped), "The total number of send failures from peers.";
-            counters "etcd_network_peer_received_failures_total" = of("From", |peer| peer.malformed), "The total number of receive failures from peers.";
+            gauges "etcd_network_active_peers" = labelled(&format!("Local=\"{own_id}\",Remote"), |peer| peer.is_active.into()), "The current number of active peer connections.";
+            counters "etcd_network_peer_sent_bytes_total" = labelled("To", |peer| peer.bytes_sent), "The total number of bytes sent to peers.";
+            counters "etcd_network_peer_received_bytes_total" = labelled("From", |peer| peer.bytes_received), "The total number of bytes received from peers.";
+            counters "etcd_network_peer_sent_failures_total" = labelled("To", |peer| peer.dropped), "The total number of send failures from peers.";
+            counters "etcd_network_peer_received_failures_total" = labelled("From", |peer| peer.malformed), "The total number of receive failures from peers.";
         }
         let name = "etcd_network_peer_round_trip_time_seconds";
-        self.about(name, "histogram", "Round-Trip-Time histogram between peers");
-        for PeerFigures { id, round_trips, .. } in peers {
+        self.describe(name, "histogram", "Round-Trip-Time histogram between peers");
+        for PeerMetrics { id, round_trips, .. } in peers {
             self.buckets(name, &format!("To=\"{id}\","), round_trips);
         }
     }
 
     fn positions(&mut self, api: &Api) {
-        if let Some(source) = api.member.membership().source() {
+        if let Some(source) = api.member.membership().replication_source() {
             metrics! { self,
                 gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that sends this one its entries.";
             }
         }
-        let known = api.member.membership().positions_here().into_iter().filter_map(|(one, age)| {
-            let labels = format!("member=\"{}\",source=\"{}\"", one.id, one.source);
-            Some(((labels.clone(), one.behind?), (labels, age.as_secs())))
+        let positions = api.member.membership().local_positions().into_iter().filter_map(|(item, age)| {
+            let labels = format!("member=\"{}\",source=\"{}\"", item.id, item.source);
+            Some(((labels.clone(), item.behind?), (labels, age.as_secs())))
         });
-        let (behind, ages): (Vec<_>, Vec<_>) = known.unzip();
+        let (behind, ages): (Vec<_>, Vec<_>) = positions.unzip();
         if !behind.is_empty() {
             metrics! { self,
                 gauges "solder_member_behind_entries" = behind, "On the leader: committed entries that a member lacks.";
@@ -179,9 +169,9 @@ impl Page {
     }
 
     fn conditions(&mut self, api: &Api) {
-        let labels = api.member.health().conditions().into_iter().map(|one| {
-            let subject = escape(&one.subject);
-            (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", one.code, one.severity), 1)
+        let labels = api.member.health().conditions().into_iter().map(|item| {
+            let subject = escape(&item.subject);
+            (format!("code=\"{}\",severity=\"{}\",subject=\"{subject}\"", item.code, item.severity), 1)
         });
         metrics! { self,
             gauge "solder_current" = u8::from(api.member.health().is_current()), "Whether this member receives and applies the cluster's changes.";
@@ -190,11 +180,11 @@ impl Page {
     }
 
     /// In etcd, the leader counts promotions. In Solder, the member that received the request counts them.
-    fn promotions(&mut self, counters: &Counters) {
+    fn promotions(&mut self, counters: &CallCounters) {
         metrics! { self,
             counter "etcd_server_learner_promote_successes" = counters.promoted.get(), "The total number of successful learner promotions that this member was asked for.";
         }
-        let failures = counters.not_promoted.borrow();
+        let failures = counters.promotion_failures.borrow();
         if !failures.is_empty() {
             let failures = failures.iter().map(|(reason, count)| (format!("Reason=\"{reason}\""), *count));
             metrics! { self,
@@ -211,7 +201,7 @@ impl Page {
         }
     }
 
-    fn member(&mut self, figures: &Figures) {
+    fn member(&mut self, figures: &MemberMetrics) {
         let flag = u8::from;
         metrics! { self,
             gauge "etcd_server_has_leader" = flag(figures.has_leader), "Whether or not a leader exists.";
@@ -222,7 +212,7 @@ impl Page {
             gauge "etcd_server_proposals_pending" = figures.proposals_pending, "The current number of pending proposals to commit.";
             counter "etcd_server_proposals_failed_total" = figures.proposals_failed, "The total number of failed proposals seen.";
             counter "etcd_server_slow_apply_total" = figures.slow_applies, "The total number of slow apply requests.";
-            histogram "etcd_disk_wal_fsync_duration_seconds" = &figures.log_syncs, "The latency distributions of fsync called by WAL.";
+            histogram "etcd_disk_wal_fsync_duration_seconds" = &figures.wal_syncs, "The latency distributions of fsync called by WAL.";
             histogram "etcd_disk_backend_commit_duration_seconds" = &figures.flushes, "The latency distributions of commit called by backend.";
             gauge "etcd_debugging_mvcc_current_revision" = figures.revision, "The current revision of store.";
             gauge "etcd_debugging_mvcc_compact_revision" = figures.compacted, "The revision of the last compaction in store.";
@@ -251,7 +241,7 @@ impl Page {
         }
     }
 
-    fn calls(&mut self, counters: &Counters) {
+    fn calls(&mut self, counters: &CallCounters) {
         let call = |(service, method): (&str, &str), kind: &str| {
             format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
         };
@@ -266,7 +256,7 @@ impl Page {
         }
     }
 
-    fn process(&mut self, process: &Process) {
+    fn process(&mut self, process: &ProcessStats) {
         if let Some(seconds) = process.cpu_seconds {
             let help = "Total user and system CPU time spent in seconds.";
             self.counter("process_cpu_seconds_total", help, seconds);
@@ -284,7 +274,7 @@ impl Page {
     fn wear(&mut self, wear: &Wear) {
         metrics! { self,
             counter "solder_disk_written_bytes_total" = wear.bytes, "What this member has written to its disk for log and database since its start.";
-            optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_a_day(), "The same in a day: the mean of the last week, or since the start.";
+            optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_per_day(), "The same in a day: the mean of the last week, or since the start.";
             optional_gauge "solder_card_endurance_bytes" = wear.card_endurance_bytes, "What can be written to a new card: --card-endurance.";
             optional_gauge "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "How long a new card lasts at this rate.";
         }
@@ -296,11 +286,11 @@ impl Page {
         }
     }
 
-    fn build(&mut self) {
-        let of = |label: &str, version: &str| [(format!("{label}=\"{version}\""), 1)];
+    fn build_info(&mut self) {
+        let labelled = |label: &str, version: &str| [(format!("{label}=\"{version}\""), 1)];
         metrics! { self,
-            gauges "etcd_server_version" = of("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
-            gauges "solder_build_info" = of("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
+            gauges "etcd_server_version" = labelled("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
+            gauges "solder_build_info" = labelled("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
         }
     }
 }
@@ -318,19 +308,19 @@ fn seconds(time: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::forms::Code;
+    use crate::api::codec::Code;
     use solder_client::rpc::{Call, PutRequest};
 
     #[test]
     fn names_as_dashboards_know_them() {
-        let counters = Counters::default();
+        let counters = CallCounters::default();
         let put = || counters.start(PutRequest::TARGET);
-        put().end(Code::Ok);
-        put().end(Code::Ok);
-        put().end(Code::InvalidArgument);
+        put().finish(Code::Ok);
+        put().finish(Code::Ok);
+        put().finish(Code::InvalidArgument);
         let _running = put();
-        let mut page = Page(String::new());
-        page.member(&Figures { has_leader: true, ..Figures::default() });
+        let mut page = MetricsWriter(String::new());
+        page.member(&MemberMetrics { has_leader: true, ..MemberMetrics::default() });
         page.calls(&counters);
         for line in [
             "# TYPE etcd_server_has_leader gauge\netcd_server_has_leader 1\n",
@@ -349,10 +339,10 @@ mod tests {
     /// Every line is a comment or a sample, and every sample follows its `# TYPE` line.
     #[test]
     fn the_page_can_be_read() {
-        let mut page = Page(String::new());
-        page.member(&Figures::default());
-        page.process(&Process::look());
-        page.build();
+        let mut page = MetricsWriter(String::new());
+        page.member(&MemberMetrics::default());
+        page.process(&ProcessStats::read());
+        page.build_info();
         let mut kind = "";
         for line in page.0.lines() {
             match line.strip_prefix("# TYPE ") {

@@ -4,13 +4,10 @@ pub(super) mod health;
 pub(super) mod metrics;
 mod monitor;
 mod process;
+pub(super) mod units;
 mod waiting;
 mod wear;
-pub(super) mod words;
 
-pub(super) use self::wear::{Meter, Wear};
-pub use self::{
-    monitor::Monitor,
-    waiting::Waiting,
-    wear::{Count, Options as WearOptions, watch_wear},
-};
+pub use self::wear::{Options as WearOptions, WriteSample, watch_wear};
+pub(super) use self::wear::{Wear, WearMeter};
+pub use self::{monitor::MetricsHandler, waiting::WaitingHandler};

@@ -4,23 +4,20 @@ use std::rc::Rc;
 
 use crate::http::{Closed, Exchange, Handler};
 
-use crate::api::{
-    Api,
-    forms::text,
-    routes::{self, Route},
-};
+use crate::api::routes::{self, Route};
+use crate::api::{Api, codec::text};
 
-pub struct Monitor(pub Rc<Api>);
+pub struct MetricsHandler(pub Rc<Api>);
 
-impl Handler for Monitor {
+impl Handler for MetricsHandler {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         match routes::find(exchange.path()) {
-            Route::Page(_) | Route::Metrics => self.0.handle(exchange).await,
+            Route::Probe(_) | Route::Metrics => self.0.handle(exchange).await,
             _ => text::not_found(exchange).await,
         }
     }
 
-    fn names(&self) -> Vec<String> {
-        self.0.names()
+    fn host_names(&self) -> Vec<String> {
+        self.0.host_names()
     }
 }

@@ -4,7 +4,7 @@ use std::fs;
 
 /// The process metrics. A field is `None` if it could not be read.
 #[derive(Debug, Default)]
-pub(crate) struct Process {
+pub(crate) struct ProcessStats {
     pub(crate) cpu_seconds: Option<f64>,
     pub(crate) start_time_seconds: Option<f64>,
     pub(crate) resident_bytes: Option<u64>,
@@ -13,15 +13,15 @@ pub(crate) struct Process {
     pub(crate) max_fds: Option<u64>,
 }
 
-impl Process {
+impl ProcessStats {
     /// Reads the metrics from `/proc`, which is in memory and does not block.
-    pub(crate) fn look() -> Process {
+    pub(crate) fn read() -> ProcessStats {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
         let ticks = parse_ticks(&read("/proc/self/stat"));
         let booted_at = boot_time_seconds(&read("/proc/stat"));
         let memory = memory_bytes(&read("/proc/self/statm"), rustix::param::page_size() as u64);
-        Process {
+        ProcessStats {
             cpu_seconds: ticks.map(|(used, _)| seconds(used)),
             start_time_seconds: ticks.zip(booted_at).map(|((_, start), boot)| boot as f64 + seconds(start)),
             resident_bytes: memory.map(|(_, resident)| resident),
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn this_process() {
-        let process = Process::look();
+        let process = ProcessStats::read();
         assert!(process.resident_bytes.is_some_and(|bytes| bytes > 100_000), "{process:?}");
         assert!(process.open_fds.is_some_and(|fds| fds >= 3), "{process:?}");
         assert!(process.start_time_seconds.is_some_and(|seconds| seconds > 1e9), "{process:?}");

@@ -4,50 +4,48 @@ use std::cell::RefCell;
 
 use crate::http::{Closed, Exchange, Handler};
 
-use crate::api::{
-    forms::{Code, Refusal, refuse, status, text::text_head},
-    monitoring::health,
-    routes::{self, Page, Route},
-};
+use crate::api::codec::{ApiError, Code, send_error, status, text::text_head};
+use crate::api::monitoring::health;
+use crate::api::routes::{self, Probe, Route};
 
 /// Answers every request with the reason for waiting.
-pub struct Waiting {
+pub struct WaitingHandler {
     names: Vec<String>,
-    why: RefCell<String>,
+    details: RefCell<String>,
 }
 
-impl Waiting {
-    /// `names` holds the board's names, or URLs with names.
-    pub fn new(names: Vec<String>) -> Waiting {
-        Waiting { names, why: RefCell::default() }
+impl WaitingHandler {
+    /// `host_names` holds the board's names, or URLs with names.
+    pub fn new(names: Vec<String>) -> WaitingHandler {
+        WaitingHandler { names, details: RefCell::default() }
     }
 
     /// Changes the reason.
-    pub fn say(&self, why: &str) {
-        why.clone_into(&mut self.why.borrow_mut());
+    pub fn set_reason(&self, reason: &str) {
+        reason.clone_into(&mut self.details.borrow_mut());
     }
 
-    fn reason(&self) -> String {
-        match &**self.why.borrow() {
+    fn message(&self) -> String {
+        match &**self.details.borrow() {
             "" => "this board is waiting to join the cluster".to_owned(),
-            why => format!("this board is waiting to join the cluster: {why}"),
+            reason => format!("this board is waiting to join the cluster: {reason}"),
         }
     }
 }
 
-impl Handler for Waiting {
+impl Handler for WaitingHandler {
     async fn handle(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        let reason = self.reason();
+        let reason = self.message();
         match routes::find(exchange.path()) {
             // The process is alive, and a restart would not help.
-            Route::Page(Page::Livez(_)) => exchange.reply(text_head(status::OK), b"ok\n").await,
-            Route::Page(Page::Health) => health::unhealthy(exchange, &reason).await,
-            Route::Call(_) => refuse(exchange, &Refusal::told(Code::Unavailable, reason)).await,
+            Route::Probe(Probe::Livez(_)) => exchange.reply(text_head(status::OK), b"ok\n").await,
+            Route::Probe(Probe::Health) => health::unhealthy(exchange, &reason).await,
+            Route::Call(_) => send_error(exchange, &ApiError::new(Code::Unavailable, reason)).await,
             _ => exchange.reply(text_head(status::UNAVAILABLE), format!("{reason}\n").as_bytes()).await,
         }
     }
 
-    fn names(&self) -> Vec<String> {
+    fn host_names(&self) -> Vec<String> {
         self.names.clone()
     }
 }

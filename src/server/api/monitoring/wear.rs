@@ -14,44 +14,39 @@
 //!
 //! The meter uses monotonic time, because the clock of a board without a battery starts in 1970 and then jumps.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::VecDeque,
-    fs,
-    path::PathBuf,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+use std::{collections::VecDeque, fs, path::PathBuf, rc::Rc};
 
 use async_io::Timer;
 use solder_client::rpc::{self, conditions::CARD_WEAR};
 
-use crate::api::{Api, monitoring::words};
+use crate::api::{Api, monitoring::units};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// The minimum measuring time for a rate. Over a shorter time, a single database flush would distort it.
-const RATE_AFTER: Duration = HOUR;
+const RATE_PERIOD_MIN: Duration = HOUR;
 
 /// The minimum measuring time for a forecast. Most boards have a daily pattern, not an hourly one, and a board that has
 /// just joined has written the whole store.
-const FORECAST_AFTER: Duration = DAY;
+const FORECAST_PERIOD_MIN: Duration = DAY;
 
 /// The number of daily samples. The rate covers the last seven to eight days, so it follows changes in the workload.
-const COUNTS_MAX: usize = 8;
+const SAMPLES_MAX: usize = 8;
 
 const YEAR_DAYS: u64 = 365;
 
 /// Solder warns if a new card would last less than this.
-const EARLY_DAYS: u64 = 2 * YEAR_DAYS;
+const WARN_BELOW_DAYS: u64 = 2 * YEAR_DAYS;
 
 /// The warning stays until a card would last this long, so that it does not flap from hour to hour.
-const LATE_DAYS: u64 = 5 * YEAR_DAYS / 2;
+const CLEAR_ABOVE_DAYS: u64 = 5 * YEAR_DAYS / 2;
 
 /// A sample: the total bytes written to the disk at one point in time.
 #[derive(Clone, Copy, Debug)]
-pub struct Count {
+pub struct WriteSample {
     pub at: Instant,
     pub bytes: u64,
 }
@@ -61,76 +56,76 @@ pub struct Options {
     /// The bytes that can be written to a new card before it wears out, if configured.
     pub card_endurance_bytes: Option<u64>,
     /// Takes a sample. Returns `None` if the count is unavailable or the data is not on a disk.
-    pub count: fn() -> Option<Count>,
+    pub sample: fn() -> Option<WriteSample>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { card_endurance_bytes: None, count }
+        Options { card_endurance_bytes: None, sample }
     }
 }
 
 /// The threads of a member that write to its disk.
-const WRITERS: [&str; 3] = ["wal", "store", "flush"];
+const WRITER_THREADS: [&str; 3] = ["wal", "store", "flush"];
 
 /// Takes a sample from `/proc`, which is in memory and does not block.
-fn count() -> Option<Count> {
+fn sample() -> Option<WriteSample> {
     let tasks = fs::read_dir("/proc/self/task").ok()?;
     let tasks: Vec<PathBuf> = tasks.filter_map(|task| Some(task.ok()?.path())).collect();
-    let written = WRITERS.map(|name| thread_written_bytes(&tasks, name));
-    Some(Count { at: Instant::now(), bytes: written.into_iter().sum::<Option<u64>>()? })
+    let written = WRITER_THREADS.map(|name| thread_written_bytes(&tasks, name));
+    Some(WriteSample { at: Instant::now(), bytes: written.into_iter().sum::<Option<u64>>()? })
 }
 
 /// Returns the bytes written by the first thread with this name. LMDB starts short-lived threads with the same name.
 fn thread_written_bytes(tasks: &[PathBuf], name: &str) -> Option<u64> {
-    let is_it =
+    let has_name =
         |task: &&PathBuf| fs::read_to_string(task.join("comm")).is_ok_and(|found| found.trim_end() == name);
-    let figures = fs::read_to_string(tasks.iter().find(is_it)?.join("io")).ok()?;
-    figures.lines().find_map(|line| line.strip_prefix("wchar: "))?.trim().parse().ok()
+    let io_stats = fs::read_to_string(tasks.iter().find(has_name)?.join("io")).ok()?;
+    io_stats.lines().find_map(|line| line.strip_prefix("wchar: "))?.trim().parse().ok()
 }
 
-pub(crate) struct Meter {
+pub(crate) struct WearMeter {
     options: Options,
     /// Earlier samples to compare with: one from startup, then one per day.
-    counts: RefCell<VecDeque<Count>>,
-    warns: Cell<bool>,
+    samples: RefCell<VecDeque<WriteSample>>,
+    is_warning: Cell<bool>,
 }
 
-impl Meter {
-    pub(crate) fn new(options: Options) -> Meter {
-        let counts = RefCell::new((options.count)().into_iter().collect());
-        Meter { options, counts, warns: Cell::new(false) }
+impl WearMeter {
+    pub(crate) fn new(options: Options) -> WearMeter {
+        let samples = RefCell::new((options.sample)().into_iter().collect());
+        WearMeter { options, samples, is_warning: Cell::new(false) }
     }
 
     /// Returns the current measurement, or `None` if writes cannot be measured on this system.
-    pub(crate) fn wear(&self) -> Option<Wear> {
-        let now = (self.options.count)()?;
-        let mut counts = self.counts.borrow_mut();
-        if counts.back().is_none_or(|last| now.at.saturating_duration_since(last.at) >= DAY) {
-            counts.push_back(now);
+    pub(crate) fn measure(&self) -> Option<Wear> {
+        let now = (self.options.sample)()?;
+        let mut samples = self.samples.borrow_mut();
+        if samples.back().is_none_or(|last| now.at.saturating_duration_since(last.at) >= DAY) {
+            samples.push_back(now);
         }
-        while counts.len() > COUNTS_MAX {
-            counts.pop_front();
+        while samples.len() > SAMPLES_MAX {
+            samples.pop_front();
         }
-        let first = counts.front().copied().unwrap_or(now);
+        let first = samples.front().copied().unwrap_or(now);
         Some(Wear {
             bytes: now.bytes,
-            measured_bytes: now.bytes.saturating_sub(first.bytes),
-            measured: now.at.saturating_duration_since(first.at),
+            period_bytes: now.bytes.saturating_sub(first.bytes),
+            period: now.at.saturating_duration_since(first.at),
             card_endurance_bytes: self.options.card_endurance_bytes,
         })
     }
 
     /// Returns the warning text while the card is wearing out early.
     fn warning(&self) -> Option<String> {
-        let wear = self.wear()?;
+        let wear = self.measure()?;
         let days = wear.card_days()?;
-        self.warns.set(days < if self.warns.get() { LATE_DAYS } else { EARLY_DAYS });
-        self.warns.get().then(|| {
+        self.is_warning.set(days < if self.is_warning.get() { CLEAR_ABOVE_DAYS } else { WARN_BELOW_DAYS });
+        self.is_warning.get().then(|| {
             format!(
                 "the card wears out early: a new one lasts {} at what this board writes, {}",
-                lifetime(days),
-                wear.written()
+                format_lifetime(days),
+                wear.describe_rate()
             )
         })
     }
@@ -141,45 +136,45 @@ impl Meter {
 pub(crate) struct Wear {
     /// Since the start of the server.
     pub(crate) bytes: u64,
-    /// The bytes written during `measured`.
-    measured_bytes: u64,
-    measured: Duration,
+    /// The bytes written during `period`.
+    period_bytes: u64,
+    period: Duration,
     pub(crate) card_endurance_bytes: Option<u64>,
 }
 
 impl Wear {
     /// Returns `None` if the server has not run long enough to measure a rate.
-    pub(crate) fn bytes_a_day(&self) -> Option<u64> {
-        let a_day = || u128::from(self.measured_bytes) * DAY.as_millis() / self.measured.as_millis();
-        (self.measured >= RATE_AFTER).then(|| u64::try_from(a_day()).unwrap_or(u64::MAX))
+    pub(crate) fn bytes_per_day(&self) -> Option<u64> {
+        let per_day = || u128::from(self.period_bytes) * DAY.as_millis() / self.period.as_millis();
+        (self.period >= RATE_PERIOD_MIN).then(|| u64::try_from(per_day()).unwrap_or(u64::MAX))
     }
 
     /// Returns how many days a new card lasts, or `None` if the endurance is not configured or the server has not run
     /// long enough.
     pub(crate) fn card_days(&self) -> Option<u64> {
-        let endurance = self.card_endurance_bytes.filter(|_| self.measured >= FORECAST_AFTER)?;
+        let endurance = self.card_endurance_bytes.filter(|_| self.period >= FORECAST_PERIOD_MIN)?;
         // A board that writes nothing also gets a number, so that alert rules need no special case.
-        Some(endurance / self.bytes_a_day()?.max(1))
+        Some(endurance / self.bytes_per_day()?.max(1))
     }
 
     /// `210 MB a day (mean of 3 days)`
-    pub(crate) fn written(&self) -> String {
+    pub(crate) fn describe_rate(&self) -> String {
         // Avoid showing seconds, so that the web UI does not get an update every second.
-        let time = words::span(self.measured.as_secs());
-        match self.bytes_a_day() {
-            Some(bytes) => format!("{} a day (mean of {time})", words::size(bytes)),
-            None if self.measured < Duration::from_secs(60) => {
-                format!("{} since its start", words::size(self.bytes))
+        let time = units::format_duration(self.period.as_secs());
+        match self.bytes_per_day() {
+            Some(bytes) => format!("{} a day (mean of {time})", units::format_size(bytes)),
+            None if self.period < Duration::from_secs(60) => {
+                format!("{} since its start", units::format_size(self.bytes))
             }
-            None => format!("{} since its start {time} ago", words::size(self.bytes)),
+            None => format!("{} since its start {time} ago", units::format_size(self.bytes)),
         }
     }
 
     /// Describes what the rate means for the card. Returns `None` if there is no rate yet.
-    pub(crate) fn card(&self) -> Option<String> {
-        self.bytes_a_day()?;
+    pub(crate) fn describe_lifetime(&self) -> Option<String> {
+        self.bytes_per_day()?;
         Some(match (self.card_days(), self.card_endurance_bytes) {
-            (Some(days), _) => format!("a new card lasts {} at this rate", lifetime(days)),
+            (Some(days), _) => format!("a new card lasts {} at this rate", format_lifetime(days)),
             (None, Some(_)) => "how long a card lasts is known after a day".into(),
             (None, None) => {
                 "set `--card-endurance`, for example to 30TB, to see how long a card lasts at this rate"
@@ -188,20 +183,20 @@ impl Wear {
         })
     }
 
-    /// Returns the `wear` field of the status response, or `None` if there is no rate yet.
-    pub(crate) fn told(&self) -> Option<rpc::Wear> {
-        let (bytes_per_day, card) = (self.bytes_a_day()?, self.card()?);
-        let text = format!("written to the card: {}; {card}", self.written());
+    /// Returns the `measure` field of the status response, or `None` if there is no rate yet.
+    pub(crate) fn to_rpc(&self) -> Option<rpc::Wear> {
+        let (bytes_per_day, card) = (self.bytes_per_day()?, self.describe_lifetime()?);
+        let text = format!("written to the card: {}; {card}", self.describe_rate());
         Some(rpc::Wear { bytes_per_day: i64::try_from(bytes_per_day).unwrap_or(i64::MAX), text })
     }
 }
 
 /// Formats a lifetime in a single unit, rounded down. The forecast is no more precise than that.
-fn lifetime(days: u64) -> String {
+fn format_lifetime(days: u64) -> String {
     match days {
         0..14 => "less than two weeks".into(),
         14..61 => format!("about {} weeks", days / 7),
-        61..EARLY_DAYS => format!("about {} months", days * 12 / YEAR_DAYS),
+        61..WARN_BELOW_DAYS => format!("about {} months", days * 12 / YEAR_DAYS),
         _ if days <= 20 * YEAR_DAYS => format!("about {} years", days / YEAR_DAYS),
         _ => "more than 20 years".into(),
     }
@@ -213,7 +208,7 @@ const WEAR_FIX: &str = "write values only when they change, and several changes 
 /// Keeps the warning of this board's status up to date.
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
-        let (warned, text) = (api.wear.warns.get(), api.wear.warning());
+        let (warned, text) = (api.wear.is_warning.get(), api.wear.warning());
         match text.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
             Some(condition) if warned => api.member.health().report(condition),
             Some(condition) => api.member.health().warn(condition),
@@ -234,14 +229,14 @@ mod tests {
     const GB: u64 = 1_000_000_000;
     const TB: u64 = 1000 * GB;
 
-    fn wear(bytes: u64, measured: Duration, card_endurance_bytes: Option<u64>) -> Wear {
-        Wear { bytes, measured_bytes: bytes, measured, card_endurance_bytes }
+    fn wear(bytes: u64, period: Duration, card_endurance_bytes: Option<u64>) -> Wear {
+        Wear { bytes, period_bytes: bytes, period, card_endurance_bytes }
     }
 
     #[test]
     fn rate_and_forecast() {
         let day = |bytes, endurance| wear(bytes, DAY, endurance);
-        for (wear, a_day, card_days) in [
+        for (wear, per_day, card_days) in [
             (wear(GB, Duration::ZERO, Some(TB)), None, None),
             (wear(GB, HOUR - Duration::from_secs(1), Some(TB)), None, None),
             (wear(GB, HOUR, Some(TB)), Some(24 * GB), None),
@@ -252,26 +247,26 @@ mod tests {
             (day(0, Some(TB)), Some(0), Some(TB)),
             (wear(u64::MAX, HOUR, Some(TB)), Some(u64::MAX), None),
         ] {
-            assert_eq!((wear.bytes_a_day(), wear.card_days()), (a_day, card_days), "{wear:?}");
+            assert_eq!((wear.bytes_per_day(), wear.card_days()), (per_day, card_days), "{wear:?}");
         }
     }
 
     #[test]
     fn sentences() {
         let minutes = Duration::from_secs(300);
-        assert_eq!(wear(3_400_000, Duration::ZERO, None).written(), "3.4 MB since its start");
-        assert_eq!(wear(3_400_000, minutes, None).written(), "3.4 MB since its start 5 minutes ago");
-        assert!(wear(GB, minutes, Some(TB)).told().is_none());
-        let told = |wear: Wear| wear.told().map(|told| told.text).unwrap_or_default();
+        assert_eq!(wear(3_400_000, Duration::ZERO, None).describe_rate(), "3.4 MB since its start");
+        assert_eq!(wear(3_400_000, minutes, None).describe_rate(), "3.4 MB since its start 5 minutes ago");
+        assert!(wear(GB, minutes, Some(TB)).to_rpc().is_none());
+        let status = |wear: Wear| wear.to_rpc().map(|status| status.text).unwrap_or_default();
         assert_eq!(
-            told(wear(21 * GB, 3 * DAY, Some(30 * TB))),
+            status(wear(21 * GB, 3 * DAY, Some(30 * TB))),
             "written to the card: 7.0 GB a day (mean of 3 days); a new card lasts about 11 years at this rate"
         );
         assert!(
-            told(wear(GB, 3 * HOUR, Some(TB)))
+            status(wear(GB, 3 * HOUR, Some(TB)))
                 .ends_with("8.0 GB a day (mean of 3 hours); how long a card lasts is known after a day")
         );
-        assert!(told(wear(GB, DAY, None)).contains("; set `--card-endurance`"));
+        assert!(status(wear(GB, DAY, None)).contains("; set `--card-endurance`"));
     }
 
     #[test]
@@ -288,60 +283,63 @@ mod tests {
             (7301, "more than 20 years"),
             (u64::MAX, "more than 20 years"),
         ] {
-            assert_eq!(lifetime(days), expected, "{days}");
+            assert_eq!(format_lifetime(days), expected, "{days}");
         }
     }
 
     thread_local! {
-        static NOW: Cell<Option<Count>> = const { Cell::new(None) };
+        static NOW: Cell<Option<WriteSample>> = const { Cell::new(None) };
     }
 
     /// A meter with a clock and a count that the test sets.
-    struct Moved(Meter);
+    struct FakeMeter(WearMeter);
 
-    impl Moved {
-        fn new(card_endurance_bytes: u64) -> Moved {
-            NOW.set(Some(Count { at: Instant::now(), bytes: 0 }));
+    impl FakeMeter {
+        fn new(card_endurance_bytes: u64) -> FakeMeter {
+            NOW.set(Some(WriteSample { at: Instant::now(), bytes: 0 }));
             let card_endurance_bytes = Some(card_endurance_bytes);
-            Moved(Meter::new(Options { card_endurance_bytes, count: || NOW.get() }))
+            FakeMeter(WearMeter::new(Options { card_endurance_bytes, sample: || NOW.get() }))
         }
 
         /// Advances by one day in which `bytes` were written. Returns the daily rate and whether the meter warns.
         fn day(&self, bytes: u64) -> (u64, bool) {
             let before = NOW.get().expect("it was set");
-            NOW.set(Some(Count { at: before.at + DAY, bytes: before.bytes + bytes }));
+            NOW.set(Some(WriteSample { at: before.at + DAY, bytes: before.bytes + bytes }));
             let warning = self.0.warning();
-            (self.0.wear().and_then(|wear| wear.bytes_a_day()).expect("a day is enough"), warning.is_some())
+            (
+                self.0.measure().and_then(|wear| wear.bytes_per_day()).expect("a day is enough"),
+                warning.is_some(),
+            )
         }
     }
 
     #[test]
     fn the_rate_is_that_of_the_last_week() {
-        let moved = Moved::new(TB);
-        assert_eq!(moved.day(8 * GB).0, 8 * GB);
-        assert_eq!(moved.day(0).0, 4 * GB);
+        let meter = FakeMeter::new(TB);
+        assert_eq!(meter.day(8 * GB).0, 8 * GB);
+        assert_eq!(meter.day(0).0, 4 * GB);
         for _ in 0..4 {
-            moved.day(0);
+            meter.day(0);
         }
-        assert_eq!(moved.day(0).0, 8 * GB / 7);
+        assert_eq!(meter.day(0).0, 8 * GB / 7);
         // The first day is forgotten now.
-        assert_eq!((moved.day(GB).0, moved.0.counts.borrow().len()), (GB / 7, COUNTS_MAX));
+        assert_eq!((meter.day(GB).0, meter.0.samples.borrow().len()), (GB / 7, SAMPLES_MAX));
     }
 
     /// 730 GB last two years at 1 GB a day.
     #[test]
     fn a_warning_does_not_flap() {
-        let moved = Moved::new(730 * GB);
+        let meter = FakeMeter::new(730 * GB);
         let tenths_of_gb = [10, 11, 9, 10, 9, 11, 8, 9, 9, 9, 9, 2, 2, 2, 12, 12];
         let days = (1..).zip(tenths_of_gb);
         let warned: Vec<u32> =
-            days.filter(|(_, tenths)| moved.day(tenths * GB / 10).1).map(|(day, _)| day).collect();
+            days.filter(|(_, tenths)| meter.day(tenths * GB / 10).1).map(|(day, _)| day).collect();
         assert_eq!(warned, (2..=12).collect::<Vec<_>>());
     }
 
     #[test]
     fn a_kernel_that_does_not_count() {
-        let meter = Meter::new(Options { card_endurance_bytes: Some(TB), count: || None });
-        assert!(meter.wear().is_none() && meter.warning().is_none());
+        let meter = WearMeter::new(Options { card_endurance_bytes: Some(TB), sample: || None });
+        assert!(meter.measure().is_none() && meter.warning().is_none());
     }
 }

@@ -1,37 +1,30 @@
 //! Runs the `on-alert` program when a condition has lasted for a minute, and again when the condition is resolved.
 //!
-//! The board that holds the key [`SENDER`] sends the alerts. It records them in [`SENT`], so that its successor neither
+//! The board that holds the key [`SENDER_KEY`] sends the alerts. It records them in [`SENT_KEY`], so that its successor neither
 //! repeats nor misses an alert. The other boards with `on-alert` track the same conditions, so a takeover does not
 //! restart the one-minute delay.
 //!
 //! No sender can be elected while writes are blocked, so every board sends the alert for such a condition itself.
 
-use std::{
-    collections::BTreeMap,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, rc::Rc};
 
 use async_io::Timer;
 use solder_base::types::{
     Backoff, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest,
-    scaled,
+    scaled_timeout,
 };
-use solder_client::rpc::{
-    Condition,
-    conditions::{ALARM_CORRUPT, ALARM_NOSPACE, ALERT_FAILED},
-};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE, ALERT_FAILED};
 use solder_control::device::txn;
-use solder_edge::programs::{
-    Place, Program,
-    alert::{self, Alert},
-};
+use solder_edge::programs::alert::{self, Alert};
+use solder_edge::programs::{Program, ProgramRunner};
 use solder_node::member::Cluster;
 
-use super::{Api, Caller, collect, summary::reported};
+use super::{Api, Caller, collect, summary::conditions_of};
 
-const SENDER: &str = "solder/alerts/sender";
-const SENT: &str = "solder/alerts/sent";
+const SENDER_KEY: &str = "solder/alerts/sender";
+const SENT_KEY: &str = "solder/alerts/sent";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const FIRE_AFTER: Duration = Duration::from_secs(60);
@@ -45,13 +38,13 @@ const LEASE_TTL: Duration = Duration::from_secs(40);
 /// After its program has failed, a board leaves the alerts to the others for this long.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(30), Duration::from_secs(600));
 
-/// These limits keep the value of [`SENT`] below the request size limit.
+/// These limits keep the value of [`SENT_KEY`] below the request size limit.
 const SENT_MAX: usize = 200;
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Returns the identity of a condition. All conditions that block writes share one identity, because a lost quorum has
 /// several codes that may alternate.
-fn id(condition: &Condition) -> (String, String) {
+fn identity(condition: &Condition) -> (String, String) {
     if condition.blocks_writes() {
         Default::default()
     } else {
@@ -65,21 +58,23 @@ fn is_reported_by_all(condition: &Condition) -> bool {
 
 /// Tracks since when each condition has been present but not sent, or sent but no longer present.
 #[derive(Default)]
-struct Tracker(BTreeMap<((String, String), bool), Duration>);
+struct AlertTracker(BTreeMap<((String, String), bool), Duration>);
 
-impl Tracker {
+impl AlertTracker {
     /// Returns the alerts that are due, each with whether it is resolved.
     fn due(&mut self, now: Duration, present: &[Condition], sent: &[Condition]) -> Vec<(Condition, bool)> {
-        let is_in = |list: &[Condition], one: &Condition| list.iter().any(|other| id(other) == id(one));
+        let is_in =
+            |list: &[Condition], item: &Condition| list.iter().any(|other| identity(other) == identity(item));
         let new = present
             .iter()
-            .filter(|one| !is_in(sent, one) && (sent.len() < SENT_MAX || is_reported_by_all(one)));
-        let resolved = sent.iter().filter(|one| !is_in(present, one));
+            .filter(|item| !is_in(sent, item) && (sent.len() < SENT_MAX || is_reported_by_all(item)));
+        let resolved = sent.iter().filter(|item| !is_in(present, item));
         let (before, mut due) = (std::mem::take(&mut self.0), Vec::new());
-        for (condition, is_resolved) in new.map(|one| (one, false)).chain(resolved.map(|one| (one, true))) {
-            let key = (id(condition), is_resolved);
+        for (condition, is_resolved) in new.map(|item| (item, false)).chain(resolved.map(|item| (item, true)))
+        {
+            let key = (identity(condition), is_resolved);
             let since = *self.0.entry(key.clone()).or_insert(before.get(&key).copied().unwrap_or(now));
-            if now >= since + scaled(if is_resolved { RESOLVE_AFTER } else { FIRE_AFTER }) {
+            if now >= since + scaled_timeout(if is_resolved { RESOLVE_AFTER } else { FIRE_AFTER }) {
                 due.push((condition.clone(), is_resolved));
             }
         }
@@ -87,56 +82,57 @@ impl Tracker {
     }
 }
 
-struct Alerts {
+struct AlertSender {
     api: Rc<Api>,
     cluster: Cluster,
     program: Program,
-    place: Place,
-    tracker: Tracker,
+    runner: ProgramRunner,
+    tracker: AlertTracker,
     /// This board is the sender while this lease is alive.
     lease: Option<LeaseId>,
     /// The alerts recorded in the cluster, plus those that this board has sent independently.
     sent: Vec<Condition>,
-    /// The key [`SENT`] is out of date.
-    is_unrecorded: bool,
+    /// The key [`SENT_KEY`] is out of date.
+    is_dirty: bool,
     paused_until: Duration,
     backoff: Backoff,
 }
 
 /// Runs until it is dropped.
-pub async fn send_alerts(api: Rc<Api>, program: Program, place: Place) {
+pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) {
     let (cluster, started) = (Cluster::new(&api.member), Instant::now());
-    let (tracker, lease, sent, is_unrecorded, paused_until) = Default::default();
-    let mut alerts = Alerts {
+    let (tracker, lease, sent, is_dirty, paused_until) = Default::default();
+    let mut alerts = AlertSender {
         api,
         cluster,
         program,
-        place,
+        runner,
         tracker,
         lease,
         sent,
-        is_unrecorded,
+        is_dirty,
         paused_until,
         backoff: RETRY,
     };
     loop {
         // One alert at a time, so that the lease is renewed in between.
         if !alerts.check(started).await {
-            Timer::after(scaled(CHECK_INTERVAL)).await;
+            Timer::after(scaled_timeout(CHECK_INTERVAL)).await;
         }
     }
 }
 
-impl Alerts {
+impl AlertSender {
     /// Sends at most one alert that is due, and returns whether it sent one.
     async fn check(&mut self, started: Instant) -> bool {
-        let mut present =
-            Vec::from_iter(self.api.member.health().conditions().into_iter().filter(Condition::blocks_writes));
+        let mut present = Vec::from_iter(
+            self.api.member.health().conditions().into_iter().filter(Condition::blocks_writes),
+        );
         let (is_paused, mut is_sender) = (started.elapsed() < self.paused_until, false);
         if present.is_empty() {
             is_sender = !is_paused && self.elect().await.is_ok() && self.lease.is_some();
-            let Ok(overview) = collect(&self.api, &Caller::Open, is_sender).await else { return false };
-            present = reported(&overview);
+            let Ok(overview) = collect(&self.api, &Caller::Trusted, is_sender).await else { return false };
+            present = conditions_of(&overview);
             present.retain(|condition| condition.needs_attention() && !condition.is(ALERT_FAILED));
         } else {
             // While writes are blocked, this board cannot know whether other conditions are resolved.
@@ -155,15 +151,15 @@ impl Alerts {
         if let Err(error) = self.send(condition.clone(), is_resolved).await {
             let fix = "Solder keeps trying. Test the program with `sudo solder run-device alert/send`";
             self.cluster.warn(ALERT_FAILED.with(format!("cannot send an alert: {error}"), fix));
-            self.paused_until = started.elapsed() + scaled(self.backoff.next_pause());
+            self.paused_until = started.elapsed() + scaled_timeout(self.backoff.next_pause());
             // If this fails, the lease expires instead.
-            _ = self.write(txn::delete(KeyRange::single(SENDER.as_bytes()))).await;
+            _ = self.write_as_sender(txn::delete(KeyRange::single(SENDER_KEY.as_bytes()))).await;
             self.lease = None;
             return false;
         }
         self.backoff.reset();
-        self.is_unrecorded |= !is_reported_by_all(&condition);
-        self.sent.retain(|other| id(other) != id(&condition));
+        self.is_dirty |= !is_reported_by_all(&condition);
+        self.sent.retain(|other| identity(other) != identity(&condition));
         self.sent.extend((!is_resolved).then_some(condition));
         true
     }
@@ -172,31 +168,31 @@ impl Alerts {
         let Condition { code, severity, subject, details, fix, .. } = condition;
         let alert = Alert { is_resolved, code, severity, subject, details, fix, board: self.cluster.name() };
         let json = serde_json::to_string(&alert).expect("texts");
-        self.place.clone().run(alert::NAME.to_owned(), self.program.clone(), Some(json)).await
+        self.runner.clone().run(alert::NAME.to_owned(), self.program.clone(), Some(json)).await
     }
 
     /// Stays or becomes the sender if it can, and exchanges the list of sent alerts with the cluster.
     async fn elect(&mut self) -> Result<(), Error> {
-        let ttl = scaled(LEASE_TTL);
-        if self.lease.is_some() && self.cluster.keep_lease(self.lease, ttl).await.is_err() {
+        let ttl = scaled_timeout(LEASE_TTL);
+        if self.lease.is_some() && self.cluster.ensure_lease(self.lease, ttl).await.is_err() {
             log::debug!("cannot renew the lease for alerts now");
         }
         self.cluster.read_barrier().await?;
-        let (rows, _) = self.cluster.read_here(KeyRange::prefix(alert::ALERTS.as_bytes())).await?;
+        let (rows, _) = self.cluster.read_local(KeyRange::prefix(alert::ALERTS.as_bytes())).await?;
         let row = |key: &str| rows.iter().find(|row| row.key[..] == *key.as_bytes());
-        self.lease = self.lease.filter(|lease| row(SENDER).is_some_and(|row| row.lease == *lease));
+        self.lease = self.lease.filter(|lease| row(SENDER_KEY).is_some_and(|row| row.lease == *lease));
         if self.lease.is_some() {
             self.record().await;
             return Ok(());
         }
         let recorded: Vec<Condition> =
-            row(SENT).and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default();
+            row(SENT_KEY).and_then(|row| serde_json::from_slice(&row.value).ok()).unwrap_or_default();
         self.sent.retain(is_reported_by_all);
-        self.sent.extend(recorded.into_iter().filter(|one| !is_reported_by_all(one)).take(SENT_MAX));
-        if row(SENDER).is_none() {
-            let lease = self.cluster.keep_lease(None, ttl).await?;
-            let claim = vec![txn::put(SENDER.into(), self.cluster.name().into_bytes(), lease)];
-            let claimed = self.cluster.txn(txn::if_unchanged(SENDER.into(), Revision(0), claim)).await?;
+        self.sent.extend(recorded.into_iter().filter(|item| !is_reported_by_all(item)).take(SENT_MAX));
+        if row(SENDER_KEY).is_none() {
+            let lease = self.cluster.ensure_lease(None, ttl).await?;
+            let claim = vec![txn::put(SENDER_KEY.into(), self.cluster.name().into_bytes(), lease)];
+            let claimed = self.cluster.txn(txn::if_unchanged(SENDER_KEY.into(), Revision(0), claim)).await?;
             self.lease = claimed.succeeded.then_some(lease);
         }
         Ok(())
@@ -204,17 +200,17 @@ impl Alerts {
 
     /// Writes the list of sent alerts. A full disk must not stop alerts, so a failed write is just retried later.
     async fn record(&mut self) {
-        if self.is_unrecorded {
-            let shared = Vec::from_iter(self.sent.iter().filter(|one| !is_reported_by_all(one)));
-            let put = txn::put(SENT.into(), serde_json::to_vec(&shared).expect("texts"), LeaseId::NONE);
-            self.is_unrecorded = !self.write(put).await;
+        if self.is_dirty {
+            let shared = Vec::from_iter(self.sent.iter().filter(|item| !is_reported_by_all(item)));
+            let put = txn::put(SENT_KEY.into(), serde_json::to_vec(&shared).expect("texts"), LeaseId::NONE);
+            self.is_dirty = !self.write_as_sender(put).await;
         }
     }
 
     /// Runs `operation` if this board is still the sender, and returns whether it succeeded.
-    async fn write(&self, operation: TxnOp) -> bool {
+    async fn write_as_sender(&self, operation: TxnOp) -> bool {
         let Some(lease) = self.lease else { return false };
-        let (range, value) = (KeyRange::single(SENDER.as_bytes()), CompareValue::Lease(lease));
+        let (range, value) = (KeyRange::single(SENDER_KEY.as_bytes()), CompareValue::Lease(lease));
         let compare = vec![Compare { range, result: CompareResult::Equal, value }];
         let written =
             self.cluster.txn(TxnRequest { compare, success: vec![operation], failure: Vec::new() }).await;
@@ -229,7 +225,7 @@ mod tests {
 
     #[test]
     fn only_changes_that_last_are_due() {
-        let (offline, mut tracker) = ([BOARD_OFFLINE.with("it is offline", "")], Tracker::default());
+        let (offline, mut tracker) = ([BOARD_OFFLINE.with("it is offline", "")], AlertTracker::default());
         let mut due = |now_s, present: &[Condition], sent: &[Condition]| {
             Vec::from_iter(
                 tracker

@@ -4,41 +4,36 @@
 //!
 //! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status` reads it in `Board`.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    rc::{Rc, Weak},
-    time::{Duration, Instant},
-};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
 use serde_json::{Value, json};
-use solder_base::{
-    logging,
-    signal::within,
-    types::{Error, KeyRange, NodeId},
-};
+use solder_base::types::{Error, KeyRange, NodeId};
+use solder_base::{logging, signal::within};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::Contact;
 use solder_node::member::{MemberInfo, MemberRole, Status};
 
-use super::{Api, others::Unknown, summary::reported};
-use crate::api::monitoring::{Wear, words};
+use super::{Api, peers::PollError, summary::conditions_of};
+use crate::api::monitoring::{Wear, units};
 
 /// The timeout for fetching roles from the leader, which may have just failed. After it, the local view is shown.
-const ROLES_WITHIN: Duration = Duration::from_secs(1);
+const ROLES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The fix for a lost quorum. The status shows it immediately, because its reader has time to think. Error messages
 /// mention recovery only after ten minutes.
-const LAST_RESORT: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
+const NO_QUORUM_FIX: &str = "start the other boards, or repair the network. As a last resort, if they are lost for good, run `sudo solder \
                            recover` on a board that is still online";
 
 /// The key that names the board that `solder demo` cuts off.
-const DEMO: &str = "demo/cut-off";
+const DEMO_KEY: &str = "demo/cut-off";
 
 /// The status of all boards at one point in time, as JSON text.
 #[derive(Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ClusterStatus {
     /// The status of each board, by member ID.
     pub(crate) boards: BTreeMap<String, String>,
     pub(crate) cluster: String,
@@ -46,17 +41,17 @@ pub(crate) struct Seen {
     pub(crate) offline: Vec<String>,
 }
 
-/// A short-lived cache of `Seen`, shared by all open web UIs. It is freed when the last of them closes.
+/// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of them closes.
 #[derive(Default)]
-pub(super) struct Look(RefCell<Option<(Instant, Weak<Seen>)>>);
+pub(super) struct StatusCache(RefCell<Option<(Instant, Weak<ClusterStatus>)>>);
 
-impl Look {
-    const SHARED_FOR: Duration = Duration::from_secs(1);
+impl StatusCache {
+    const TTL: Duration = Duration::from_secs(1);
 
-    fn recent(&self) -> Option<Rc<Seen>> {
+    fn get(&self) -> Option<Rc<ClusterStatus>> {
         let look = self.0.borrow();
         let (at, seen) = look.as_ref()?;
-        seen.upgrade().filter(|_| at.elapsed() < Look::SHARED_FOR)
+        seen.upgrade().filter(|_| at.elapsed() < StatusCache::TTL)
     }
 }
 
@@ -64,29 +59,29 @@ impl Look {
 pub(super) async fn own_status(api: &Api) -> Result<Value, Error> {
     let status = api.member.maintenance().status().await?;
     let (cluster, own): (Vec<_>, Vec<_>) =
-        api.member.health().conditions().into_iter().partition(|one| one.member.is_empty());
-    let wear = api.wear.wear();
+        api.member.health().conditions().into_iter().partition(|item| item.member.is_empty());
+    let wear = api.wear.measure();
     Ok(json!({
         "id": api.member.id().to_string(),
         "version": env!("CARGO_PKG_VERSION"),
         "disk": describe_disk(api, &status),
-        "written": wear.as_ref().map(Wear::written),
-        "card": wear.as_ref().and_then(Wear::card),
+        "written": wear.as_ref().map(Wear::describe_rate),
+        "card": wear.as_ref().and_then(Wear::describe_lifetime),
         "conditions": own,
-        "notes": notes(&own),
-        "cluster": notes(&cluster),
+        "notes": compat_notes(&own),
+        "cluster": compat_notes(&cluster),
     }))
 }
 
 /// Formats conditions as text for `solder status` of version 0.2.0, which does not support conditions.
-fn notes(conditions: &[Condition]) -> Vec<String> {
+fn compat_notes(conditions: &[Condition]) -> Vec<String> {
     conditions.iter().map(Condition::to_string).collect()
 }
 
 fn describe_disk(api: &Api, status: &Status) -> String {
-    let size = words::size;
+    let size = units::format_size;
     let data = format!("{} of {} for data used", size(status.db_in_use_bytes), size(status.quota_bytes));
-    match api.member.health().disk() {
+    match api.member.health().disk_usage() {
         Some(disk) => {
             format!("{data}; {} of {} free on the disk", size(disk.free_bytes), size(disk.size_bytes))
         }
@@ -94,56 +89,58 @@ fn describe_disk(api: &Api, status: &Status) -> String {
     }
 }
 
-pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<Seen>, Error> {
-    if let Some(seen) = api.overview.look.recent() {
+pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<ClusterStatus>, Error> {
+    if let Some(seen) = api.overview.cache.get() {
         return Ok(seen);
     }
     let seen = Rc::new(collect_status(api).await?);
-    api.overview.look.0.replace(Some((Instant::now(), Rc::downgrade(&seen))));
+    api.overview.cache.0.replace(Some((Instant::now(), Rc::downgrade(&seen))));
     Ok(seen)
 }
 
-async fn collect_status(api: &Api) -> Result<Seen, Error> {
+async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
     let me = own_status(api).await?;
     let leader = api.member.maintenance().status().await?.leader;
     let (roles, mut all) = zip(fetch_roles(api), api.member.health().cluster_conditions()).await;
     // Several members may report the same condition. `board_status` adds a separate condition for each offline board.
     let mut seen = BTreeSet::new();
-    all.retain(|one| {
-        !one.is(conditions::BOARD_OFFLINE) && seen.insert((one.code.clone(), one.member.clone()))
+    all.retain(|item| {
+        !item.is(conditions::BOARD_OFFLINE) && seen.insert((item.code.clone(), item.member.clone()))
     });
     all.iter_mut()
-        .filter(|one| one.is(conditions::NO_QUORUM))
-        .for_each(|one| LAST_RESORT.clone_into(&mut one.fix));
+        .filter(|item| item.is(conditions::NO_QUORUM))
+        .for_each(|item| NO_QUORUM_FIX.clone_into(&mut item.fix));
     let mut offline = Vec::new();
-    let (unreached, awaited) = (api.member.health().unreached(&roles), api.member.health().awaited(&roles));
-    let boards = api.member.membership().members(false).await?.into_iter().map(|info| {
+    let (unreached, awaited) =
+        (api.member.health().unreachable_members(&roles), api.member.health().undecided(&roles));
+    let boards = api.member.membership().list(false).await?.into_iter().map(|info| {
         let role = roles.iter().find(|role| role.id == info.id);
         let contact = match () {
-            () if unreached.contains(&info.id) => Contact::Lost,
-            () if awaited.contains(&info.id) => Contact::Awaited,
-            () => Contact::There,
+            () if unreached.contains(&info.id) => Contact::Unreachable,
+            () if awaited.contains(&info.id) => Contact::Pending,
+            () => Contact::Reachable,
         };
-        let known = if info.id == api.member.id() { Ok(me.clone()) } else { api.overview.others.of(info.id) };
-        offline.extend((contact == Contact::Lost).then(|| info.name.clone()));
+        let known =
+            if info.id == api.member.id() { Ok(me.clone()) } else { api.overview.peers.status(info.id) };
+        offline.extend((contact == Contact::Unreachable).then(|| info.name.clone()));
         (info.id.to_string(), board_status(api, &info, role, leader, contact, known, &all).to_string())
     });
     let boards = boards.collect();
-    let demo = api.member.read_here(KeyRange::single(DEMO.as_bytes())).await?.0;
+    let demo = api.member.read_local(KeyRange::single(DEMO_KEY.as_bytes())).await?.0;
     let cut_off = demo.first().map(|row| String::from_utf8_lossy(&row.value).into_owned());
     let cluster = json!({
-        "conditions": all.iter().filter(|one| one.member.is_empty()).collect::<Vec<_>>(),
+        "conditions": all.iter().filter(|item| item.member.is_empty()).collect::<Vec<_>>(),
         "notes": me["cluster"],
         "hasLeader": leader.is_some(),
         "asked": api.member.name(),
         "demo": cut_off,
     });
-    Ok(Seen { boards, cluster: cluster.to_string(), offline })
+    Ok(ClusterStatus { boards, cluster: cluster.to_string(), offline })
 }
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
 async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
-    within(ROLES_WITHIN, api.member.membership().roles()).await.and_then(Result::ok).unwrap_or_default()
+    within(ROLES_TIMEOUT, api.member.membership().roles()).await.and_then(Result::ok).unwrap_or_default()
 }
 
 fn board_status(
@@ -152,7 +149,7 @@ fn board_status(
     role: Option<&MemberRole>,
     leader: Option<NodeId>,
     contact: Contact,
-    known: Result<Value, Unknown>,
+    known: Result<Value, PollError>,
     all: &[Condition],
 ) -> Value {
     let kind = match () {
@@ -162,40 +159,44 @@ fn board_status(
     };
     let name = if info.name.is_empty() { format!("member {}", info.id) } else { info.name.clone() };
     let mut own: Vec<Condition> =
-        all.iter().filter(|one| one.member == info.id.to_string()).cloned().collect();
-    let unreached = if contact == Contact::Lost { api.member.health().how_unreached(info.id) } else { None };
+        all.iter().filter(|item| item.member == info.id.to_string()).cloned().collect();
+    let unreached = if contact == Contact::Unreachable {
+        api.member.health().describe_unreachable(info.id)
+    } else {
+        None
+    };
     let (known, unknown) = match known {
-        _ if contact == Contact::Lost => {
+        _ if contact == Contact::Unreachable => {
             own.push(offline_condition(&name, unreached.as_deref(), leader.is_some()));
             (Value::Null, None)
         }
         Ok(known) => (known, None),
-        Err(unknown) if unknown.is_trouble => {
+        Err(unknown) if unknown.is_timeout => {
             own.push(
                 conditions::BOARD_UNRESPONSIVE
-                    .with(unknown.why, "check whether its process is stopped or its disk is stuck"),
+                    .with(unknown.reason, "check whether its process is stopped or its disk is stuck"),
             );
             (Value::Null, None)
         }
-        Err(unknown) => (Value::Null, Some(unknown.why)),
+        Err(unknown) => (Value::Null, Some(unknown.reason)),
     };
     // Conditions do not arrive over the peer connections from version 0.2.0 or earlier, or while there is no leader.
     if known["conditions"].is_null() || leader.is_none() && info.id != api.member.id() {
-        own.extend(reported(&known));
+        own.extend(conditions_of(&known));
     }
-    let own: Vec<Condition> = own.into_iter().map(|one| one.about_board(info.id, name.clone())).collect();
+    let own: Vec<Condition> = own.into_iter().map(|item| item.about_board(info.id, name.clone())).collect();
     let state = match contact {
-        Contact::Lost => "away",
-        Contact::Awaited => "awaited",
-        Contact::There if own.iter().any(Condition::needs_attention) => "warning",
-        Contact::There => "good",
+        Contact::Unreachable => "away",
+        Contact::Pending => "awaited",
+        Contact::Reachable if own.iter().any(Condition::needs_attention) => "warning",
+        Contact::Reachable => "good",
     };
     json!({
         "id": info.id.to_string(),
         "name": name,
         "role": kind,
         "why": role.map(|role| role.why.clone()),
-        "since": role.filter(|role| role.since_s > 0).map(|role| logging::utc(role.since_s)),
+        "since": role.filter(|role| role.since_s > 0).map(|role| logging::format_utc(role.since_s)),
         "state": state,
         "isStale": own.iter().any(Condition::makes_stale),
         "conditions": own,
@@ -205,7 +206,7 @@ fn board_status(
         "disk": known["disk"],
         "written": known["written"],
         "card": known["card"],
-        "notes": notes(if contact == Contact::Lost { &[] } else { &own }),
+        "notes": compat_notes(if contact == Contact::Unreachable { &[] } else { &own }),
         "unknown": unknown,
     })
 }

@@ -13,64 +13,57 @@
 
 mod alerts;
 pub(super) mod boards;
-pub(super) mod live;
-mod others;
+mod peers;
+pub(super) mod services;
 mod summary;
 
 use std::{rc::Rc, time::Duration};
 
 use serde_json::{Value, json};
 
-use self::others::Others;
-pub(super) use self::others::{ask_all, of_board};
+use self::peers::BoardPoller;
+pub(super) use self::peers::{get_from_board, post_to_all};
 pub use self::{alerts::send_alerts, summary::summarize};
-use super::{
-    Api, devices,
-    forms::{
-        Code, HandlerResult, Refusal,
-        text::{self, send_json},
-    },
-    rights::Caller,
-};
+use super::codec::text::{self, send_json};
+use super::codec::{ApiError, Code, HandlerResult};
+use super::{Api, auth::Caller, devices};
 use crate::http::Exchange;
-use solder_base::{
-    signal::{Job, within},
-    types::{Bytes, Error, KeyRange, RangeRequest},
-};
-use solder_edge::services::{SERVICES, TROUBLES};
+use solder_base::signal::{Job, within};
+use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
+use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
 use solder_node::auth::Need;
 
 /// State shared by all requests: the other boards' responses, and the latest status of all boards.
 #[derive(Default)]
-pub(super) struct State {
-    others: Rc<Others>,
-    look: boards::Look,
+pub(super) struct OverviewState {
+    peers: Rc<BoardPoller>,
+    cache: boards::StatusCache,
 }
 
-impl State {
+impl OverviewState {
     /// Returns a job that polls the other boards, if a poll is due.
-    pub(super) fn ask_others(&self, api: &Api) -> Option<Job<()>> {
-        self.others.ask(&api.member)
+    pub(super) fn poll_peers(&self, api: &Api) -> Option<Job<()>> {
+        self.peers.poll(&api.member)
     }
 }
 
 /// Rejects cross-origin browser requests, regardless of `--cors`.
-pub(super) fn check_origin(exchange: &Exchange<'_>) -> Result<(), Refusal> {
-    if exchange.is_of_own_page() {
+pub(super) fn check_origin(exchange: &Exchange<'_>) -> Result<(), ApiError> {
+    if exchange.is_same_origin() {
         return Ok(());
     }
-    Err(Refusal::told(Code::PermissionDenied, "only this board's own page can use this address"))
+    Err(ApiError::new(Code::PermissionDenied, "only this board's own page can use this address"))
 }
 
 /// Handles a GET request. `path` is what follows `/page`.
-pub(super) async fn read(
+pub(super) async fn handle_get(
     api: &Api,
     caller: &Caller,
     path: &str,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
     match path {
-        "/overview" => Box::pin(answer(api, caller, exchange)).await,
+        "/overview" => Box::pin(send_overview(api, caller, exchange)).await,
         "/board" => send_json(exchange, boards::own_status(api).await?).await,
         "/past" => devices::handle_history(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
@@ -78,72 +71,74 @@ pub(super) async fn read(
 }
 
 /// Narrows `prefix` to the keys that the client's access token covers. Returns `None` if it covers none of them.
-pub(super) fn readable(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
-    let Caller::Access(granted) = caller else { return Some(prefix.into()) };
-    let own = &granted.rights.prefix;
+pub(super) fn narrow_prefix(caller: &Caller, prefix: &[u8]) -> Option<Bytes> {
+    let Caller::Access(grant) = caller else { return Some(prefix.into()) };
+    let token_prefix = &grant.rights.prefix;
     match () {
-        () if prefix.starts_with(own) => Some(prefix.into()),
-        () if own.starts_with(prefix) => Some(own.clone()),
+        () if prefix.starts_with(token_prefix) => Some(prefix.into()),
+        () if token_prefix.starts_with(prefix) => Some(token_prefix.clone()),
         () => None,
     }
 }
 
 /// How long the overview waits for the other boards.
-const OTHERS_WITHIN: Duration = Duration::from_secs(4);
+const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
 
-async fn answer(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    api.require(caller, Need::Known).await?;
+async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    api.require(caller, Need::Authenticated).await?;
     send_json(exchange, collect(api, caller, true).await?).await
 }
 
-/// Builds the overview. With `asks_others`, it first polls the other boards for their own status.
-async fn collect(api: &Api, caller: &Caller, asks_others: bool) -> HandlerResult<Value> {
-    api.member.replayed().await;
-    if asks_others && let Some(asking) = api.overview.ask_others(api) {
-        within(OTHERS_WITHIN, asking).await;
+/// Builds the overview. With `polls_peers`, it first polls the other boards for their own status.
+async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult<Value> {
+    api.member.wait_replayed().await;
+    if polls_peers && let Some(poll) = api.overview.poll_peers(api) {
+        within(PEERS_TIMEOUT, poll).await;
     }
-    let seen = boards::cluster_status(api).await?;
+    let status = boards::cluster_status(api).await?;
     let value = |text: &String| serde_json::from_str::<Value>(text).unwrap_or_default();
     let mut overview = json!({
-        "cluster": value(&seen.cluster),
-        "boards": seen.boards.values().map(value).collect::<Vec<_>>(),
+        "cluster": value(&status.cluster),
+        "boards": status.boards.values().map(value).collect::<Vec<_>>(),
         "devices": devices::list_json(api, caller).await,
         "services": services(api, caller).await?,
-        "troubles": if may_see_troubles(api, caller).await { troubles(api).await? } else { Value::Null },
+        "troubles": if may_read_task_failures(api, caller).await { task_failures(api).await? } else { Value::Null },
     });
     summarize(&mut overview);
     Ok(overview)
 }
 
 /// Returns whether the client may read task failures. Their messages may quote the value of any key.
-pub(super) async fn may_see_troubles(api: &Api, caller: &Caller) -> bool {
-    api.require(caller, Need::Read(KeyRange::prefix(TROUBLES.as_bytes()))).await.is_ok()
+pub(super) async fn may_read_task_failures(api: &Api, caller: &Caller) -> bool {
+    api.require(caller, Need::Read(KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes()))).await.is_ok()
 }
 
 /// Returns the failures that commands such as `solder render` have reported, limited to what fits on a screen.
-pub(super) async fn troubles(api: &Api) -> Result<Value, Error> {
+pub(super) async fn task_failures(api: &Api) -> Result<Value, Error> {
     const SHOWN_MAX: i64 = 20;
     const REASON_BYTES_MAX: usize = 2000;
-    let range = KeyRange::prefix(TROUBLES.as_bytes());
+    let range = KeyRange::prefix(TASK_ERRORS_PREFIX.as_bytes());
     let request = RangeRequest { range, limit: SHOWN_MAX, ..RangeRequest::default() };
     let slice = api.member.range(request, true).await?.next().await?;
-    let troubles = slice.rows.iter().map(|row| {
-        let name = String::from_utf8_lossy(&row.key[TROUBLES.len()..]);
+    let task_failures = slice.rows.iter().map(|row| {
+        let name = String::from_utf8_lossy(&row.key[TASK_ERRORS_PREFIX.len()..]);
         let (host, task) = name.split_once('/').unwrap_or((&name, ""));
         json!({ "host": host, "task": task, "why": String::from_utf8_lossy(&row.value[..row.value.len().min(REASON_BYTES_MAX)]) })
     });
-    Ok(troubles.collect())
+    Ok(task_failures.collect())
 }
 
 async fn services(api: &Api, caller: &Caller) -> HandlerResult<Value> {
-    let Some(prefix) = readable(caller, SERVICES.as_bytes()) else { return Ok(Value::Null) };
+    let Some(prefix) = narrow_prefix(caller, SERVICES_PREFIX.as_bytes()) else { return Ok(Value::Null) };
     if api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.is_err() {
         return Ok(Value::Null);
     }
     // Clients can write more services than this board reads in one request. Still return the rest of the overview.
     let Ok(listing) = api.catalogue.list(&prefix).await else { return Ok(Value::Null) };
     let all = listing.into_iter().flat_map(|(service, instances)| {
-        instances.into_iter().map(move |(board, instance)| live::instance(&service, &board, Some(instance)))
+        instances
+            .into_iter()
+            .map(move |(board, instance)| services::instance(&service, &board, Some(instance)))
     });
     Ok(all.collect())
 }

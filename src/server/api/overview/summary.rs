@@ -8,24 +8,31 @@ use solder_client::rpc::{Condition, conditions};
 /// Sets the fields `summary` and `conditions`.
 pub fn summarize(overview: &mut Value) {
     let boards = items(&overview["boards"]);
-    let mut all = reported(&overview["cluster"]);
+    let mut all = conditions_of(&overview["cluster"]);
     for board in boards {
-        all.extend(reported(board).into_iter().map(|condition| about(text(&board["name"]), condition)));
+        all.extend(
+            conditions_of(board).into_iter().map(|condition| with_subject(text(&board["name"]), condition)),
+        );
     }
     let is_offline =
         |name: &Value| boards.iter().any(|board| board["name"] == *name && board["state"] == "away");
     all.extend(
-        items(&overview["devices"]).iter().filter(|item| !is_offline(&item["board"])).filter_map(of_device),
+        items(&overview["devices"])
+            .iter()
+            .filter(|item| !is_offline(&item["board"]))
+            .filter_map(device_condition),
     );
     all.extend(
-        items(&overview["services"]).iter().filter_map(|item| of_service(item, is_offline(&item["board"]))),
+        items(&overview["services"])
+            .iter()
+            .filter_map(|item| service_condition(item, is_offline(&item["board"]))),
     );
     all.extend(items(&overview["troubles"]).iter().map(|item| {
-        let (host, why) = (text(&item["host"]), text(&item["why"]));
-        let failed = conditions::TASK_FAILED.with(why, format!("check the command's log on {host}"));
-        about(&format!("on {host}"), failed)
+        let (host, reason) = (text(&item["host"]), text(&item["why"]));
+        let failed = conditions::TASK_FAILED.with(reason, format!("check the command's log on {host}"));
+        with_subject(&format!("on {host}"), failed)
     }));
-    let summary = tolerance(boards, all.iter().any(Condition::blocks_writes));
+    let summary = fault_tolerance(boards, all.iter().any(Condition::blocks_writes));
     if boards.len() == 2 && all.iter().all(|one| !one.blocks_writes() && !one.is(conditions::BOARD_OFFLINE)) {
         let fix = "add a third board with `solder invite`. Any always-on machine can be the third voter";
         all.push(
@@ -39,7 +46,7 @@ pub fn summarize(overview: &mut Value) {
 }
 
 /// The conditions of the cluster or of one board. Version 0.2.0 sends only notes.
-pub(super) fn reported(part: &Value) -> Vec<Condition> {
+pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     Vec::deserialize(&part["conditions"]).unwrap_or_else(|_| {
         let offline = (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("it is offline", ""));
         items(&part["notes"]).iter().map(|note| Condition::from_note(text(note))).chain(offline).collect()
@@ -47,7 +54,7 @@ pub(super) fn reported(part: &Value) -> Vec<Condition> {
 }
 
 /// How many more boards may fail before writes stop.
-fn tolerance(boards: &[Value], is_blocked: bool) -> String {
+fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
     let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
     let current = online.iter().filter(|board| board["isStale"] != true);
@@ -70,7 +77,7 @@ fn tolerance(boards: &[Value], is_blocked: bool) -> String {
     }
 }
 
-fn of_device(item: &Value) -> Option<Condition> {
+fn device_condition(item: &Value) -> Option<Condition> {
     let (device, name) = (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
     let reason = text(&device["reason"]);
     // A program that has failed leaves the state known.
@@ -87,10 +94,10 @@ fn of_device(item: &Value) -> Option<Condition> {
             .with("throttled: it changes too often, so its reports or wires are delayed", ""),
         _ => return None,
     };
-    Some(about(&name, condition))
+    Some(with_subject(&name, condition))
 }
 
-fn of_service(item: &Value, is_board_offline: bool) -> Option<Condition> {
+fn service_condition(item: &Value, is_board_offline: bool) -> Option<Condition> {
     let (instance, board) = (item["instance"].as_object()?, text(&item["board"]));
     let condition = match instance.get("error").map_or("", text) {
         _ if is_board_offline => conditions::SERVICE_DOWN
@@ -98,10 +105,10 @@ fn of_service(item: &Value, is_board_offline: bool) -> Option<Condition> {
         _ if instance.get("healthy")? == true => return None,
         error => conditions::SERVICE_DOWN.with(error, format!("check the program on {board}")),
     };
-    Some(about(&format!("{} on {board}", text(&item["service"])), condition))
+    Some(with_subject(&format!("{} on {board}", text(&item["service"])), condition))
 }
 
-fn about(subject: &str, mut condition: Condition) -> Condition {
+fn with_subject(subject: &str, mut condition: Condition) -> Condition {
     subject.clone_into(&mut condition.subject);
     condition
 }
@@ -120,10 +127,10 @@ mod tests {
 
     /// Each letter is a board: `v` a current voter, `o` an offline voter, `s` a stale voter, `l` a learner.
     fn summary(boards: &str) -> Value {
-        let board = |(place, kind)| {
+        let board = |(index, kind)| {
             let (role, state) =
                 (if kind == 'l' { "learner" } else { "voter" }, if kind == 'o' { "away" } else { "good" });
-            json!({ "name": format!("b{place}"), "role": role, "state": state, "isStale": kind == 's' })
+            json!({ "name": format!("b{index}"), "role": role, "state": state, "isStale": kind == 's' })
         };
         let mut overview = json!({ "boards": boards.chars().enumerate().map(board).collect::<Vec<_>>() });
         summarize(&mut overview);
@@ -160,7 +167,7 @@ mod tests {
         assert_eq!(unnoticed["summary"], "3 boards: writes are blocked");
         summarize(&mut overview);
         let found: Vec<_> =
-            reported(&overview).iter().map(|one| format!("{} {}", one.code, one.subject)).collect();
+            conditions_of(&overview).iter().map(|item| format!("{} {}", item.code, item.subject)).collect();
         assert_eq!(
             found,
             ["no-leader cluster", "device-failed a/lamp", "other a", "board-offline b", "sending-store a"]

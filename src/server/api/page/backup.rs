@@ -2,25 +2,29 @@
 
 use ring::digest::{Context, SHA256};
 use solder_base::logging;
-use solder_node::member::Content;
+use solder_node::member::SnapshotScope;
 
-use super::{Api, Caller, Closed, Exchange, HandlerResult, Head, NO_SNIFF, NO_STORE, Need, Needs, status};
-use crate::api::rights::OfUsers;
+use super::{
+    Api, Caller, Closed, Exchange, HandlerResult, NO_SNIFF, NO_STORE, Need, Needs, ResponseHead, status,
+};
+use crate::api::auth::UserRule;
 
 pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    api.authorize(caller, Needs::of(Need::Everything).for_users(OfUsers::RoleRoot)).await?;
-    let mut reader = api.member.maintenance().snapshot(Content::Seen).await?;
+    api.authorize(caller, Needs::of(Need::ReadAll).for_users(UserRule::RootRole)).await?;
+    let mut reader = api.member.maintenance().snapshot(SnapshotScope::ClientVisible).await?;
     let today = logging::now_utc().map_or(String::new(), |now| format!("-{}", &now[..10]));
     let disposition = format!("attachment; filename=\"solder{today}.db\"");
     let headers = &[NO_STORE, ("Content-Disposition", &*disposition), NO_SNIFF];
-    exchange.start(Head { status: status::OK, content_type: "application/octet-stream", headers }).await?;
-    let room = exchange.room();
+    exchange
+        .start(ResponseHead { status: status::OK, content_type: "application/octet-stream", headers })
+        .await?;
+    let backpressure = exchange.backpressure();
     let mut digest = Context::new(&SHA256);
     // An error closes the connection, so that the browser reports a failed download.
     while let Some(blob) = reader.next().await.map_err(|_| Closed)? {
         digest.update(&blob);
         exchange.chunk(&blob).await?;
-        room.wait().await;
+        backpressure.wait().await;
     }
     exchange.chunk(digest.finish().as_ref()).await?;
     Ok(exchange.finish().await?)

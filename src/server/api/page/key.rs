@@ -4,11 +4,12 @@
 use serde_json::{Value, json};
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex};
 use solder_control::device::txn;
-use solder_core::store::{Record, RevRecord};
+use solder_core::store::{RecordRef, RevRecord};
 
+use super::tree::text;
 use super::{
-    Api, Caller, Code, Exchange, HandlerResult, Need, Refusal, body, bytes_of, key_in, query, send_json,
-    tree::text, words, wrong,
+    Api, ApiError, Caller, Code, Exchange, HandlerResult, Need, bad_request, body, decode_hex_key, key_param,
+    query, send_json, units,
 };
 
 /// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
@@ -21,7 +22,7 @@ fn range_request(key: &Bytes, revision: Revision) -> RangeRequest {
     RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() }
 }
 
-async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
+async fn read_at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
     let mut reader = api.member.range(range_request(key, revision), true).await?;
     let slice = reader.next().await?;
     Ok(slice.rows.iter().next().map(RevRecord::from))
@@ -29,45 +30,45 @@ async fn at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevReco
 
 /// Encodes a value: in full if it is editable text, otherwise only its start. The response has an age in seconds
 /// instead of a time, because a browser's clock is more reliable than a board's.
-fn value_json(api: &Api, row: &Record<'_>) -> Value {
-    let whole =
+fn value_json(api: &Api, row: &RecordRef<'_>) -> Value {
+    let full =
         str::from_utf8(row.value).ok().filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0'));
-    let beginning = &row.value[..row.value.len().min(256)];
+    let preview = &row.value[..row.value.len().min(256)];
     json!({
-        "value": whole.map_or_else(|| json!(text(beginning)), |whole| json!(whole)),
-        "canEdit": whole.is_some(),
+        "value": full.map_or_else(|| json!(text(preview)), |full| json!(full)),
+        "canEdit": full.is_some(),
         "revision": row.rev.main.0,
-        "age": api.member.age_of(row.rev.main).map(|age| age.as_secs()),
+        "age": api.member.revision_age(row.rev.main).map(|age| age.as_secs()),
     })
 }
 
 pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["key"])?;
-    let key = key_in(&query, "key")?;
+    let query = query::parse_strict(exchange.query(), &["key"])?;
+    let key = key_param(&query, "key")?;
     api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
     solder_core::store::check_range(&range_request(&key, Revision(0)))?;
-    let Some(row) = at(api, &key, Revision(0)).await? else {
+    let Some(row) = read_at(api, &key, Revision(0)).await? else {
         return send_json(exchange, json!({ "key": hex(&key), "text": text(&key), "isGone": true })).await;
     };
-    let mut answer = value_json(api, &row.as_record());
-    answer["key"] = json!(hex(&key));
-    answer["text"] = json!(text(&key));
-    answer["size"] = json!(words::size(row.value.len() as u64));
-    answer["version"] = json!(row.version);
+    let mut response = value_json(api, &row.as_record());
+    response["key"] = json!(hex(&key));
+    response["text"] = json!(text(&key));
+    response["size"] = json!(units::format_size(row.value.len() as u64));
+    response["version"] = json!(row.version);
     if !row.lease.is_none() {
-        answer["lease"] = json!(lease(api, row.lease).await);
+        response["lease"] = json!(describe_lease(api, row.lease).await);
     }
-    send_json(exchange, answer).await
+    send_json(exchange, response).await
 }
 
 /// Describes a lease. Only the leader tracks the remaining time, so it is unknown while there is no leader.
-async fn lease(api: &Api, id: LeaseId) -> String {
+async fn describe_lease(api: &Api, id: LeaseId) -> String {
     let name = format!("lease {:016x}", id.0);
-    match api.member.lease_handle().lease_time_to_live(id, false).await {
-        Ok(Some(left)) => {
-            let [left, whole] =
-                [left.ttl_s, left.granted_ttl_s].map(|seconds| words::span(seconds.max(0).unsigned_abs()));
-            format!("{name}: ends in {left} unless it is renewed, for {whole} each time")
+    match api.member.leases().time_to_live(id, false).await {
+        Ok(Some(remaining)) => {
+            let [remaining, full] = [remaining.ttl_s, remaining.granted_ttl_s]
+                .map(|seconds| units::format_duration(seconds.max(0).unsigned_abs()));
+            format!("{name}: ends in {remaining} unless it is renewed, for {full} each time")
         }
         Ok(None) => format!("{name}: has just ended"),
         Err(error) => format!("{name}: {}", api.explain(error.into()).text()),
@@ -76,18 +77,18 @@ async fn lease(api: &Api, id: LeaseId) -> String {
 
 /// The versions before a revision, the newest first.
 pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["key", "before"])?;
-    let key = key_in(&query, "key")?;
+    let query = query::parse_strict(exchange.query(), &["key", "before"])?;
+    let key = key_param(&query, "key")?;
     api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
     let before = query.first("before").and_then(|text| text.parse::<i64>().ok()).filter(|before| *before > 0);
-    let mut before = before.ok_or(Refusal::REVISION)?;
+    let mut before = before.ok_or(ApiError::BAD_REVISION)?;
     let mut versions = Vec::new();
     let end = loop {
         if versions.len() == VERSIONS_MAX {
             break None;
         }
         // Revision 0 would read the newest version.
-        let found = if before > 1 { at(api, &key, Revision(before - 1)).await } else { Ok(None) };
+        let found = if before > 1 { read_at(api, &key, Revision(before - 1)).await } else { Ok(None) };
         match found {
             Ok(Some(row)) => {
                 versions.push(value_json(api, &row.as_record()));
@@ -104,31 +105,32 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
 }
 
 /// Parses the key and the revision that the web UI displays. Revision 0 means that the key does not exist.
-fn parse_key_revision(request: &Value) -> Result<(Bytes, Revision), Refusal> {
-    let key = bytes_of(request["key"].as_str().unwrap_or_default())?;
-    let revision = request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(Refusal::REVISION)?;
+fn parse_key_revision(request: &Value) -> Result<(Bytes, Revision), ApiError> {
+    let key = decode_hex_key(request["key"].as_str().unwrap_or_default())?;
+    let revision =
+        request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(ApiError::BAD_REVISION)?;
     Ok((key, Revision(revision)))
 }
 
 pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = body(exchange).await?;
     let (key, shown) = parse_key_revision(&request)?;
-    let value = request["value"].as_str().ok_or_else(|| wrong("there is no value"))?;
-    api.check_value(caller, &key, value.as_bytes()).await?;
+    let value = request["value"].as_str().ok_or_else(|| bad_request("there is no value"))?;
+    api.authorize_put(caller, &key, value.as_bytes()).await?;
     // A changed value keeps its lease.
     let ignore_lease = shown > Revision(0);
     let put = PutRequest { key: key.clone(), value: value.into(), ignore_lease, ..PutRequest::default() };
-    only_if_shown(api, key, shown, TxnOp::Put(put), exchange).await
+    write_if_unchanged(api, key, shown, TxnOp::Put(put), exchange).await
 }
 
 pub(super) async fn delete(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let (key, shown) = parse_key_revision(&body(exchange).await?)?;
     let range = KeyRange::single(key.clone());
     api.require(caller, Need::Delete(range.clone())).await?;
-    only_if_shown(api, key, shown, txn::delete(range), exchange).await
+    write_if_unchanged(api, key, shown, txn::delete(range), exchange).await
 }
 
-async fn only_if_shown(
+async fn write_if_unchanged(
     api: &Api,
     key: Bytes,
     shown: Revision,
@@ -139,11 +141,11 @@ async fn only_if_shown(
     if txn.succeeded {
         return send_json(exchange, json!({ "revision": txn.revision.0 })).await;
     }
-    let why = match shown {
+    let reason = match shown {
         Revision(0) => "there is such a key already: nothing was changed",
         _ => {
             "the key was changed by another client meanwhile: nothing was overwritten. Look at the new value, and change that"
         }
     };
-    Err(Refusal::told(Code::FailedPrecondition, why).into())
+    Err(ApiError::new(Code::FailedPrecondition, reason).into())
 }

@@ -23,53 +23,44 @@
 //!   receives from `events`.
 
 mod backup;
-mod code;
+mod deleted;
 mod events;
+mod failover;
 mod files;
-mod gone;
 mod key;
 mod login;
-mod onward;
+mod qr;
 mod tree;
 
 use serde_json::Value;
 
-pub(super) use self::{files::is_wanted, login::is_open};
-use crate::{
-    api::{
-        Api, calls, devices,
-        forms::{
-            Code, Fault, HandlerResult, Refusal,
-            query::{self, Query},
-            status,
-            text::{self, NO_SNIFF, NO_STORE, send_json},
-        },
-        monitoring::words,
-        overview::{self, readable},
-        rest::wrong,
-        rights::{Caller, Needs},
-    },
-    http::{Closed, Exchange, Head},
-};
+pub(super) use self::{files::is_requested, login::is_public};
+use crate::api::auth::{Caller, Needs};
+use crate::api::codec::query::{self, Query};
+use crate::api::codec::text::{self, NO_SNIFF, NO_STORE, send_json};
+use crate::api::codec::{ApiError, Code, HandlerError, HandlerResult, status};
+use crate::api::overview::{self, narrow_prefix};
+use crate::api::{Api, calls, devices, monitoring::units, rest::bad_request};
+use crate::http::{Closed, Exchange, ResponseHead};
 use solder_base::types::{Bytes, Error, KeyRange, hex};
-use solder_node::{auth::Need, member::draw};
+use solder_node::{auth::Need, member::random_secret};
 
 /// The request header that carries the CSRF token.
-const TOKEN: &str = "solder-token";
+const CSRF_HEADER: &str = "solder-token";
 
 /// The maximum size of a request body: the longest editable value, escaped as JSON.
 const BODY_BYTES_MAX: usize = 6 * key::TEXT_BYTES_MAX + 4096;
 
 /// State shared by all browsers that use this server's web UI.
-pub(super) struct State {
+pub(super) struct WebUiState {
     /// The CSRF token. Other sites cannot read it, so they cannot make changes even if a browser sends their request.
-    token: String,
-    onward: onward::Onward,
+    csrf_token: String,
+    failover: failover::FailoverCodes,
 }
 
-impl State {
-    pub(super) fn new() -> State {
-        State { token: hex(draw()), onward: onward::Onward::default() }
+impl WebUiState {
+    pub(super) fn new() -> WebUiState {
+        WebUiState { csrf_token: hex(random_secret()), failover: failover::FailoverCodes::default() }
     }
 }
 
@@ -83,84 +74,84 @@ pub(super) async fn handle(
     if let Some(file) = files::find(path) {
         return files::send(file, exchange).await;
     }
-    if let Err(refusal) = overview::check_origin(exchange) {
-        return text::conclude(api, Err(refusal.into()), exchange).await;
+    if let Err(error) = overview::check_origin(exchange) {
+        return text::send_if_error(api, Err(error.into()), exchange).await;
     }
     let result = match exchange.method() {
-        "GET" => read(api, caller, path, exchange).await,
+        "GET" => handle_get(api, caller, path, exchange).await,
         "POST" if path == "/login" => login::login(api, exchange).await,
-        "POST" if path == "/keep" => onward::issue_code(api, caller, exchange).await,
-        "POST" if !has_token(api, exchange) => {
-            Err(told("this change has no valid token: load the page again").into())
+        "POST" if path == "/keep" => failover::issue_code(api, caller, exchange).await,
+        "POST" if !has_csrf_token(api, exchange) => {
+            Err(forbidden("this change has no valid token: load the page again").into())
         }
         "POST" => match calls::find(path) {
-            Some(call) => return api.call(call, caller, exchange).await,
-            None => change(api, caller, path, exchange).await,
+            Some(call) => return api.serve_call(call, caller, exchange).await,
+            None => handle_post(api, caller, path, exchange).await,
         },
         _ => return text::method_not_allowed(exchange, "GET, POST").await,
     };
-    text::conclude(api, result, exchange).await
+    text::send_if_error(api, result, exchange).await
 }
 
-async fn read(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn handle_get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     match path {
         "/events" => Box::pin(events::stream(api, caller, exchange)).await,
-        "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.only_listens() => {
+        "/keys" | "/find" | "/key" | "/history" | "/gone" if api.member.rejects_clients() => {
             Err(Error::IsLearner.into())
         }
         "/keys" => tree::list(api, caller, exchange).await,
-        "/find" => tree::find(api, caller, exchange).await,
+        "/find" => tree::search(api, caller, exchange).await,
         "/key" => key::get(api, caller, exchange).await,
         "/history" => key::history(api, caller, exchange).await,
-        "/onward" => Box::pin(onward::list(api, caller, exchange)).await,
-        "/gone" => gone::list(api, caller, exchange).await,
+        "/onward" => Box::pin(failover::list(api, caller, exchange)).await,
+        "/gone" => deleted::list(api, caller, exchange).await,
         "/backup" => Box::pin(backup::download(api, caller, exchange)).await,
-        _ => overview::read(api, caller, path, exchange).await,
+        _ => overview::handle_get(api, caller, path, exchange).await,
     }
 }
 
-async fn change(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
+async fn handle_post(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     match path {
         "/change" => key::change(api, caller, exchange).await,
         "/delete" => key::delete(api, caller, exchange).await,
-        "/qr" => code::answer(exchange).await,
+        "/qr" => qr::encode(exchange).await,
         _ => devices::handle_page_post(api, caller, path, exchange).await,
     }
 }
 
-fn told(why: &'static str) -> Refusal {
-    Refusal::told(Code::PermissionDenied, why)
+fn forbidden(reason: &'static str) -> ApiError {
+    ApiError::new(Code::PermissionDenied, reason)
 }
 
-fn has_token(api: &Api, exchange: &Exchange<'_>) -> bool {
-    exchange.header(TOKEN) == Some(api.page.token.as_bytes())
+fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
+    exchange.header(CSRF_HEADER) == Some(api.page.csrf_token.as_bytes())
 }
 
 /// Reads the request body, which must be one JSON object.
 pub(super) async fn body(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
     let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
-        crate::http::BodyError::Closed => Fault::Closed,
-        error => wrong(error.to_string()).into(),
+        crate::http::BodyError::Closed => HandlerError::Closed,
+        error => bad_request(error.to_string()).into(),
     })?;
     let object = serde_json::from_slice(&body).ok().filter(Value::is_object);
-    object.ok_or_else(|| wrong("the body is no JSON object").into())
+    object.ok_or_else(|| bad_request("the body is no JSON object").into())
 }
 
-fn bytes_of(digits: &str) -> Result<Bytes, Refusal> {
+fn decode_hex_key(digits: &str) -> Result<Bytes, ApiError> {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair: &[u8]| solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte);
     let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
-    bytes.map(Bytes::from).ok_or_else(|| wrong("a key is given as hexadecimal digits"))
+    bytes.map(Bytes::from).ok_or_else(|| bad_request("a key is given as hexadecimal digits"))
 }
 
 /// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
-fn key_in(query: &Query, name: &str) -> Result<Bytes, Refusal> {
-    bytes_of(query.first(name).unwrap_or_default())
+fn key_param(query: &Query, name: &str) -> Result<Bytes, ApiError> {
+    decode_hex_key(query.first(name).unwrap_or_default())
 }
 
 /// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access token that is limited
 /// to a longer prefix, it checks and returns the token's prefix instead.
-async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> Result<Bytes, Refusal> {
-    let prefix = readable(caller, &prefix).unwrap_or(prefix);
+async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> Result<Bytes, ApiError> {
+    let prefix = narrow_prefix(caller, &prefix).unwrap_or(prefix);
     api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.map(|()| prefix)
 }

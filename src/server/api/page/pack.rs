@@ -1,11 +1,8 @@
 //! Part of the build script: bundles, minifies and compresses the web UI's files, so that the server can embed them and
 //! send them unchanged.
 
-use std::{
-    env, fs, io,
-    num::NonZero,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
+use std::{env, fs, io, num::NonZero};
 
 use zopfli::{Format, Options};
 
@@ -24,7 +21,7 @@ pub(crate) fn pack() -> io::Result<()> {
             "main.js" => compact_script(&script),
             name if name.ends_with(".css") => compact_style(&fs::read_to_string(&path)?),
             name if name.ends_with(".js") => {
-                assert!(joined.iter().any(|one| one == name), "{PAGE}/{name} is imported by nothing");
+                assert!(joined.iter().any(|item| item == name), "{PAGE}/{name} is imported by nothing");
                 continue;
             }
             _ => fs::read_to_string(&path)?,
@@ -43,7 +40,7 @@ pub(crate) fn pack() -> io::Result<()> {
 /// Appends a module after its imports, without comments and indentation. All modules end up in one scope, so their
 /// top-level names must be unique.
 fn join(name: &str, script: &mut String, joined: &mut Vec<String>) -> io::Result<()> {
-    if joined.iter().any(|one| one == name) {
+    if joined.iter().any(|item| item == name) {
         return Ok(());
     }
     joined.push(name.to_owned());

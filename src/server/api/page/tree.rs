@@ -6,49 +6,51 @@
 use memchr::memmem;
 use serde_json::{Value, json};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, hex};
-use solder_core::store::Record;
+use solder_core::store::RecordRef;
 
-use super::{Api, Caller, Exchange, HandlerResult, authorize_prefix, key_in, query, send_json, wrong};
+use super::{
+    Api, Caller, Exchange, HandlerResult, authorize_prefix, bad_request, key_param, query, send_json,
+};
 
 /// A screenful on a desktop.
 const ENTRIES_MAX: usize = 100;
 
 /// The number of rows per read. More rows would be wasted when one folder follows another.
-const ROWS: i64 = 50;
+const ROWS_PER_READ: i64 = 50;
 
 /// The limit on the bytes read for one response, including values. Large values end a response early.
 const BYTES_MAX: u64 = 1 << 20;
 
 /// The length of the value preview in the list.
-const VALUE_BYTES: usize = 120;
+const PREVIEW_BYTES: usize = 120;
 
 /// The number of keys that one search request scans. The web UI requests the rest automatically.
-const SEARCHED_MAX: usize = 20_000;
-const FOUND_MAX: usize = 50;
+const SCANNED_MAX: usize = 20_000;
+const MATCHES_MAX: usize = 50;
 
 /// The entries of one response, and the key at which the next response starts.
 #[derive(Default)]
-struct Listed {
+struct Listing {
     entries: Vec<Value>,
     next: Option<Bytes>,
 }
 
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["below", "from"])?;
-    let prefix = authorize_prefix(api, caller, key_in(&query, "below")?).await?;
+    let query = query::parse_strict(exchange.query(), &["below", "from"])?;
+    let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
     let range = KeyRange::prefix(&prefix);
-    let from = key_in(&query, "from")?;
-    let listed = read(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
-    let next = listed.next.map(hex);
+    let from = key_param(&query, "from")?;
+    let listing = read_listing(api, &prefix, KeyRange { key: from.max(range.key), ..range }).await?;
+    let next = listing.next.map(hex);
     let json =
-        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listed.entries, "next": next });
+        json!({ "below": hex(&prefix), "text": text(&prefix), "entries": listing.entries, "next": next });
     send_json(exchange, json).await
 }
 
-async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, Error> {
-    let (mut listed, mut bytes) = (Listed::default(), 0);
+async fn read_listing(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listing, Error> {
+    let (mut listing, mut bytes) = (Listing::default(), 0);
     loop {
-        let request = RangeRequest { range: range.clone(), limit: ROWS, ..RangeRequest::default() };
+        let request = RangeRequest { range: range.clone(), limit: ROWS_PER_READ, ..RangeRequest::default() };
         let mut reader = api.member.range(request, true).await?;
         let (mut rows, mut folder): (i64, Option<Bytes>) = (0, None);
         loop {
@@ -60,34 +62,34 @@ async fn read(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listed, E
                 if folder.as_ref().is_some_and(|folder| row.key.starts_with(folder)) {
                     continue;
                 }
-                if listed.entries.len() >= ENTRIES_MAX || bytes > BYTES_MAX {
-                    listed.next = Some(row.key.into());
+                if listing.entries.len() >= ENTRIES_MAX || bytes > BYTES_MAX {
+                    listing.next = Some(row.key.into());
                     // A single value can exceed the limit, so always return at least one entry.
-                    if !listed.entries.is_empty() {
-                        return Ok(listed);
+                    if !listing.entries.is_empty() {
+                        return Ok(listing);
                     }
                 }
                 folder = folder_of(prefix, row.key);
-                listed.entries.push(entry(prefix, folder.as_deref(), &row));
-                listed.next = None;
+                listing.entries.push(entry(prefix, folder.as_deref(), &row));
+                listing.next = None;
             }
             if slice.end.is_some() {
                 break;
             }
         }
-        if rows < ROWS {
-            return Ok(listed);
+        if rows < ROWS_PER_READ {
+            return Ok(listing);
         }
         if let Some(folder) = folder {
-            let behind = KeyRange::prefix(&folder).range_end;
+            let folder_end = KeyRange::prefix(&folder).range_end;
             // No key sorts after the last possible prefix.
-            if behind[..] == [0] {
-                return Ok(listed);
+            if folder_end[..] == [0] {
+                return Ok(listing);
             }
-            range.key = range.key.max(behind);
+            range.key = range.key.max(folder_end);
         }
         if range.is_empty() {
-            return Ok(listed);
+            return Ok(listing);
         }
     }
 }
@@ -98,11 +100,11 @@ fn folder_of(prefix: &[u8], key: &[u8]) -> Option<Bytes> {
     Some(Bytes::from(&key[..=prefix.len() + end]))
 }
 
-fn entry(prefix: &[u8], folder: Option<&[u8]>, row: &Record<'_>) -> Value {
+fn entry(prefix: &[u8], folder: Option<&[u8]>, row: &RecordRef<'_>) -> Value {
     match folder {
         Some(folder) => json!({ "folder": hex(folder), "text": text(&folder[prefix.len()..]) }),
         None => {
-            let value = &row.value[..row.value.len().min(VALUE_BYTES)];
+            let value = &row.value[..row.value.len().min(PREVIEW_BYTES)];
             json!({
                 "key": hex(row.key),
                 "text": text(&row.key[prefix.len()..]),
@@ -119,18 +121,18 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["text", "from"])?;
-    let wanted = query.first("text").unwrap_or_default().to_lowercase();
-    if wanted.is_empty() {
-        return Err(wrong("text: there is nothing to search for").into());
+pub(super) async fn search(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
+    let query = query::parse_strict(exchange.query(), &["text", "from"])?;
+    let needle = query.first("text").unwrap_or_default().to_lowercase();
+    if needle.is_empty() {
+        return Err(bad_request("text: there is nothing to search for").into());
     }
     let range = KeyRange::prefix(&authorize_prefix(api, caller, Bytes::new()).await?);
-    let range = KeyRange { key: key_in(&query, "from")?.max(range.key), ..range };
+    let range = KeyRange { key: key_param(&query, "from")?.max(range.key), ..range };
     let request =
-        RangeRequest { range, keys_only: true, limit: SEARCHED_MAX as i64, ..RangeRequest::default() };
+        RangeRequest { range, keys_only: true, limit: SCANNED_MAX as i64, ..RangeRequest::default() };
     let mut reader = api.member.range(request, true).await?;
-    let finder = memmem::Finder::new(wanted.as_bytes());
+    let finder = memmem::Finder::new(needle.as_bytes());
     let (mut entries, mut searched, mut next) = (Vec::new(), 0, None);
     'all: loop {
         let slice = reader.next().await?;
@@ -141,12 +143,12 @@ pub(super) async fn find(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
                 entries.push(json!({ "key": hex(row.key), "text": key }));
             }
             next = Some(hex(KeyRange::key_after(row.key)));
-            if entries.len() == FOUND_MAX {
+            if entries.len() == MATCHES_MAX {
                 break 'all;
             }
         }
         if slice.end.is_some() {
-            next = next.filter(|_| searched == SEARCHED_MAX);
+            next = next.filter(|_| searched == SCANNED_MAX);
             break;
         }
     }

@@ -24,17 +24,11 @@
 use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, Revision, limits};
-use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchNews, WatchRequest};
+use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchRequest, WatchUpdate};
 
-use crate::{
-    api::{
-        Api, LARGE_BYTES,
-        calls::next_while_connected,
-        forms::{HandlerResult, Refusal, UNBUFFERED, status, text::NO_SNIFF},
-        rest::line,
-    },
-    http::{Closed, Exchange, Head},
-};
+use crate::api::codec::{ApiError, HandlerResult, UNBUFFERED, status, text::NO_SNIFF};
+use crate::api::{Api, LARGE_VALUE_BYTES, calls::next_while_connected, rest::ndjson};
+use crate::http::{Closed, Exchange, ResponseHead};
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
@@ -44,8 +38,8 @@ pub(crate) async fn watch(
     start: Option<Revision>,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    api.member.replayed().await;
-    let start = resumed(exchange)?.or(start).unwrap_or(api.member.header().revision.next());
+    api.member.wait_replayed().await;
+    let start = resume_revision(exchange)?.or(start).unwrap_or(api.member.header().revision.next());
     if range.key.is_empty() {
         return Err(Error::EmptyKey.into());
     }
@@ -53,7 +47,7 @@ pub(crate) async fn watch(
         return Err(Error::KeyTooLong { bytes: range.key.len() }.into());
     }
     if start.0 < 1 {
-        return Err(Refusal::REVISION.into());
+        return Err(ApiError::BAD_REVISION.into());
     }
     if api.member.health().is_corrupt() {
         return Err(Error::Corrupt.into());
@@ -64,7 +58,7 @@ pub(crate) async fn watch(
     stream.create(WatchId(0), request)?;
     let headers =
         &[("Cache-Control", "no-cache"), UNBUFFERED, NO_SNIFF, ("Content-Security-Policy", "sandbox")];
-    exchange.start(Head { status: status::OK, content_type: "text/event-stream", headers }).await?;
+    exchange.start(ResponseHead { status: status::OK, content_type: "text/event-stream", headers }).await?;
     exchange.chunk(format!(": watching from revision {start}\n\n").as_bytes()).await?;
     loop {
         let message = match next_while_connected(&mut stream, exchange).await {
@@ -76,14 +70,14 @@ pub(crate) async fn watch(
             }
             None => return Ok(exchange.finish().await?),
         };
-        let last = matches!(message.what, WatchNews::Compacted(_));
-        match &message.what {
-            WatchNews::Part(events) if has_large(events) => {
+        let last = matches!(message.payload, WatchUpdate::Compacted(_));
+        match &message.payload {
+            WatchUpdate::Fragment(events) if has_large(events) => {
                 send_large(exchange, events, Some(message.revision)).await?;
             }
-            WatchNews::Events(events) if has_large(events) => send_large(exchange, events, None).await?,
+            WatchUpdate::Events(events) if has_large(events) => send_large(exchange, events, None).await?,
             _ => {
-                let text = text(message.revision, &message.what);
+                let text = text(message.revision, &message.payload);
                 drop(message);
                 exchange.chunk(&text).await?;
             }
@@ -95,34 +89,34 @@ pub(crate) async fn watch(
 }
 
 /// Returns the revision after the one in `Last-Event-ID`, if the client sent that header.
-fn resumed(exchange: &Exchange<'_>) -> Result<Option<Revision>, Refusal> {
+fn resume_revision(exchange: &Exchange<'_>) -> Result<Option<Revision>, ApiError> {
     let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
     let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
-    let start = id.and_then(|id| id.checked_add(1)).ok_or(Refusal::REVISION)?;
+    let start = id.and_then(|id| id.checked_add(1)).ok_or(ApiError::BAD_REVISION)?;
     Ok(Some(Revision(start)))
 }
 
-fn text(revision: Revision, news: &WatchNews) -> Vec<u8> {
-    match news {
-        WatchNews::Progress => format!(": still here\nid: {revision}\n\n").into_bytes(),
-        WatchNews::Compacted(compacted) => {
+fn text(revision: Revision, payload: &WatchUpdate) -> Vec<u8> {
+    match payload {
+        WatchUpdate::Progress => format!(": still here\nid: {revision}\n\n").into_bytes(),
+        WatchUpdate::Compacted(compacted) => {
             let before = compacted.0 - 1;
             format!("event: compacted\ndata: {{\"rev\":{compacted}}}\nid: {before}\n\n").into_bytes()
         }
-        WatchNews::Part(events) => text_of(events, Some(revision)),
+        WatchUpdate::Fragment(events) => encode_events(events, Some(revision)),
         // The events sent before did not have the id of their revision, because more could follow.
-        WatchNews::Events(events) if events.is_empty() => format!("id: {revision}\n\n").into_bytes(),
-        WatchNews::Events(events) => text_of(events, None),
+        WatchUpdate::Events(events) if events.is_empty() => format!("id: {revision}\n\n").into_bytes(),
+        WatchUpdate::Events(events) => encode_events(events, None),
     }
 }
 
 /// Encodes events. `open` is the revision of which more events may follow, if any.
-fn text_of(events: &[SharedEvent], open: Option<Revision>) -> Vec<u8> {
+fn encode_events(events: &[SharedEvent], open: Option<Revision>) -> Vec<u8> {
     let mut out = Vec::new();
     for (event, id) in with_ids(events, open) {
-        out.extend_from_slice(beginning(event));
-        line::write(&event.record.as_record(), &mut out);
-        out.extend(end_of(id));
+        out.extend_from_slice(event_prefix(event));
+        ndjson::write(&event.record.as_record(), &mut out);
+        out.extend(event_suffix(id));
     }
     out
 }
@@ -139,16 +133,16 @@ fn with_ids(
     })
 }
 
-fn beginning(event: &WatchEvent) -> &'static [u8] {
+fn event_prefix(event: &WatchEvent) -> &'static [u8] {
     if event.record.tombstone { b"event: delete\ndata: " } else { b"event: put\ndata: " }
 }
 
-fn end_of(id: Option<Revision>) -> Vec<u8> {
+fn event_suffix(id: Option<Revision>) -> Vec<u8> {
     id.map_or_else(|| b"\n\n".to_vec(), |revision| format!("\nid: {revision}\n\n").into_bytes())
 }
 
 fn has_large(events: &[SharedEvent]) -> bool {
-    events.iter().any(|event| event.record.value.len() >= LARGE_BYTES)
+    events.iter().any(|event| event.record.value.len() >= LARGE_VALUE_BYTES)
 }
 
 /// Sends events in chunks, so that the text of a large event is never in memory whole.
@@ -158,11 +152,11 @@ async fn send_large(
     open: Option<Revision>,
 ) -> Result<(), Closed> {
     for (event, id) in with_ids(events, open) {
-        exchange.chunk(beginning(event)).await?;
-        for piece in line::pieces(&event.record.as_record()) {
-            exchange.chunk(&piece).await?;
+        exchange.chunk(event_prefix(event)).await?;
+        for chunk in ndjson::chunks(&event.record.as_record()) {
+            exchange.chunk(&chunk).await?;
         }
-        exchange.chunk(&end_of(id)).await?;
+        exchange.chunk(&event_suffix(id)).await?;
     }
     Ok(())
 }
@@ -188,33 +182,33 @@ mod tests {
 
     #[test]
     fn a_revision_has_its_id_at_its_end() {
-        let events = WatchNews::Events(vec![event(8, 0, false), event(8, 1, true), event(9, 0, true)]);
-        let wanted = concat!(
+        let events = WatchUpdate::Events(vec![event(8, 0, false), event(8, 1, true), event(9, 0, true)]);
+        let expected = concat!(
             "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":8}\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":9}\nid: 9\n\n",
         );
-        assert_eq!(String::from_utf8(text(Revision(9), &events)).unwrap(), wanted);
+        assert_eq!(String::from_utf8(text(Revision(9), &events)).unwrap(), expected);
     }
 
     #[test]
     fn a_revision_in_parts_has_its_id_behind_its_end() {
-        let part = WatchNews::Part(vec![event(7, 0, false), event(8, 0, true), event(8, 1, true)]);
-        let wanted = concat!(
+        let part = WatchUpdate::Fragment(vec![event(7, 0, false), event(8, 0, true), event(8, 1, true)]);
+        let expected = concat!(
             "event: put\ndata: {\"key\":\"a\",\"value\":\"1\",\"rev\":7}\nid: 7\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
             "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\n\n",
         );
-        assert_eq!(String::from_utf8(text(Revision(8), &part)).unwrap(), wanted);
-        assert_eq!(text(Revision(8), &WatchNews::Events(Vec::new())), b"id: 8\n\n");
+        assert_eq!(String::from_utf8(text(Revision(8), &part)).unwrap(), expected);
+        assert_eq!(text(Revision(8), &WatchUpdate::Events(Vec::new())), b"id: 8\n\n");
         let last = "event: delete\ndata: {\"key\":\"a\",\"rev\":8}\nid: 8\n\n";
-        assert_eq!(text(Revision(8), &WatchNews::Events(vec![event(8, 2, true)])), last.as_bytes());
+        assert_eq!(text(Revision(8), &WatchUpdate::Events(vec![event(8, 2, true)])), last.as_bytes());
     }
 
     #[test]
     fn what_is_no_change() {
-        assert_eq!(text(Revision(9), &WatchNews::Progress), b": still here\nid: 9\n\n");
+        assert_eq!(text(Revision(9), &WatchUpdate::Progress), b": still here\nid: 9\n\n");
         let compacted = b"event: compacted\ndata: {\"rev\":7}\nid: 6\n\n";
-        assert_eq!(text(Revision(9), &WatchNews::Compacted(Revision(7))), compacted);
+        assert_eq!(text(Revision(9), &WatchUpdate::Compacted(Revision(7))), compacted);
     }
 }

@@ -26,42 +26,33 @@
 //! An error response is one line of text. Unknown parameters are rejected, because a value with a misspelt `ttl` would
 //! otherwise never expire.
 
-use solder_base::{
-    input,
-    types::{
-        Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
-        PutRequest, RangeRequest, Revision, TxnOp, TxnPart, TxnRequest, limits,
-    },
+use solder_base::input;
+use solder_base::types::{
+    Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
+    OpOutcome, PutRequest, RangeRequest, Revision, TxnOp, TxnRequest, limits,
 };
 use solder_node::auth::Need;
 
-use crate::{
-    api::{
-        Api, LARGE_BYTES,
-        forms::{
-            Fault, HandlerResult, Refusal, query, status,
-            text::{self, NO_SNIFF, text_head},
-        },
-        key_rules,
-        rest::{events, line, wrong},
-        rights::{Caller, Needs},
-    },
-    http::{Closed, Exchange, Head, decode_path},
-};
+use crate::api::auth::{Caller, Needs};
+use crate::api::codec::text::{self, NO_SNIFF, text_head};
+use crate::api::codec::{ApiError, HandlerError, HandlerResult, query, status};
+use crate::api::rest::{bad_request, events, ndjson};
+use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
+use crate::http::{Closed, Exchange, ResponseHead, decode_path};
 
 const SLICE_BYTES: usize = 64 << 10;
 
 const VALUE_TYPE: &str = "application/octet-stream";
-const LINES_TYPE: &str = "application/x-ndjson";
+const NDJSON_TYPE: &str = "application/x-ndjson";
 /// Lets scripts from the origins that `--cors` allows read the `ETag`.
-const FOR_PAGES: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
+const EXPOSE_ETAG: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
 
 /// Prevents scripts from running if a browser renders a value despite its content type.
 const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
 
 /// `curl -d` sends a POST by default.
 const POST_TEXT: &[u8] = b"POST stores nothing here: use PUT, with curl: curl -X PUT -d VALUE URL\n";
-const POST_HEAD: Head<'static> = Head {
+const POST_HEAD: ResponseHead<'static> = ResponseHead {
     status: status::METHOD_NOT_ALLOWED,
     content_type: "text/plain; charset=utf-8",
     headers: &[("Allow", "GET, HEAD, PUT, DELETE"), NO_SNIFF],
@@ -69,7 +60,7 @@ const POST_HEAD: Head<'static> = Head {
 
 /// The condition of a put or delete.
 #[derive(Clone, Debug, PartialEq)]
-enum Condition {
+enum Precondition {
     Always,
     Exists,
     Absent,
@@ -85,35 +76,35 @@ pub(crate) async fn handle(
     exchange: &mut Exchange<'_>,
 ) -> Result<(), Closed> {
     let result = match exchange.method() {
-        "GET" | "HEAD" | "PUT" | "DELETE" if api.member.only_listens() => Err(Error::IsLearner.into()),
+        "GET" | "HEAD" | "PUT" | "DELETE" if api.member.rejects_clients() => Err(Error::IsLearner.into()),
         "GET" | "HEAD" => get(api, caller, path, exchange).await,
         "PUT" => put(api, caller, path, exchange).await,
         "DELETE" => delete(api, caller, path, exchange).await,
         "POST" => return exchange.reply(POST_HEAD, POST_TEXT).await,
         _ => return text::method_not_allowed(exchange, "GET, HEAD, PUT, DELETE").await,
     };
-    text::conclude(api, result, exchange).await
+    text::send_if_error(api, result, exchange).await
 }
 
-fn key_of(path: &str) -> Result<Bytes, Refusal> {
-    decode_path(path).map(Bytes::from).map_err(|_| Refusal::ESCAPE)
+fn decode_key(path: &str) -> Result<Bytes, ApiError> {
+    decode_path(path).map(Bytes::from).map_err(|_| ApiError::BAD_ESCAPE)
 }
 
-fn range_of(key: Bytes, is_prefix: bool) -> KeyRange {
+fn key_range(key: Bytes, is_prefix: bool) -> KeyRange {
     if is_prefix { KeyRange::prefix(&key) } else { KeyRange::single(key) }
 }
 
 async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["prefix", "watch", "rev"])?;
-    let is_prefix = query.switch("prefix")?;
-    let range = range_of(key_of(path)?, is_prefix);
+    let query = query::parse_strict(exchange.query(), &["prefix", "watch", "rev"])?;
+    let is_prefix = query.flag("prefix")?;
+    let range = key_range(decode_key(path)?, is_prefix);
     api.require(caller, Need::Read(range.clone())).await?;
-    if query.switch("watch")? {
-        let start = query.first("rev").map(str::parse).transpose().map_err(|_| Refusal::REVISION)?;
+    if query.flag("watch")? {
+        let start = query.first("rev").map(str::parse).transpose().map_err(|_| ApiError::BAD_REVISION)?;
         return events::watch(api, range, start.map(Revision), exchange).await;
     }
     if query.first("rev").is_some() {
-        return Err(Refusal::parameter("rev", &["prefix", "watch (and rev with it)"]).into());
+        return Err(ApiError::unknown_parameter("rev", &["prefix", "watch (and rev with it)"]).into());
     }
     if is_prefix { list(api, range, exchange).await } else { get_value(api, range, exchange).await }
 }
@@ -123,17 +114,19 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
     solder_core::store::check_range(&request)?;
     let mut reader = api.member.range(request, false).await?;
     let slice = reader.next().await?;
-    exchange.keep(reader.take_share());
+    exchange.hold_memory(reader.take_share());
     let Some(row) = slice.rows.iter().next() else {
         return Ok(exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?);
     };
     let tag = etag(row.rev.main);
-    let unchanged = exchange.header("if-none-match").is_some_and(|tags| names(tags, &tag));
-    let headers = &[("ETag", &*tag), FOR_PAGES, NO_SNIFF, SANDBOX];
+    let unchanged = exchange.header("if-none-match").is_some_and(|tags| matches_etag(tags, &tag));
+    let headers = &[("ETag", &*tag), EXPOSE_ETAG, NO_SNIFF, SANDBOX];
     if unchanged {
-        exchange.reply(Head { status: status::NOT_MODIFIED, content_type: "", headers }, b"").await?
+        exchange.reply(ResponseHead { status: status::NOT_MODIFIED, content_type: "", headers }, b"").await?
     } else {
-        exchange.reply(Head { status: status::OK, content_type: VALUE_TYPE, headers }, row.value).await?
+        exchange
+            .reply(ResponseHead { status: status::OK, content_type: VALUE_TYPE, headers }, row.value)
+            .await?
     }
     Ok(())
 }
@@ -142,31 +135,31 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
 async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = RangeRequest { range, ..RangeRequest::default() };
     let mut reader = api.member.range(request, false).await?;
-    let head = Head { status: status::OK, content_type: LINES_TYPE, headers: &[NO_SNIFF, SANDBOX] };
+    let head = ResponseHead { status: status::OK, content_type: NDJSON_TYPE, headers: &[NO_SNIFF, SANDBOX] };
     let mut out = Vec::new();
     loop {
-        exchange.keep(None);
+        exchange.hold_memory(None);
         let slice = match reader.next().await {
             Ok(slice) => slice,
-            Err(_) if exchange.is_answered() => return Err(Fault::Closed),
+            Err(_) if exchange.has_responded() => return Err(HandlerError::Closed),
             Err(error) => return Err(error.into()),
         };
-        exchange.keep(reader.take_share());
+        exchange.hold_memory(reader.take_share());
         for row in slice.rows.iter() {
-            if row.value.len() < LARGE_BYTES {
-                line::write(&row, &mut out);
+            if row.value.len() < LARGE_VALUE_BYTES {
+                ndjson::write(&row, &mut out);
             } else {
-                for piece in line::pieces(&row) {
-                    out.extend_from_slice(&piece);
-                    drop(piece);
-                    spill(exchange, head, &mut out).await?;
+                for chunk in ndjson::chunks(&row) {
+                    out.extend_from_slice(&chunk);
+                    drop(chunk);
+                    flush_if_full(exchange, head, &mut out).await?;
                 }
             }
             out.push(b'\n');
         }
         drop(slice.rows);
-        spill(exchange, head, &mut out).await?;
-        match (slice.end.is_some(), exchange.is_answered()) {
+        flush_if_full(exchange, head, &mut out).await?;
+        match (slice.end.is_some(), exchange.has_responded()) {
             (false, _) => {}
             (true, false) => return Ok(exchange.reply(head, &out).await?),
             (true, true) => {
@@ -178,26 +171,30 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Handle
 }
 
 /// Sends the buffer if it holds at least one slice.
-async fn spill(exchange: &mut Exchange<'_>, head: Head<'_>, out: &mut Vec<u8>) -> Result<(), Closed> {
+async fn flush_if_full(
+    exchange: &mut Exchange<'_>,
+    head: ResponseHead<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), Closed> {
     if out.len() < SLICE_BYTES {
         return Ok(());
     }
     exchange.ensure_started(head).await?;
     exchange.chunk(out).await?;
     out.clear();
-    exchange.room().wait().await;
+    exchange.backpressure().wait().await;
     Ok(())
 }
 
 async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["ttl"])?;
-    let key = key_of(path)?;
-    api.authorize(caller, Needs::of_put(&key)).await?;
-    let ttl = query.first("ttl").map(ttl_s).transpose()?;
+    let query = query::parse_strict(exchange.query(), &["ttl"])?;
+    let key = decode_key(path)?;
+    api.authorize(caller, Needs::for_put(&key)).await?;
+    let ttl = query.first("ttl").map(parse_ttl).transpose()?;
     let condition = precondition(exchange)?;
     let value = exchange.body(api.options.request_bytes_max).await?;
-    api.check_value(caller, &key, &value).await?;
-    let is_plain = condition == Condition::Always && ttl.is_none();
+    api.authorize_put(caller, &key, &value).await?;
+    let is_plain = condition == Precondition::Always && ttl.is_none();
     if is_plain && key_rules::put_without_quorum(api, caller, &key, &value, exchange).await? {
         let text = b"Applied locally. It will sync when the cluster is back\n";
         return Ok(exchange.reply(text_head(status::ACCEPTED), text).await?);
@@ -205,7 +202,9 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
     solder_core::store::check(&Command::Put(put.clone()))?;
     let lease = match ttl {
-        Some(ttl_s) => api.member.lease_handle().lease_grant(LeaseId::NONE, ttl_s).await.map_err(Refusal::of_write)?.0,
+        Some(seconds) => {
+            api.member.leases().grant(LeaseId::NONE, seconds).await.map_err(ApiError::from_write)?.0
+        }
         None => LeaseId::NONE,
     };
     let range = KeyRange::single(put.key.clone());
@@ -215,12 +214,16 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let result = propose(api, &condition, range, ops).await;
     if !matches!(result, Ok(Some(_))) && !lease.is_none() {
         // No key uses the lease. If it cannot be revoked now, it expires.
-        let _ = api.member.lease_handle().lease_revoke(lease).await;
+        let _ = api.member.leases().revoke(lease).await;
     }
     match result? {
-        Some(TxnPart::Put(put)) => {
+        Some(OpOutcome::Put(put)) => {
             let tag = etag(put.revision);
-            let head = Head { status: status::OK, content_type: "", headers: &[("ETag", &tag), FOR_PAGES] };
+            let head = ResponseHead {
+                status: status::OK,
+                content_type: "",
+                headers: &[("ETag", &tag), EXPOSE_ETAG],
+            };
             Ok(exchange.reply(head, b"").await?)
         }
         Some(part) => panic!("a put led to {part:?}"),
@@ -229,14 +232,14 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
 }
 
 async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let query = query::strict(exchange.query(), &["prefix"])?;
-    let is_prefix = query.switch("prefix")?;
-    let range = range_of(key_of(path)?, is_prefix);
+    let query = query::parse_strict(exchange.query(), &["prefix"])?;
+    let is_prefix = query.flag("prefix")?;
+    let range = key_range(decode_key(path)?, is_prefix);
     api.require(caller, Need::Delete(range.clone())).await?;
     let condition = precondition(exchange)?;
     let op = TxnOp::DeleteRange(DeleteRangeRequest { range: range.clone(), prev_kv: false });
     let deleted = match propose(api, &condition, range, vec![op]).await? {
-        Some(TxnPart::Delete(delete)) => delete.deleted,
+        Some(OpOutcome::Delete(delete)) => delete.deleted,
         Some(part) => panic!("a delete led to {part:?}"),
         None => return precondition_failed(exchange).await,
     };
@@ -245,7 +248,7 @@ async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
     } else if deleted == 0 {
         exchange.reply(text_head(status::NOT_FOUND), b"key not found\n").await?;
     } else {
-        exchange.reply(Head { status: status::OK, content_type: "", headers: &[] }, b"").await?;
+        exchange.reply(ResponseHead { status: status::OK, content_type: "", headers: &[] }, b"").await?;
     }
     Ok(())
 }
@@ -253,29 +256,31 @@ async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
 /// Runs the operations if the condition holds, and returns the outcome of the last one. Otherwise returns `None`.
 async fn propose(
     api: &Api,
-    condition: &Condition,
+    condition: &Precondition,
     range: KeyRange,
     success: Vec<TxnOp>,
-) -> Result<Option<TxnPart>, Refusal> {
-    let Condition::OneOf(revisions) = condition else {
+) -> Result<Option<OpOutcome>, ApiError> {
+    let Precondition::OneOf(revisions) = condition else {
         return propose_once(api, condition, range, success).await;
     };
     // A comparison takes only one revision, so use the key's current revision if it is in the list. If the key changes
     // in between, retry, because the new revision may also be in the list.
     let mut tried = None;
     loop {
-        let own = modified(api, &range).await?.filter(|own| revisions.contains(own) && tried != Some(*own));
-        let Some(own) = own else { return Ok(None) };
-        let condition = Condition::Revision(own);
+        let current = mod_revision(api, &range)
+            .await?
+            .filter(|current| revisions.contains(current) && tried != Some(*current));
+        let Some(current) = current else { return Ok(None) };
+        let condition = Precondition::Revision(current);
         if let Some(part) = propose_once(api, &condition, range.clone(), success.clone()).await? {
             return Ok(Some(part));
         }
-        tried = Some(own);
+        tried = Some(current);
     }
 }
 
 /// The revision of a key's last change.
-async fn modified(api: &Api, range: &KeyRange) -> Result<Option<Revision>, Refusal> {
+async fn mod_revision(api: &Api, range: &KeyRange) -> Result<Option<Revision>, ApiError> {
     let request = RangeRequest { range: range.clone(), keys_only: true, ..RangeRequest::default() };
     solder_core::store::check_range(&request)?;
     let slice = api.member.range(request, false).await?.next().await?;
@@ -284,55 +289,58 @@ async fn modified(api: &Api, range: &KeyRange) -> Result<Option<Revision>, Refus
 
 async fn propose_once(
     api: &Api,
-    condition: &Condition,
+    condition: &Precondition,
     range: KeyRange,
     success: Vec<TxnOp>,
-) -> Result<Option<TxnPart>, Refusal> {
+) -> Result<Option<OpOutcome>, ApiError> {
     let txn = TxnRequest { compare: condition.compares(range), success, failure: Vec::new() };
     Ok(api.propose_txn(txn).await?.parts.pop())
 }
 
-impl Condition {
+impl Precondition {
     fn compares(&self, range: KeyRange) -> Vec<Compare> {
         let (result, value) = match *self {
-            Condition::Always => return Vec::new(),
-            Condition::OneOf(_) => unreachable!("each revision is compared by itself"),
-            Condition::Exists => (CompareResult::Greater, CompareValue::Version(0)),
-            Condition::Absent => (CompareResult::Equal, CompareValue::Version(0)),
-            Condition::Revision(revision) => (CompareResult::Equal, CompareValue::Mod(revision)),
+            Precondition::Always => return Vec::new(),
+            Precondition::OneOf(_) => unreachable!("each revision is compared by itself"),
+            Precondition::Exists => (CompareResult::Greater, CompareValue::Version(0)),
+            Precondition::Absent => (CompareResult::Equal, CompareValue::Version(0)),
+            Precondition::Revision(revision) => (CompareResult::Equal, CompareValue::Mod(revision)),
         };
         vec![Compare { range, result, value }]
     }
 }
 
-fn precondition(exchange: &Exchange<'_>) -> Result<Condition, Refusal> {
-    condition_of(exchange.header("if-match"), exchange.header("if-none-match"))
+fn precondition(exchange: &Exchange<'_>) -> Result<Precondition, ApiError> {
+    parse_precondition(exchange.header("if-match"), exchange.header("if-none-match"))
 }
 
-fn condition_of(if_match: Option<&[u8]>, if_none_match: Option<&[u8]>) -> Result<Condition, Refusal> {
+fn parse_precondition(
+    if_match: Option<&[u8]>,
+    if_none_match: Option<&[u8]>,
+) -> Result<Precondition, ApiError> {
     match (if_match, if_none_match) {
-        (None, None) => Ok(Condition::Always),
-        (None, Some(b"*")) => Ok(Condition::Absent),
-        (Some(b"*"), None) => Ok(Condition::Exists),
+        (None, None) => Ok(Precondition::Always),
+        (None, Some(b"*")) => Ok(Precondition::Absent),
+        (Some(b"*"), None) => Ok(Precondition::Exists),
         (Some(tags), None) => {
             let tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter(|tag| !tag.is_empty());
-            let strong: Result<Vec<Option<Revision>>, Refusal> = tags.map(revision_of).collect();
+            let strong: Result<Vec<Option<Revision>>, ApiError> = tags.map(parse_etag).collect();
             let strong: Vec<Revision> = strong?.into_iter().flatten().collect();
             Ok(match strong[..] {
-                [revision] => Condition::Revision(revision),
-                _ => Condition::OneOf(strong),
+                [revision] => Precondition::Revision(revision),
+                _ => Precondition::OneOf(strong),
             })
         }
-        _ => Err(Refusal::ETAG),
+        _ => Err(ApiError::BAD_ETAG),
     }
 }
 
 /// Parses an entity tag as a revision. Returns `None` for a weak tag.
-fn revision_of(tag: &[u8]) -> Result<Option<Revision>, Refusal> {
+fn parse_etag(tag: &[u8]) -> Result<Option<Revision>, ApiError> {
     let (is_weak, tag) = tag.strip_prefix(b"W/").map_or((false, tag), |tag| (true, tag));
     let digits = tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\""));
     let revision = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    let revision = revision.filter(|&revision| revision >= 0).ok_or(Refusal::ETAG)?;
+    let revision = revision.filter(|&revision| revision >= 0).ok_or(ApiError::BAD_ETAG)?;
     Ok((!is_weak).then_some(Revision(revision)))
 }
 
@@ -346,16 +354,16 @@ fn etag(revision: Revision) -> String {
 }
 
 /// Returns whether `tag` is in a list such as `"7", W/"8"`.
-fn names(tags: &[u8], tag: &str) -> bool {
+fn matches_etag(tags: &[u8], tag: &str) -> bool {
     let mut tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii);
-    tags.any(|one| one == b"*" || one.strip_prefix(b"W/").unwrap_or(one) == tag.as_bytes())
+    tags.any(|item| item == b"*" || item.strip_prefix(b"W/").unwrap_or(item) == tag.as_bytes())
 }
 
 /// A number without a unit is in seconds.
-fn ttl_s(text: &str) -> Result<i64, Refusal> {
-    let refused = |error| wrong(format!("ttl: {error}"));
-    match input::duration(text, input::SECOND).map(input::whole_seconds).map_err(refused)? {
-        0 => Err(refused("a TTL must be longer than zero: write for example 10s, 5min or 1 day".into())),
+fn parse_ttl(text: &str) -> Result<i64, ApiError> {
+    let invalid = |error| bad_request(format!("ttl: {error}"));
+    match input::parse_duration(text, input::SECOND).map(input::ceil_seconds).map_err(invalid)? {
+        0 => Err(invalid("a TTL must be longer than zero: write for example 10s, 5min or 1 day".into())),
         seconds if seconds > limits::LEASE_TTL_MAX_S => Err(Error::LeaseTtlTooLarge.into()),
         seconds => Ok(seconds),
     }
@@ -364,51 +372,51 @@ fn ttl_s(text: &str) -> Result<i64, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::forms::Code;
+    use crate::api::codec::Code;
 
     #[test]
     fn times() {
         let good = [("10s", 10), ("7", 7), ("5m", 300), ("10 min", 600), ("1d", 86_400), ("1500ms", 2)];
         for (text, seconds) in good {
-            assert_eq!(ttl_s(text), Ok(seconds), "{text}");
+            assert_eq!(parse_ttl(text), Ok(seconds), "{text}");
         }
         for bad in ["", "s", "10x", "-1s", "0", "1,5s", "99999999999999999999s"] {
-            let refusal = ttl_s(bad).expect_err(bad);
+            let error = parse_ttl(bad).expect_err(bad);
             assert!(
-                refusal.code == Code::InvalidArgument && refusal.message.contains("write for example"),
-                "{refusal:?}"
+                error.code == Code::InvalidArgument && error.message.contains("write for example"),
+                "{error:?}"
             );
         }
-        assert_eq!(ttl_s("9000000001"), Err(Error::LeaseTtlTooLarge.into()));
+        assert_eq!(parse_ttl("9000000001"), Err(Error::LeaseTtlTooLarge.into()));
     }
 
     #[test]
     fn conditions() {
-        assert_eq!(condition_of(None, None), Ok(Condition::Always));
-        assert_eq!(condition_of(Some(b"*"), None), Ok(Condition::Exists));
-        assert_eq!(condition_of(None, Some(b"*")), Ok(Condition::Absent));
-        assert_eq!(condition_of(Some(b"\"7\""), None), Ok(Condition::Revision(Revision(7))));
-        let largest = Condition::Revision(Revision(i64::MAX));
-        assert_eq!(condition_of(Some(etag(Revision(i64::MAX)).as_bytes()), None), Ok(largest));
+        assert_eq!(parse_precondition(None, None), Ok(Precondition::Always));
+        assert_eq!(parse_precondition(Some(b"*"), None), Ok(Precondition::Exists));
+        assert_eq!(parse_precondition(None, Some(b"*")), Ok(Precondition::Absent));
+        assert_eq!(parse_precondition(Some(b"\"7\""), None), Ok(Precondition::Revision(Revision(7))));
+        let largest = Precondition::Revision(Revision(i64::MAX));
+        assert_eq!(parse_precondition(Some(etag(Revision(i64::MAX)).as_bytes()), None), Ok(largest));
         let too_large = &b"\"9223372036854775808\""[..];
-        let several = Condition::OneOf(vec![Revision(7), Revision(9)]);
-        assert_eq!(condition_of(Some(b"\"7\", W/\"8\",\"9\""), None), Ok(several));
-        assert_eq!(condition_of(Some(b"W/\"7\""), None), Ok(Condition::OneOf(Vec::new())));
+        let several = Precondition::OneOf(vec![Revision(7), Revision(9)]);
+        assert_eq!(parse_precondition(Some(b"\"7\", W/\"8\",\"9\""), None), Ok(several));
+        assert_eq!(parse_precondition(Some(b"W/\"7\""), None), Ok(Precondition::OneOf(Vec::new())));
         for bad in [too_large, b"7", b"\"x\"", b"W/7", b"\"7\", 8", b"\"7\" \"8\"", b"\"-1\"", b"\xff"] {
-            assert_eq!(condition_of(Some(bad), None), Err(Refusal::ETAG), "{bad:?}");
+            assert_eq!(parse_precondition(Some(bad), None), Err(ApiError::BAD_ETAG), "{bad:?}");
         }
-        assert_eq!(condition_of(None, Some(b"\"7\"")), Err(Refusal::ETAG));
-        assert_eq!(condition_of(Some(b"*"), Some(b"*")), Err(Refusal::ETAG));
+        assert_eq!(parse_precondition(None, Some(b"\"7\"")), Err(ApiError::BAD_ETAG));
+        assert_eq!(parse_precondition(Some(b"*"), Some(b"*")), Err(ApiError::BAD_ETAG));
     }
 
     #[test]
     fn lists_of_tags() {
         let tag = etag(Revision(7));
         for tags in [&b"\"7\""[..], b"*", b"\"6\", \"7\"", b"W/\"7\""] {
-            assert!(names(tags, &tag), "{tags:?}");
+            assert!(matches_etag(tags, &tag), "{tags:?}");
         }
         for tags in [&b""[..], b"7", b"\"77\"", b"\"6\" \"7\""] {
-            assert!(!names(tags, &tag), "{tags:?}");
+            assert!(!matches_etag(tags, &tag), "{tags:?}");
         }
     }
 }

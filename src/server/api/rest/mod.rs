@@ -3,15 +3,15 @@
 
 mod events;
 pub(super) mod keys;
-mod line;
-pub(super) mod own;
+mod ndjson;
+pub(super) mod self_info;
 pub(super) mod services;
 
 use std::borrow::Cow;
 
-use crate::api::forms::{Code, Refusal};
+use crate::api::codec::{ApiError, Code};
 
 /// Returns an `InvalidArgument` error.
-pub(super) fn wrong(why: impl Into<Cow<'static, str>>) -> Refusal {
-    Refusal::told(Code::InvalidArgument, why)
+pub(super) fn bad_request(reason: impl Into<Cow<'static, str>>) -> ApiError {
+    ApiError::new(Code::InvalidArgument, reason)
 }

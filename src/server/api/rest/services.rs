@@ -10,21 +10,13 @@
 use std::collections::BTreeMap;
 
 use solder_base::types::{Error, KeyRange};
-use solder_edge::services::{Denied, SERVICES, Wish, key, plain_name};
+use solder_edge::services::{SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name};
 use solder_node::auth::Need;
 
-use crate::{
-    api::{
-        Api,
-        forms::{
-            HandlerResult, query, status,
-            text::{self, text_head},
-        },
-        rest::wrong,
-        rights::Caller,
-    },
-    http::{Closed, Exchange, decode_query},
-};
+use crate::api::codec::text::{self, text_head};
+use crate::api::codec::{HandlerResult, query, status};
+use crate::api::{Api, auth::Caller, rest::bad_request};
+use crate::http::{Closed, Exchange, decode_query};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
 
@@ -37,7 +29,7 @@ pub(crate) async fn handle(
 ) -> Result<(), Closed> {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let result = match (exchange.method(), &parts[..]) {
-        _ if api.member.only_listens() => Err(Error::IsLearner.into()),
+        _ if api.member.rejects_clients() => Err(Error::IsLearner.into()),
         ("GET" | "HEAD", []) => list(api, caller, None, exchange).await,
         ("GET" | "HEAD", [name]) => list(api, caller, Some(name), exchange).await,
         ("PUT" | "POST" | "DELETE", [name]) => change(api, caller, name, "", exchange).await,
@@ -47,14 +39,14 @@ pub(crate) async fn handle(
         (_, [] | [_] | [_, "pass" | "fail"]) => return text::method_not_allowed(exchange, ALLOW).await,
         _ => return text::not_found(exchange).await,
     };
-    text::conclude(api, result, exchange).await
+    text::send_if_error(api, result, exchange).await
 }
 
 async fn list(api: &Api, caller: &Caller, name: Option<&str>, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let name = name.map(plain_name).transpose().map_err(wrong)?;
-    let below = name.as_ref().map_or(SERVICES.to_owned(), |name| format!("{SERVICES}{name}/"));
-    api.require(caller, Need::Read(KeyRange::prefix(below.as_bytes()))).await?;
-    let services = api.catalogue.list(below.as_bytes()).await?;
+    let name = name.map(validate_name).transpose().map_err(bad_request)?;
+    let prefix = name.as_ref().map_or(SERVICES_PREFIX.to_owned(), |name| format!("{SERVICES_PREFIX}{name}/"));
+    api.require(caller, Need::Read(KeyRange::prefix(prefix.as_bytes()))).await?;
+    let services = api.catalogue.list(prefix.as_bytes()).await?;
     let text = match &name {
         None => serde_json::to_vec(&services),
         Some(name) => match services.get(&**name) {
@@ -78,46 +70,49 @@ async fn change(
     health: &str,
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult {
-    let name = plain_name(name).map_err(wrong)?;
+    let name = validate_name(name).map_err(bad_request)?;
     let board = api.member.name();
     api.require(caller, Need::Write(KeyRange::single(key(&name, &board)))).await?;
     let body = exchange.body(api.options.request_bytes_max).await?;
-    let text = String::from_utf8(body).map_err(|_| wrong("the body is no text"))?;
+    let text = String::from_utf8(body).map_err(|_| bad_request("the body is no text"))?;
     let query = exchange.query();
-    let (wish, done) = match health {
+    let (request, done) = match health {
         "" if exchange.method() == "DELETE" => {
-            let is_temporary = query::strict(query, &["temporary"])?.switch("temporary")?;
-            (if is_temporary { Wish::End } else { Wish::Remove }, "is no longer served here")
+            let is_temporary = query::parse_strict(query, &["temporary"])?.flag("temporary")?;
+            (
+                if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove },
+                "is no longer served here",
+            )
         }
-        "" => (Wish::Add(described(query, &text).map_err(wrong)?), "is served here"),
+        "" => (ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?), "is served here"),
         health => {
-            query::strict(query, &[])?;
+            query::parse_strict(query, &[])?;
             if health == "pass" {
-                (Wish::Pass, "is well")
+                (ServiceRequest::Heartbeat, "is well")
             } else {
-                (Wish::Fail(text.trim().to_owned()), "fails")
+                (ServiceRequest::Fail(text.trim().to_owned()), "fails")
             }
         }
     };
-    let services = api.services.as_ref().ok_or_else(|| wrong("this board serves nothing"))?;
-    let (status, text) = match services.ask(&name, wish).await {
+    let services = api.services.as_ref().ok_or_else(|| bad_request("this board serves nothing"))?;
+    let (status, text) = match services.send(&name, request).await {
         Ok(()) => (status::OK, format!("{name} {done}, at {board}\n")),
-        Err(Denied::Missing(what)) => (status::NOT_FOUND, format!("{what}\n")),
-        Err(Denied::Wrong(what)) => return Err(wrong(what).into()),
+        Err(ServiceError::NotFound(what)) => (status::NOT_FOUND, format!("{what}\n")),
+        Err(ServiceError::Invalid(what)) => return Err(bad_request(what).into()),
     };
     Ok(exchange.reply(text_head(status), text.as_bytes()).await?)
 }
 
 /// The parameters that may be repeated, as in `curl -d tags=a -d tags=b`.
-const LISTS: [&str; 2] = ["tags", "meta"];
+const LIST_PARAMETERS: [&str; 2] = ["tags", "meta"];
 
 /// Merges the query and the body of a request, which may both describe the service.
-fn described(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
+fn parse_description(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
     let mut all: BTreeMap<String, String> = BTreeMap::new();
-    for (key, value) in form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?) {
+    for (key, value) in parse_form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?) {
         match all.get_mut(&key) {
             None => drop(all.insert(key, value)),
-            Some(items) if LISTS.contains(&&*key) => *items += &format!(",{value}"),
+            Some(items) if LIST_PARAMETERS.contains(&&*key) => *items += &format!(",{value}"),
             Some(_) => return Err(format!("{key} is given twice")),
         }
     }
@@ -125,7 +120,7 @@ fn described(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>
 }
 
 /// `port=8080&check=/health`
-fn form(text: &str) -> Result<Vec<(String, String)>, String> {
+fn parse_form(text: &str) -> Result<Vec<(String, String)>, String> {
     let pairs = decode_query(text).map_err(|_| "the description has an invalid %-escape".to_owned())?;
     Ok(pairs.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect())
 }
@@ -135,7 +130,7 @@ fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
     use serde_json::Value;
     if !text.starts_with('{') {
         return if text.is_empty() || text.contains('=') {
-            form(text)
+            parse_form(text)
         } else {
             Err(format!("{text:?} describes no service: write for example port=8080&check=/health"))
         };
@@ -171,26 +166,26 @@ mod tests {
 
     #[test]
     fn descriptions() {
-        let told = |text: &str| match described(None, text) {
+        let parse = |text: &str| match parse_description(None, text) {
             Ok(pairs) => {
                 pairs.into_iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
             }
             Err(error) => error,
         };
-        assert_eq!(told("port=8080&check=%2Fhealth\n"), "check=/health port=8080");
-        assert_eq!(told(""), "");
+        assert_eq!(parse("port=8080&check=%2Fhealth\n"), "check=/health port=8080");
+        assert_eq!(parse(""), "");
         let json = r#"{"Port": 8080, "udp": true, "tags": ["a", "b"], "meta": {"path": "/x"}}"#;
-        assert_eq!(told(json), "meta=path=/x port=8080 tags=a,b udp=true");
-        assert_eq!(told(r#"{"port": null}"#), "port: null is no value here");
-        assert!(told("{port: 1}").starts_with("the body is no JSON object"));
-        assert!(told("a=%zz").contains("%-escape"));
-        assert_eq!(told("tags=a&meta=x=1&Tags=b&meta=y=2"), "meta=x=1,y=2 tags=a,b");
-        assert_eq!(told("port=80&port=81"), "port is given twice");
+        assert_eq!(parse(json), "meta=path=/x port=8080 tags=a,b udp=true");
+        assert_eq!(parse(r#"{"port": null}"#), "port: null is no value here");
+        assert!(parse("{port: 1}").starts_with("the body is no JSON object"));
+        assert!(parse("a=%zz").contains("%-escape"));
+        assert_eq!(parse("tags=a&meta=x=1&Tags=b&meta=y=2"), "meta=x=1,y=2 tags=a,b");
+        assert_eq!(parse("port=80&port=81"), "port is given twice");
         assert!(
-            told("port: 80").starts_with("\"port: 80\" describes no service: write for example port=8080")
+            parse("port: 80").starts_with("\"port: 80\" describes no service: write for example port=8080")
         );
-        let both = described(Some("port=80&tags=a"), r#"{"tags": ["b"]}"#).expect("right");
+        let both = parse_description(Some("port=80&tags=a"), r#"{"tags": ["b"]}"#).expect("right");
         assert_eq!((&*both["port"], &*both["tags"]), ("80", "a,b"));
-        assert!(described(Some("port=80"), "port=81").is_err());
+        assert!(parse_description(Some("port=80"), "port=81").is_err());
     }
 }

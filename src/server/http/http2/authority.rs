@@ -51,16 +51,16 @@ const FILLERS: [(usize, u32); 7] =
     [(13, 0x1ff9), (11, 0x7fa), (10, 0x3f8), (8, 0xfc), (7, 0x74), (6, 0x23), (5, 0x3)];
 
 /// Scans the incoming frames of one connection, and rewrites invalid `:authority` values in place.
-pub(super) struct Repair {
+pub(super) struct AuthorityRewriter {
     /// The number of bytes to pass through before the next frame header.
     skip: usize,
     /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes has at most 128 entries.
     entries: u128,
 }
 
-impl Repair {
-    pub(super) fn new() -> Repair {
-        Repair { skip: PREFACE_BYTES, entries: 0 }
+impl AuthorityRewriter {
+    pub(super) fn new() -> AuthorityRewriter {
+        AuthorityRewriter { skip: PREFACE_BYTES, entries: 0 }
     }
 
     /// Repairs `input` in place, and returns how many bytes are done. The next call must start with the remaining bytes.
@@ -69,7 +69,7 @@ impl Repair {
         loop {
             let skipped = self.skip.min(input.len() - at);
             (at, self.skip) = (at + skipped, self.skip - skipped);
-            let Some((kind, _, payload)) = frame(input, at) else { return at };
+            let Some((kind, _, payload)) = parse_frame(input, at) else { return at };
             self.skip = match kind {
                 HEADERS => match self.repair_frames(&mut input[at..]) {
                     Some(bytes) => bytes,
@@ -84,14 +84,14 @@ impl Repair {
 
     /// Repairs the header block at the start of `input`, and returns the length of its frames. `None`: it is incomplete.
     fn repair_frames(&mut self, input: &mut [u8]) -> Option<usize> {
-        let (_, mut flags, first) = frame(input, 0)?;
+        let (_, mut flags, first) = parse_frame(input, 0)?;
         let padding = input.get(first.clone())?.first().filter(|_| flags & PADDED != 0);
         let start = first.start + usize::from(padding.is_some()) + if flags & PRIORITY != 0 { 5 } else { 0 };
         let (mut end, text_end) =
             (first.end, first.end.saturating_sub(padding.map_or(0, |bytes| usize::from(*bytes))));
         let mut fragments = Vec::from_iter((start <= text_end).then_some(start..text_end));
         while flags & END_HEADERS == 0 {
-            let (kind, next_flags, payload) = frame(input, end)?;
+            let (kind, next_flags, payload) = parse_frame(input, end)?;
             if kind != CONTINUATION {
                 return Some(end);
             }
@@ -113,16 +113,16 @@ impl Repair {
         let mut at = 0;
         while let Some(&first) = block.get(at) {
             let prefix_bits = [7, 6, 5].get(first.leading_zeros() as usize).copied().unwrap_or(4);
-            let is_authority = match integer(block, &mut at, prefix_bits)? {
+            let is_authority = match read_integer(block, &mut at, prefix_bits)? {
                 _ if prefix_bits == 7 || prefix_bits == 5 => continue,
                 0 => {
-                    let (name, is_huffman) = string(block, &mut at)?;
-                    decoded(&block[name], is_huffman).is_some_and(|name| name == b":authority")
+                    let (name, is_huffman) = read_string(block, &mut at)?;
+                    decode_string(&block[name], is_huffman).is_some_and(|name| name == b":authority")
                 }
                 index @ DYNAMIC_INDEX..190 => self.entries >> (index - DYNAMIC_INDEX) & 1 == 1,
                 index => index == STATIC_INDEX,
             };
-            let (value, is_huffman) = string(block, &mut at)?;
+            let (value, is_huffman) = read_string(block, &mut at)?;
             if is_authority {
                 repair_value(&mut block[value], is_huffman);
             }
@@ -135,13 +135,13 @@ impl Repair {
 }
 
 /// The type, the flags and the payload's range of the frame at this offset. The payload may not have arrived.
-fn frame(input: &[u8], at: usize) -> Option<(u8, u8, Range<usize>)> {
+fn parse_frame(input: &[u8], at: usize) -> Option<(u8, u8, Range<usize>)> {
     let [a, b, c, kind, flags, ..] = *input.get(at..)?.first_chunk::<FRAME_HEAD_BYTES>()?;
     let start = at + FRAME_HEAD_BYTES;
     Some((kind, flags, start..start + u32::from_be_bytes([0, a, b, c]) as usize))
 }
 
-fn integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
+fn read_integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(*block.get(*at)?) & mask;
     *at += 1;
@@ -159,14 +159,14 @@ fn integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
 }
 
 /// Returns the string's range, and whether it is Huffman-coded.
-fn string(block: &[u8], at: &mut usize) -> Option<(Range<usize>, bool)> {
-    let (is_huffman, length) = (*block.get(*at)? >= 0x80, integer(block, at, 7)?);
+fn read_string(block: &[u8], at: &mut usize) -> Option<(Range<usize>, bool)> {
+    let (is_huffman, length) = (*block.get(*at)? >= 0x80, read_integer(block, at, 7)?);
     *at += length;
     (*at <= block.len()).then_some((*at - length..*at, is_huffman))
 }
 
 /// `None`: the text has symbols that are not printable ASCII.
-fn decoded(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
+fn decode_string(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
     if !is_huffman {
         return Some(bytes.to_vec());
     }
@@ -187,7 +187,7 @@ fn decoded(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
 }
 
 fn repair_value(value: &mut [u8], is_huffman: bool) {
-    let Some(text) = decoded(value, is_huffman) else { return };
+    let Some(text) = decode_string(value, is_huffman) else { return };
     if http::uri::Authority::try_from(&text[..]).is_ok() {
         return;
     }
@@ -243,7 +243,7 @@ mod tests {
 
     /// Feeds the frames in pieces of this size.
     fn scanned(frames: &[u8], piece_bytes: usize) -> Vec<u8> {
-        let (mut repair, mut pending, mut output) = (Repair::new(), Vec::new(), Vec::new());
+        let (mut repair, mut pending, mut output) = (AuthorityRewriter::new(), Vec::new(), Vec::new());
         for piece in [&[0; PREFACE_BYTES], frames].concat().chunks(piece_bytes) {
             pending.extend_from_slice(piece);
             let done = repair.scan(&mut pending);
@@ -256,10 +256,10 @@ mod tests {
     #[test]
     fn huffman_code() {
         let example = [0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff];
-        assert_eq!(decoded(&example, true).as_deref(), Some(&b"www.example.com"[..]));
+        assert_eq!(decode_string(&example, true).as_deref(), Some(&b"www.example.com"[..]));
         assert_eq!(huffman(b"no-cache"), [0xa8, 0xeb, 0x10, 0x64, 0x9c, 0xbf]);
         let printable = Vec::from_iter(b' '..=b'~');
-        assert_eq!(decoded(&huffman(&printable), true), Some(printable));
+        assert_eq!(decode_string(&huffman(&printable), true), Some(printable));
     }
 
     #[test]
@@ -268,7 +268,7 @@ mod tests {
             for is_huffman in [false, true] {
                 let mut value = literal(text, is_huffman).split_off(1);
                 repair_value(&mut value, is_huffman);
-                let repaired = decoded(&value, is_huffman).expect("printable");
+                let repaired = decode_string(&value, is_huffman).expect("printable");
                 assert!(http::uri::Authority::try_from(&repaired[..]).is_ok(), "{repaired:?}");
                 assert_eq!(repaired.len(), text.len());
             }

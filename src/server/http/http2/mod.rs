@@ -12,18 +12,13 @@
 //! - A stream is reset only if its client has stalled while others wait for its memory.
 
 mod authority;
-mod socket;
 mod stream;
+mod transport;
 
-use std::{
-    cell::{Cell, RefCell},
-    future::{pending, poll_fn},
-    net::IpAddr,
-    pin::pin,
-    rc::Rc,
-    task::{Poll, Waker},
-    time::Duration,
-};
+use std::cell::{Cell, RefCell};
+use std::future::{pending, poll_fn};
+use std::task::{Poll, Waker};
+use std::{net::IpAddr, pin::pin, rc::Rc, time::Duration};
 
 use async_io::Timer;
 use bytes::Bytes;
@@ -31,24 +26,18 @@ use futures_lite::future::or;
 use h2::server::Builder;
 use smol::LocalExecutor;
 
-pub use self::stream::{Pace, Stream};
-use self::{socket::Socket, stream::Progress};
-use super::{
-    Handler, Limits,
-    connection::Connection,
-    link::{Link, Phase},
-    shared::Shared,
-};
-use solder_base::{
-    budget::{Budget, Share},
-    signal::within,
-};
+pub use self::stream::{MessageProgress, Stream};
+use self::{stream::ConnectionProgress, transport::Http2Transport};
+use super::socket::{ClientSocket, Phase};
+use super::{Handler, Limits, connection::Connection, shared::ServerState};
+use solder_base::budget::{Budget, BudgetPermit};
+use solder_base::signal::within;
 
 /// The streams that a client may have open on one connection. Clients queue further calls.
 const STREAMS_MAX: u32 = 1024;
 
 /// At most one connection in this many may use HTTP/2. Each takes about 20 KB, compared with 1 KB for HTTP/1.1.
-const SHARE_OF_CONNECTIONS: usize = 4;
+const CONNECTIONS_DIVISOR: usize = 4;
 
 /// The memory cost of an idle stream. The server allows `STREAMS_PER_CONNECTION * connections_max` streams in total.
 const STREAM_BYTES: usize = 4 << 10;
@@ -60,7 +49,7 @@ const STREAM_WINDOW: u32 = 64 << 10;
 const NARROW_WINDOW: u32 = 8 << 10;
 
 /// Windows become narrow once the waiting requests of all connections hold this much.
-const HELD_BYTES_WIDE: usize = 1 << 20;
+const NARROW_THRESHOLD_BYTES: usize = 1 << 20;
 
 /// The bytes that h2 may buffer for one connection, and the payload of one frame.
 const QUEUED_BYTES_MAX: usize = 128 << 10;
@@ -70,10 +59,10 @@ const FRAME_BYTES: usize = 16 << 10;
 const HEAD_BYTES_MAX: u32 = 64 << 10;
 
 /// The bytes that one connection reads before other tasks get a turn.
-const TURN_BYTES: usize = 64 << 10;
+const READ_QUOTA_BYTES: usize = 64 << 10;
 
 /// What all HTTP/2 connections of a server share.
-pub(super) struct Totals {
+pub(super) struct Http2Budgets {
     connections: Rc<Budget>,
     /// Open streams, with their headers.
     streams: Rc<Budget>,
@@ -81,11 +70,11 @@ pub(super) struct Totals {
     held: Cell<usize>,
 }
 
-impl Totals {
-    pub(super) fn new(limits: &Limits) -> Totals {
+impl Http2Budgets {
+    pub(super) fn new(limits: &Limits) -> Http2Budgets {
         let streams = (limits.connections_max * STREAMS_PER_CONNECTION).max(2 * STREAMS_MAX as usize);
-        Totals {
-            connections: Budget::new((limits.connections_max / SHARE_OF_CONNECTIONS).max(1)),
+        Http2Budgets {
+            connections: Budget::new((limits.connections_max / CONNECTIONS_DIVISOR).max(1)),
             streams: Budget::new(streams.saturating_mul(STREAM_BYTES)),
             held: Cell::new(0),
         }
@@ -93,44 +82,44 @@ impl Totals {
 }
 
 /// What the streams of one connection share.
-struct Session {
-    shared: Rc<Shared>,
-    link: Rc<Link>,
+struct Http2Session {
+    shared: Rc<ServerState>,
+    socket: Rc<ClientSocket>,
     from: IpAddr,
     /// `None`: there are too many connections, so every call is rejected.
-    slot: Option<Share>,
-    /// This connection's part of `Totals::held`.
+    slot: Option<BudgetPermit>,
+    /// This connection's part of `Http2Budgets::held`.
     held: Cell<usize>,
-    task: Cell<Option<Waker>>,
-    /// What is left of `TURN_BYTES`.
-    readable: Cell<usize>,
+    waker: Cell<Option<Waker>>,
+    /// What is left of `READ_QUOTA_BYTES`.
+    read_quota: Cell<usize>,
     queue: Rc<Budget>,
     /// The shares of `queue` for the chunks that h2 has not written yet.
-    queued: RefCell<Vec<Share>>,
-    sending: Progress,
-    receiving: Progress,
+    queued: RefCell<Vec<BudgetPermit>>,
+    sending: ConnectionProgress,
+    receiving: ConnectionProgress,
 }
 
-impl Session {
-    fn set_held(&self, before: usize, now: usize) {
+impl Http2Session {
+    fn update_held(&self, before: usize, now: usize) {
         for held in [&self.held, &self.shared.http2.held] {
             held.set(held.get() + now - before);
         }
-        self.task.take().into_iter().for_each(Waker::wake);
+        self.waker.take().into_iter().for_each(Waker::wake);
     }
 
     /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data would block the
     /// requests that they are waiting for.
-    fn adjust_windows(&self, h2: &mut h2::server::Connection<Socket, Bytes>, is_narrow: &mut bool) {
-        let (held, totals) = (self.held.get(), &self.shared.http2);
-        let wants_narrow = held > 0 && (*is_narrow || totals.held.get() > HELD_BYTES_WIDE);
+    fn adjust_windows(&self, h2: &mut h2::server::Connection<Http2Transport, Bytes>, is_narrow: &mut bool) {
+        let (held, budgets) = (self.held.get(), &self.shared.http2);
+        let wants_narrow = held > 0 && (*is_narrow || budgets.held.get() > NARROW_THRESHOLD_BYTES);
         let window = if wants_narrow { NARROW_WINDOW } else { STREAM_WINDOW };
         // This fails until the client has acknowledged the previous settings.
         if wants_narrow != *is_narrow && h2.set_initial_window_size(window).is_ok() {
             *is_narrow = wants_narrow;
         }
         // Only a client that ignores the narrow window reaches this limit.
-        let is_excessive = totals.held.get() / 2 > totals.streams.capacity() || held > 1 << 30;
+        let is_excessive = budgets.held.get() / 2 > budgets.streams.capacity() || held > 1 << 30;
         if (*is_narrow || !wants_narrow) && !is_excessive {
             h2.set_target_window_size(CONNECTION_WINDOW + held as u32);
         }
@@ -148,7 +137,7 @@ fn builder() -> Builder {
         .max_send_buffer_size(STREAM_WINDOW as usize)
         .max_header_list_size(HEAD_BYTES_MAX)
         // A cancelled call takes at least 25 bytes, and all calls are accepted before the next turn.
-        .max_pending_accept_reset_streams(2 * TURN_BYTES / 25)
+        .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
         // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with keep-alives of 8 bytes.
         .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
         // This counts over the life of a connection. It includes calls that were sent before the client knew `STREAMS_MAX`.
@@ -165,23 +154,23 @@ pub(super) async fn run<H: Handler>(
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
 ) {
-    let (shared, from) = (connection.shared.clone(), connection.ends.from);
-    let session = Rc::new(Session {
+    let (shared, from) = (connection.shared.clone(), connection.addresses.peer);
+    let session = Rc::new(Http2Session {
         shared: shared.clone(),
-        link: connection.link.clone(),
+        socket: connection.socket.clone(),
         from,
-        slot: shared.http2.connections.try_share(1),
+        slot: shared.http2.connections.try_acquire(1),
         held: Cell::new(0),
-        task: Cell::new(None),
-        readable: Cell::new(TURN_BYTES),
+        waker: Cell::new(None),
+        read_quota: Cell::new(READ_QUOTA_BYTES),
         queue: Budget::new(QUEUED_BYTES_MAX),
         queued: RefCell::default(),
-        sending: Progress::new(),
-        receiving: Progress::new(),
+        sending: ConnectionProgress::new(),
+        receiving: ConnectionProgress::new(),
     });
-    let socket = Socket::new(session.clone(), connection.take_input());
-    let spawn = |stream| executor.spawn(serve(stream, handler.clone())).detach();
-    let serving = accept_streams(&session, socket, spawn);
+    let transport = Http2Transport::new(session.clone(), connection.take_input());
+    let spawn = |stream| executor.spawn(serve_stream(stream, handler.clone())).detach();
+    let serving = accept_streams(&session, transport, spawn);
     let result = match session.slot {
         Some(_) => serving.await,
         None => within(2 * shared.limits.head_timeout, Box::pin(serving)).await.unwrap_or(Ok(())),
@@ -197,20 +186,20 @@ pub(super) async fn run<H: Handler>(
 }
 
 async fn accept_streams(
-    session: &Rc<Session>,
-    socket: Socket,
+    session: &Rc<Http2Session>,
+    transport: Http2Transport,
     spawn: impl Fn(Stream),
 ) -> Result<(), h2::Error> {
     let (shared, is_admitted) = (&session.shared, session.slot.is_some());
     // Boxed, so that the handshake's memory is not held for the life of the connection.
-    let mut h2 = Box::pin(builder().handshake(socket)).await?;
-    shared.enter(&session.link, Phase::Streams);
+    let mut h2 = Box::pin(builder().handshake(transport)).await?;
+    shared.set_phase(&session.socket, Phase::Streams);
     let mut closing = pin!(or(shared.stopped(), async {
         if is_admitted { pending().await } else { _ = Timer::after(shared.limits.head_timeout).await }
     }));
     let (mut is_narrow, mut is_closing, mut must_close) = (false, false, false);
     poll_fn(|context| {
-        session.task.set(Some(context.waker().clone()));
+        session.waker.set(Some(context.waker().clone()));
         loop {
             if !is_closing && (must_close || closing.as_mut().poll(context).is_ready()) {
                 let reason = if is_admitted { "the server is stopping" } else { "too many connections" };
@@ -232,8 +221,8 @@ async fn accept_streams(
                 Poll::Pending => break,
             }
         }
-        session.readable.set(TURN_BYTES);
-        if session.link.phase() != Phase::Write {
+        session.read_quota.set(READ_QUOTA_BYTES);
+        if session.socket.phase() != Phase::Write {
             session.queued.take();
         }
         Poll::Pending
@@ -241,8 +230,8 @@ async fn accept_streams(
     .await
 }
 
-async fn serve<H: Handler>(mut stream: Stream, handler: Rc<H>) {
-    stream.room().wait_if_exhausted().await;
+async fn serve_stream<H: Handler>(mut stream: Stream, handler: Rc<H>) {
+    stream.backpressure().wait_if_exhausted().await;
     if handler.handle_stream(&mut stream).await.is_err() {
         stream.abort();
     }

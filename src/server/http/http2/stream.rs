@@ -1,23 +1,21 @@
 //! One HTTP/2 request and its response.
 
-use std::{
-    borrow::Cow,
-    cell::{Cell, RefCell},
-    future::poll_fn,
-    rc::Rc,
-    task::{Poll, ready},
-    time::{Duration, Instant},
-};
+use std::cell::{Cell, RefCell};
+use std::task::{Poll, ready};
+use std::time::{Duration, Instant};
+use std::{borrow::Cow, future::poll_fn, rc::Rc};
 
 use async_io::Timer;
 use bytes::Bytes;
 use futures_lite::future::or;
 use h2::{Reason, RecvStream, SendStream, server::SendResponse};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Parts};
-use solder_base::{budget::Share, signal::returning};
+use solder_base::{budget::BudgetPermit, signal::returning};
 
-use super::{FRAME_BYTES, STREAM_BYTES, Session};
-use crate::http::{BodyError, Closed, Requester, Room, limits::PROGRESS_BYTES_MIN, requester::Headers};
+use super::{FRAME_BYTES, Http2Session, STREAM_BYTES};
+use crate::http::{
+    Backpressure, BodyError, Closed, Requester, limits::PROGRESS_BYTES_MIN, requester::Headers,
+};
 
 /// What h2 allocates for each frame in its queue.
 const FRAME_OVERHEAD_BYTES: usize = 320;
@@ -39,23 +37,23 @@ pub struct Stream {
     response: SendResponse<Bytes>,
     /// Set once the response has begun.
     output: Option<SendStream<Bytes>>,
-    session: Rc<Session>,
+    session: Rc<Http2Session>,
     /// `None`: there are too many streams.
-    slot: Option<Share>,
+    slot: Option<BudgetPermit>,
     /// The memory reservation for a large message.
-    share: RefCell<Option<Rc<Share>>>,
+    share: RefCell<Option<Rc<BudgetPermit>>>,
 }
 
 impl Stream {
     pub(super) fn new(
         request: http::Request<RecvStream>,
         response: SendResponse<Bytes>,
-        session: Rc<Session>,
+        session: Rc<Http2Session>,
     ) -> Stream {
         let (head, input) = request.into_parts();
         let head_bytes: usize = head.headers.values().map(|value| 64 + value.len()).sum();
         let cost = STREAM_BYTES + head_bytes.saturating_sub(USUAL_HEAD_BYTES);
-        let slot = session.shared.http2.streams.try_share(cost);
+        let slot = session.shared.http2.streams.try_acquire(cost);
         let (held, share) = Default::default();
         Stream { head, input, held, response, output: None, session, slot, share }
     }
@@ -63,7 +61,7 @@ impl Stream {
     /// Fails with a reason if the server is too busy for this call. Long-lived calls may use only three quarters of the
     /// stream slots, which leaves the rest for short calls.
     pub fn check_limits(&self, is_long: bool) -> Result<(), &'static str> {
-        let Session { shared, from, slot, .. } = &*self.session;
+        let Http2Session { shared, from, slot, .. } = &*self.session;
         let streams = &shared.http2.streams;
         let reason = match (slot, &self.slot) {
             (None, _) => TOO_MANY_CONNECTIONS,
@@ -75,8 +73,8 @@ impl Stream {
     }
 
     pub fn requester(&self) -> Requester<'_> {
-        let Session { link, from, .. } = &*self.session;
-        Requester { headers: Headers::Http2(&self.head.headers), link, from: *from }
+        let Http2Session { socket, from, .. } = &*self.session;
+        Requester { headers: Headers::Http2(&self.head.headers), socket, from: *from }
     }
 
     pub fn method(&self) -> &str {
@@ -84,7 +82,7 @@ impl Stream {
     }
 
     /// Frees the request headers. Call this for a long-lived stream.
-    pub fn forget_headers(&mut self) {
+    pub fn drop_headers(&mut self) {
         self.head.headers = HeaderMap::new();
     }
 
@@ -93,16 +91,16 @@ impl Stream {
     }
 
     /// Returns the back-pressure handle. Wait on it before producing a large response.
-    pub fn room(&self) -> Room {
-        Room(self.session.shared.clone())
+    pub fn backpressure(&self) -> Backpressure {
+        Backpressure(self.session.shared.clone())
     }
 
-    /// Holds the memory reservation for a large message until `keep` is called again.
-    pub(crate) fn keep(&self, share: Option<Rc<Share>>) {
+    /// Holds the memory reservation for a large message until `hold_memory` is called again.
+    pub(crate) fn hold_memory(&self, share: Option<Rc<BudgetPermit>>) {
         self.share.replace(share);
     }
 
-    /// Shrinks the reservation made by `wait_for_body` to what a body of this size needs.
+    /// Shrinks the reservation made by `reserve_body` to what a body of this size needs.
     pub(crate) fn shrink_body(&self, bytes: usize) {
         if let Some(share) = self.share.borrow_mut().as_mut().and_then(Rc::get_mut) {
             share.shrink_to(2 * bytes);
@@ -110,14 +108,14 @@ impl Stream {
     }
 
     /// Waits until memory is reserved for a large request. Cancel-safe.
-    pub(crate) async fn wait_for_body(&mut self, bytes: usize) -> Result<(), BodyError> {
-        self.keep(None);
+    pub(crate) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
+        self.hold_memory(None);
         let Stream { input, held, session, .. } = self;
         let collect = poll_fn(|context| {
             loop {
                 match ready!(input.poll_data(context)) {
                     Some(Ok(data)) => {
-                        session.set_held(0, data.len());
+                        session.update_held(0, data.len());
                         held.extend_from_slice(&data);
                     }
                     Some(Err(_)) => return Poll::Ready(Err(BodyError::Closed)),
@@ -125,8 +123,8 @@ impl Stream {
                 }
             }
         });
-        let share = or(session.shared.share_for_body(bytes), collect).await?;
-        self.keep(share.map(Rc::new));
+        let share = or(session.shared.reserve_body(bytes), collect).await?;
+        self.hold_memory(share.map(Rc::new));
         Ok(())
     }
 
@@ -143,7 +141,7 @@ impl Stream {
             };
             bytes.map_err(|_| Closed)?
         } else {
-            self.session.set_held(self.held.len(), 0);
+            self.session.update_held(self.held.len(), 0);
             std::mem::take(&mut self.held).into()
         };
         self.input.flow_control().release_capacity(bytes.len()).map_err(|_| Closed)?;
@@ -151,18 +149,18 @@ impl Stream {
     }
 
     /// Like `receive`, for the rest of a partial message. Fails if the client stalls while others need its memory.
-    pub async fn receive_rest(&mut self, pace: &mut Pace) -> Result<Option<Bytes>, Closed> {
+    pub async fn receive_rest(&mut self, progress: &mut MessageProgress) -> Result<Option<Bytes>, Closed> {
         let (session, share) = (self.session.clone(), self.share.borrow().clone());
         // The client could not send while this message waited for memory.
-        let since = *pace.since.get_or_insert_with(|| session.receiving.moved(Instant::now()));
-        let is_wanted = || share.as_deref().is_some_and(Share::is_wanted);
-        let bytes = or(self.receive(), session.receiving.stalled(&session, since, is_wanted)).await?;
-        pace.moved(&session.receiving, bytes.as_ref().map_or(0, Bytes::len));
+        let since = *progress.since.get_or_insert_with(|| session.receiving.record(Instant::now()));
+        let is_contended = || share.as_deref().is_some_and(BudgetPermit::has_waiters);
+        let bytes = or(self.receive(), session.receiving.stalled(&session, since, is_contended)).await?;
+        progress.record(&session.receiving, bytes.as_ref().map_or(0, Bytes::len));
         Ok(bytes)
     }
 
     /// Returns when the client cancels this request or disconnects, or when the server stops. Cancel-safe.
-    pub async fn ended(&mut self) {
+    pub async fn cancelled(&mut self) {
         let cancelled = poll_fn(|cx| match &mut self.output {
             Some(output) => output.poll_reset(cx),
             None => self.response.poll_reset(cx),
@@ -193,32 +191,34 @@ impl Stream {
     ) -> Result<SendStream<Bytes>, Closed> {
         let mut response = Response::new(());
         *response.status_mut() = StatusCode::from_u16(status).map_err(|_| Closed)?;
-        *response.headers_mut() = map(headers);
+        *response.headers_mut() = header_map(headers);
         self.response.send_response(response, is_end).map_err(|_| Closed)
     }
 
-    /// Sends a part of the body. Borrowed bytes must be covered by the share that `keep` was given.
+    /// Sends a part of the body. Borrowed bytes must be covered by the share that `hold_memory` was given.
     ///
     /// h2 gets copies of small chunks, so a large message is freed as soon as this returns.
     pub async fn send(&mut self, mut bytes: Cow<'_, [u8]>) -> Result<(), Closed> {
         let (session, share, length) = (&*self.session, self.share.borrow().clone(), bytes.len());
         let output = self.output.as_mut().expect("the response has begun");
-        let rest =
-            session.shared.hold_rest(None, if share.is_some() { length.min(FRAME_BYTES) } else { length });
-        let is_wanted =
-            || share.as_deref().is_some_and(Share::is_wanted) || rest.is_some() && !session.shared.has_room();
-        let (mut sent, mut pace) = (0, Pace::default());
+        let unsent =
+            session.shared.track_unsent(None, if share.is_some() { length.min(FRAME_BYTES) } else { length });
+        let is_contended = || {
+            share.as_deref().is_some_and(BudgetPermit::has_waiters)
+                || unsent.is_some() && !session.shared.has_capacity()
+        };
+        let (mut sent, mut progress) = (0, MessageProgress::default());
         while sent < length {
             let (wanted, since) =
-                ((length - sent).min(FRAME_BYTES), *pace.since.get_or_insert_with(Instant::now));
+                ((length - sent).min(FRAME_BYTES), *progress.since.get_or_insert_with(Instant::now));
             output.reserve_capacity(wanted);
             if output.capacity() == 0 {
                 let capacity =
                     async { poll_fn(|cx| output.poll_capacity(cx)).await.and_then(Result::ok).ok_or(Closed) };
                 // Boxed, because most responses do not wait.
-                or(capacity, Box::pin(session.sending.stalled(session, since, is_wanted))).await?;
+                or(capacity, Box::pin(session.sending.stalled(session, since, is_contended))).await?;
             }
-            let queued = session.queue.share(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
+            let queued = session.queue.acquire(output.capacity().min(wanted) + FRAME_OVERHEAD_BYTES).await;
             // The client may have reduced the window during the wait.
             let chunk = match output.capacity().min(queued.bytes() - FRAME_OVERHEAD_BYTES) {
                 0 => continue,
@@ -226,7 +226,7 @@ impl Stream {
                 some => bytes[sent..][..some].to_vec(),
             };
             sent += chunk.len();
-            pace.moved(&session.sending, if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() });
+            progress.record(&session.sending, if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() });
             output.send_data(chunk.into(), false).map_err(|_| Closed)?;
             session.queued.borrow_mut().push(queued);
         }
@@ -236,7 +236,7 @@ impl Stream {
     /// Ends the response with headers that follow its body.
     pub fn finish(&mut self, trailers: &[(&'static str, &str)]) -> Result<(), Closed> {
         let output = self.output.as_mut().expect("the response has begun");
-        output.send_trailers(map(trailers)).map_err(|_| Closed)
+        output.send_trailers(header_map(trailers)).map_err(|_| Closed)
     }
 
     /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat it (RFC 9113, section 8.7).
@@ -248,56 +248,59 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if !self.held.is_empty() {
-            self.session.set_held(self.held.len(), 0);
+            self.session.update_held(self.held.len(), 0);
         }
     }
 }
 
-fn map(headers: &[(&'static str, &str)]) -> HeaderMap {
-    let mut map = HeaderMap::with_capacity(headers.len());
+fn header_map(headers: &[(&'static str, &str)]) -> HeaderMap {
+    let mut header_map = HeaderMap::with_capacity(headers.len());
     for (name, value) in headers {
         // Values are numbers, fixed texts, or percent-encoded.
         if let Ok(value) = HeaderValue::from_str(value) {
-            map.insert(HeaderName::from_static(name), value);
+            header_map.insert(HeaderName::from_static(name), value);
         }
     }
-    map
+    header_map
 }
 
 /// The progress of one message.
 #[derive(Default)]
-pub struct Pace {
+pub struct MessageProgress {
     /// When the current wait began. It restarts each time `PROGRESS_BYTES_MIN` bytes have been transferred.
     since: Option<Instant>,
     bytes: usize,
 }
 
-impl Pace {
-    fn moved(&mut self, connection: &Progress, bytes: usize) {
+impl MessageProgress {
+    fn record(&mut self, connection: &ConnectionProgress, bytes: usize) {
         self.bytes += bytes;
         if let Some(since) = self.since.filter(|_| self.bytes >= PROGRESS_BYTES_MIN) {
-            *self = Pace { since: Some(connection.moved(since)), bytes: 0 };
+            *self = MessageProgress { since: Some(connection.record(since)), bytes: 0 };
         }
     }
 }
 
 /// The progress of a connection in one direction.
-pub(super) struct Progress {
-    moved_at: Cell<Instant>,
+pub(super) struct ConnectionProgress {
+    last_progress: Cell<Instant>,
     /// The latest start time of any completed wait. A stream that has been waiting since earlier was overtaken.
     served_since: Cell<Instant>,
 }
 
-impl Progress {
-    pub(super) fn new() -> Progress {
-        Progress { moved_at: Cell::new(Instant::now()), served_since: Cell::new(Instant::now()) }
+impl ConnectionProgress {
+    pub(super) fn new() -> ConnectionProgress {
+        ConnectionProgress {
+            last_progress: Cell::new(Instant::now()),
+            served_since: Cell::new(Instant::now()),
+        }
     }
 
     /// Records that a stream made progress after waiting from `since`. Returns the current time.
-    fn moved(&self, since: Instant) -> Instant {
+    fn record(&self, since: Instant) -> Instant {
         self.served_since.set(self.served_since.get().max(since));
-        self.moved_at.set(Instant::now());
-        self.moved_at.get()
+        self.last_progress.set(Instant::now());
+        self.last_progress.get()
     }
 
     /// Fails once the client has stalled a stream and other requests need its memory. The wait began at `since`.
@@ -306,17 +309,17 @@ impl Progress {
     /// it, or if the whole connection makes no progress.
     async fn stalled<T>(
         &self,
-        session: &Session,
+        session: &Http2Session,
         since: Instant,
-        is_wanted: impl Fn() -> bool,
+        is_contended: impl Fn() -> bool,
     ) -> Result<T, Closed> {
         let timeout: Duration = session.shared.limits.body_timeout;
         loop {
             Timer::after(since.elapsed().clamp(timeout / 40, timeout / 10)).await;
             let is_overtaken = since.elapsed() >= timeout && self.served_since.get() > since;
-            if is_wanted() && (is_overtaken || self.moved_at.get().elapsed() >= timeout) {
-                let (from, why) = (session.from, "it has stalled, and other clients need its memory");
-                session.shared.warn("stalled", format_args!("aborted a gRPC call from {from}: {why}"));
+            if is_contended() && (is_overtaken || self.last_progress.get().elapsed() >= timeout) {
+                let (from, reason) = (session.from, "it has stalled, and other clients need its memory");
+                session.shared.warn("stalled", format_args!("aborted a gRPC call from {from}: {reason}"));
                 return Err(Closed);
             }
         }

@@ -98,9 +98,9 @@ impl Scene {
         for _ in 0..self.machine.chance.rng.usize(..4) {
             let next = self.machine.log.entries.get(store.applied().index.0 as usize);
             if let Some(entry) = next
-                && let Applying::Paused = store.apply(entry).expect("an entry")
+                && let ApplyStatus::Paused = store.apply(entry).expect("an entry")
             {
-                assert!(store.unfinished().is_some_and(|(half_done, _)| half_done == entry.id));
+                assert!(store.partly_applied().is_some_and(|(half_done, _)| half_done == entry.id));
             }
         }
     }
@@ -162,7 +162,7 @@ impl Scene {
             assert!(!lost || receiver.receive_slice(&next).expect("room") < slice.next);
             if let Some(tail) = tail.filter(|_| lost) {
                 let end = receiver.receive_finish(&tail).expect("room");
-                assert!(matches!(end, ReceiveEnd::SliceMissing | ReceiveEnd::SenderBehind), "{end:?}");
+                assert!(matches!(end, ReceiveResult::SliceMissing | ReceiveResult::SenderBehind), "{end:?}");
             }
             return false;
         }
@@ -209,7 +209,8 @@ impl Scene {
     }
 
     fn finish(&mut self, sender: Who, tail: &TransferTail) -> bool {
-        if self.boards[self.receiver].store.receive_finish(tail).expect("room") == ReceiveEnd::SenderBehind {
+        if self.boards[self.receiver].store.receive_finish(tail).expect("room") == ReceiveResult::SenderBehind
+        {
             // The sender will have applied more when it is asked again.
             self.machine.log.replay(&mut self.boards[sender].store);
             return false;
@@ -237,7 +238,7 @@ impl Scene {
         };
         assert_eq!(history(receiver), history(sender));
         assert_eq!(hash(receiver, Revision(0), LIMITS), hash(sender, Revision(0), LIMITS));
-        if sender.unfinished().is_some() {
+        if sender.partly_applied().is_some() {
             // The keys of a lease disappear one by one, so they may differ here.
             return;
         }

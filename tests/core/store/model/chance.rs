@@ -247,7 +247,7 @@ impl Chance {
             3 => MembershipChange::Demote(id),
             _ => MembershipChange::Remove(id),
         };
-        membership.with(change).map(|_| change)
+        membership.with_change(change).map(|_| change)
     }
 
     fn compaction(&mut self, newest: Revision, compacted: Revision) -> Revision {

@@ -7,7 +7,7 @@ use std::{
 
 use solder_base::types::*;
 use solder_core::{
-    snapshot::{SnapshotCursor, next_piece},
+    snapshot::{SnapshotCursor, next_chunk},
     store::*,
 };
 
@@ -19,7 +19,7 @@ const OPERATIONS: u64 = 800;
 pub(crate) struct Subject {
     pub(crate) store: Store,
     pub(crate) backend: Arc<dyn Backend>,
-    twin: Option<Twin>,
+    twin: Option<SimBackend>,
     options: Options,
     /// The number of crashes so far.
     pub(crate) crashes: u64,
@@ -35,7 +35,7 @@ impl Subject {
             flush_pages_max: 1 << chance.rng.u32(..8),
             bugs,
         };
-        let twin = Twin::new();
+        let twin = SimBackend::new();
         let lmdb = lmdb.then(|| {
             let dir = std::path::Path::new("/dev/shm");
             let dir = if dir.is_dir() { tempfile::tempdir_in(dir) } else { tempfile::tempdir() };
@@ -47,14 +47,14 @@ impl Subject {
         });
         let backend = open_backend(&twin, lmdb.as_ref());
         let mut store = Store::open(backend.clone(), options).expect("a fresh database");
-        store.init(ClusterId(7), Membership::of_voters([NodeId(1)])).expect("a fresh database");
+        store.init(ClusterId(7), Membership::from_voters([NodeId(1)])).expect("a fresh database");
         let twin = lmdb.is_none().then_some(twin);
         Subject { store, backend, twin, options, crashes: 0, lmdb }
     }
 
     /// A flush that may end well, find the disk full, or be interrupted. True if the store has crashed.
     pub(crate) fn flush(&mut self, chance: &mut Chance) -> bool {
-        let applied = self.store.unfinished().map_or(self.store.applied(), |(entry, _)| entry).index;
+        let applied = self.store.partly_applied().map_or(self.store.applied(), |(entry, _)| entry).index;
         let durable =
             Index(applied.0.saturating_sub(if chance.one_in(3) { chance.rng.u64(..20) } else { 0 }));
         let flushed = self.store.flushed();
@@ -67,7 +67,7 @@ impl Subject {
         }
         // The power may also fail between two transactions.
         let run = || {
-            job.run_in_pieces(&*self.backend, &mut || {
+            job.run_with_pauses(&*self.backend, &mut || {
                 if chance.one_in(24) {
                     resume_unwind(Box::new(()))
                 }
@@ -117,7 +117,7 @@ impl Subject {
         self.set_fault(None);
         let twin = self.twin.clone().unwrap_or_default();
         // Drop the old LMDB environment before it is opened again.
-        let nothing: Arc<dyn Backend> = Arc::new(Twin::new());
+        let nothing: Arc<dyn Backend> = Arc::new(SimBackend::new());
         self.store = Store::open(nothing.clone(), self.options).expect("a fresh database");
         self.backend = nothing;
         self.backend = open_backend(&twin, self.lmdb.as_ref());
@@ -125,7 +125,7 @@ impl Subject {
     }
 }
 
-fn open_backend(twin: &Twin, lmdb: Option<&(tempfile::TempDir, LmdbOptions)>) -> Arc<dyn Backend> {
+fn open_backend(twin: &SimBackend, lmdb: Option<&(tempfile::TempDir, LmdbOptions)>) -> Arc<dyn Backend> {
     match lmdb {
         Some((dir, options)) => Arc::new(Lmdb::open(dir.path(), options).expect("LMDB opens")),
         None => Arc::new(twin.clone()),
@@ -150,7 +150,7 @@ impl Log {
         let applied = |store: &Store| store.applied().index.0 as usize;
         while let Some(entry) = self.entries[..entries].get(applied(store)) {
             let at = entry.index().0 as usize - 1;
-            let outcome = store.apply_whole(entry).expect("an entry");
+            let outcome = store.apply_fully(entry).expect("an entry");
             assert_eq!(outcome, self.outcomes[at], "entry {}, again", entry.id);
             assert_eq!(store.state_hash(), self.hashes[at], "state after entry {}, again", entry.id);
         }
@@ -235,11 +235,11 @@ impl Machine {
     /// else happens to it.
     fn apply_to(&mut self, entry: &Entry, subject: &mut Subject) -> Outcome {
         loop {
-            if let Applying::Done(outcome) = subject.store.apply(entry).expect("an entry") {
-                assert_eq!(subject.store.unfinished(), None);
+            if let ApplyStatus::Done(outcome) = subject.store.apply(entry).expect("an entry") {
+                assert_eq!(subject.store.partly_applied(), None);
                 return outcome;
             }
-            let (unfinished, changes) = subject.store.unfinished().expect("it has paused");
+            let (unfinished, changes) = subject.store.partly_applied().expect("it has paused");
             assert!(unfinished == entry.id && changes > 0, "{changes} changes of {unfinished}");
             for _ in 0..self.chance.rng.usize(..3) {
                 self.check_all(&subject.store);
@@ -253,7 +253,7 @@ impl Machine {
             if crashes {
                 subject.crash();
                 self.log.replay(&mut subject.store);
-                assert!(subject.store.unfinished().is_none_or(|(half_done, _)| half_done == entry.id));
+                assert!(subject.store.partly_applied().is_none_or(|(half_done, _)| half_done == entry.id));
             }
         }
     }
@@ -268,14 +268,16 @@ impl Machine {
         }
     }
 
-    fn check_parts(&mut self, store: &Store, parts: &[TxnPart]) {
+    fn check_parts(&mut self, store: &Store, parts: &[OpOutcome]) {
         for part in parts {
             match part {
-                TxnPart::Range { range, .. } => self.check_range_at(store, range),
-                TxnPart::Put(PutOutcome { prev: Some(rev), .. }) => self.check_record(store, *rev),
-                TxnPart::Delete(DeleteOutcome { prev: Some(range), .. }) => self.check_range_at(store, range),
-                TxnPart::Txn { parts, .. } => self.check_parts(store, parts),
-                TxnPart::Put(_) | TxnPart::Delete(_) => {}
+                OpOutcome::Range { range, .. } => self.check_range_at(store, range),
+                OpOutcome::Put(PutOutcome { prev: Some(rev), .. }) => self.check_record(store, *rev),
+                OpOutcome::Delete(DeleteOutcome { prev: Some(range), .. }) => {
+                    self.check_range_at(store, range)
+                }
+                OpOutcome::Txn { parts, .. } => self.check_parts(store, parts),
+                OpOutcome::Put(_) | OpOutcome::Delete(_) => {}
             }
         }
     }
@@ -377,7 +379,7 @@ impl Machine {
                     break;
                 }
             }
-            if store.unfinished().is_none() {
+            if store.partly_applied().is_none() {
                 assert_eq!(keys, self.model.lease_keys(id), "keys of lease {id}");
             }
         }
@@ -406,7 +408,7 @@ impl Machine {
     }
 }
 
-pub(crate) fn hash(store: &Store, revision: Revision, limits: SliceLimits) -> Result<HashAt, Error> {
+pub(crate) fn hash(store: &Store, revision: Revision, limits: SliceLimits) -> Result<RevisionHash, Error> {
     let mut cursor = store.hash_at(revision)?;
     loop {
         if let Some(hash) = store.hash(&mut cursor, limits).unwrap_or_else(|error| panic!("{error}")) {
@@ -434,7 +436,7 @@ struct Long {
     cursor: RangeCursor,
     rows: Vec<RevRecord>,
     hash: HashCursor,
-    expected_hash: HashAt,
+    expected_hash: RevisionHash,
     snapshot: SnapshotCursor,
     stream: Vec<u8>,
     expected_stream: Vec<u8>,
@@ -443,7 +445,7 @@ struct Long {
 /// Reads the rest of a snapshot.
 fn rest(store: &Store, cursor: &mut SnapshotCursor) -> Vec<u8> {
     let mut stream = Vec::new();
-    while let Some(piece) = next_piece(store, cursor, 1000).expect("pinned") {
+    while let Some(piece) = next_chunk(store, cursor, 1000).expect("pinned") {
         stream.extend(piece);
     }
     stream
@@ -481,7 +483,7 @@ impl Long {
         self.rows.extend(slice.rows.iter().map(RevRecord::from));
         let Some(end) = slice.end else {
             self.stream
-                .extend(next_piece(store, &mut self.snapshot, 100).expect("pinned").unwrap_or_default());
+                .extend(next_chunk(store, &mut self.snapshot, 100).expect("pinned").unwrap_or_default());
             let hash = store.hash(&mut self.hash, limits).expect("pinned");
             assert!(hash.is_none_or(|hash| hash == self.expected_hash), "{hash:?}, {:?}", self.expected_hash);
             return false;

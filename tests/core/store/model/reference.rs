@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use solder_base::types::*;
-use solder_core::store::{self, Lease, RangeDone, RevRecord};
+use solder_core::store::{self, Lease, RangeTotals, RevRecord};
 
 #[derive(Clone)]
 pub(crate) struct Model {
@@ -25,7 +25,7 @@ impl Model {
             compacted: Revision(-1),
             leases: BTreeMap::new(),
             alarms: BTreeSet::new(),
-            membership: Membership::of_voters([NodeId(1)]),
+            membership: Membership::from_voters([NodeId(1)]),
             members: BTreeMap::new(),
         }
     }
@@ -49,11 +49,11 @@ impl Model {
     }
 
     /// Follows etcd's server/etcdserver/txn/range.go line by line.
-    pub(crate) fn range(&self, RangeAt { request, at }: &RangeAt) -> (Vec<RevRecord>, RangeDone) {
+    pub(crate) fn range(&self, RangeAt { request, at }: &RangeAt) -> (Vec<RevRecord>, RangeTotals) {
         let mut rows = self.all(&request.range, *at);
         let count = rows.len() as u64;
         if request.count_only {
-            return (Vec::new(), RangeDone { count, more: false });
+            return (Vec::new(), RangeTotals { count, more: false });
         }
         let limit = usize::try_from(request.limit).ok().filter(|&limit| limit > 0);
         let bounds = [
@@ -77,7 +77,7 @@ impl Model {
         if request.keys_only {
             rows.iter_mut().for_each(|row| row.value = Bytes::new());
         }
-        (rows, RangeDone { count, more })
+        (rows, RangeTotals { count, more })
     }
 
     pub(crate) fn history(&self, from: KeyRev, range: &KeyRange) -> Vec<RevRecord> {
@@ -105,13 +105,13 @@ impl Model {
                     before,
                     "the model changed something and then refused: {error}"
                 );
-                Outcome::Refused(error)
+                Outcome::Rejected(error)
             }
         }
     }
 
     pub(crate) fn change_members(&mut self, change: MembershipChange, info: &Bytes) {
-        self.membership = self.membership.with(change).expect("a change that fits");
+        self.membership = self.membership.with_change(change).expect("a change that fits");
         match change {
             MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id) => {
                 self.members.insert(id, info.clone());
@@ -253,10 +253,10 @@ impl Model {
                 Outcome::ClusterChanged { revision }
             }
             Command::Auth(change) => {
-                let known = self.members.get(&USERS).map(|row| AuthState::decode(row).expect("a row"));
+                let known = self.members.get(&USERS_ROW).map(|row| AuthState::decode(row).expect("a row"));
                 let mut users = known.unwrap_or_default();
                 if users.apply(change)? {
-                    self.members.insert(USERS, users.encode());
+                    self.members.insert(USERS_ROW, users.encode());
                 }
                 Outcome::ClusterChanged { revision }
             }
@@ -396,7 +396,7 @@ impl Model {
         Ok(())
     }
 
-    fn run(&mut self, txn: &TxnRequest, before: &Model) -> (bool, Vec<TxnPart>) {
+    fn run(&mut self, txn: &TxnRequest, before: &Model) -> (bool, Vec<OpOutcome>) {
         let (succeeded, ops) = before.branch(txn);
         let mut parts = Vec::new();
         for op in ops {
@@ -404,13 +404,13 @@ impl Model {
                 TxnOp::Range(request) => {
                     let (revision, here) = self.here();
                     let at = if request.revision.0 > 0 { KeyRev::end_of(request.revision) } else { here };
-                    TxnPart::Range { revision, range: RangeAt { request: request.clone(), at } }
+                    OpOutcome::Range { revision, range: RangeAt { request: request.clone(), at } }
                 }
-                TxnOp::Put(put) => TxnPart::Put(self.put(put)),
-                TxnOp::DeleteRange(delete) => TxnPart::Delete(self.delete(delete)),
+                TxnOp::Put(put) => OpOutcome::Put(self.put(put)),
+                TxnOp::DeleteRange(delete) => OpOutcome::Delete(self.delete(delete)),
                 TxnOp::Txn(inner) => {
                     let (succeeded, parts) = self.run(inner, before);
-                    TxnPart::Txn { succeeded, parts }
+                    OpOutcome::Txn { succeeded, parts }
                 }
             });
         }

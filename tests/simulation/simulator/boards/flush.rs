@@ -27,12 +27,12 @@ impl World {
 
     fn look_at_room(&mut self, id: NodeId) -> Verdict {
         let running = self.running(id).expect("it runs");
-        let has_room = running.store.secure_room().is_ok();
+        let has_room = running.store.reserve_space().is_ok();
         if running.database_room == has_room {
             return Ok(());
         }
         running.database_room = has_room;
-        self.feed(id, Event::DatabaseRoom(has_room))
+        self.feed(id, Event::DiskSpace(has_room))
     }
 
     pub(super) fn flush_runs(&mut self, id: NodeId) -> Verdict {

@@ -88,7 +88,7 @@ impl World {
                 }
             }
         }
-        let room = running.wal.secure_room().is_ok();
+        let room = running.wal.ensure_spare().is_ok();
         self.report(id, Event::Persisted(ticket))?;
         self.pump_log(id)?;
         self.set_log_room(id, room)
@@ -99,7 +99,7 @@ impl World {
         self.pump_log(id)?;
         let Some(running) = self.running(id) else { return Ok(()) };
         let idle = running.syncing.is_none() && running.appends.is_empty();
-        let room = running.log_room || idle && running.wal.secure_room().is_ok();
+        let room = running.log_room || idle && running.wal.ensure_spare().is_ok();
         if !room {
             self.later(id, 300 * MILLI, Step::TryLogAgain);
         }
@@ -113,7 +113,7 @@ impl World {
                 if !room {
                     self.later(id, 300 * MILLI, Step::TryLogAgain);
                 }
-                self.feed(id, Event::LogRoom(room))
+                self.feed(id, Event::WalSpace(room))
             }
             _ => Ok(()),
         }

@@ -19,9 +19,9 @@ use std::{
     sync::Arc,
 };
 
-use solder_base::types::{Entry, EntryId, HardState, Membership, NodeId, Start, Starts};
+use solder_base::types::{Entry, EntryId, HardState, Membership, NodeId, ProcessStart, StartHistory};
 use solder_core::{
-    raft::{Envelope, Memory, Message, Node, Notice, Relay, Role, Ticket},
+    raft::{Envelope, Message, Node, Notice, PeerMemory, RelayMessage, Role, WriteTicket},
     replica::{Append, Effect, Event, PeerMessage, Replica, TransferDone, TransferJob},
     store::{Backend, FlushJob, FlushReport, Store, StoreError},
     wal::{Record, Wal},
@@ -51,7 +51,7 @@ pub(super) struct Board {
     pub(super) database: Database,
     /// The marks of committed entries that are on this disk.
     marks: Marks,
-    starts: Starts,
+    starts: StartHistory,
     /// How much slower the board's clock is than a normal one, in percent.
     pub(super) slow_clock: u64,
     /// The timeouts that the board knows, which may not be the newest.
@@ -59,7 +59,7 @@ pub(super) struct Board {
     /// The number of ticks so far.
     pub(super) ticks: u64,
     /// The current start of the board, as other boards know it.
-    start: Start,
+    start: ProcessStart,
     /// Counts starts and ends, so that a step that was scheduled before a restart is not executed after it.
     life: u64,
     pub(super) running: Option<Running>,
@@ -78,7 +78,7 @@ pub(super) struct Image {
     disk: SimDisk,
     database: Database,
     marks: Marks,
-    starts: Starts,
+    starts: StartHistory,
 }
 
 /// The state of the write that is sent to this board after the faults have stopped.
@@ -96,7 +96,7 @@ pub(super) struct Running {
     wal: Wal<SimDisk>,
     appends: Vec<Append>,
     /// The log is being written and synced up to this ticket.
-    syncing: Option<Ticket>,
+    syncing: Option<WriteTicket>,
     log_room: bool,
     store_room: bool,
     database_room: bool,
@@ -110,7 +110,7 @@ pub(super) struct Running {
     writing: Vec<Record>,
     promises: Promises,
     /// What this board remembers about others.
-    memories: BTreeMap<NodeId, Memory>,
+    memories: BTreeMap<NodeId, PeerMemory>,
     pub(super) pilot: Pilot,
 }
 
@@ -233,7 +233,7 @@ impl World {
             running.pilot.hears(network::ends(message).0, now);
             if let PeerMessage::Raft(envelope) = message {
                 let term_start = running.node().term_start();
-                running.memories.entry(envelope.from).or_default().hear(envelope, term_start);
+                running.memories.entry(envelope.from).or_default().observe(envelope, term_start);
             }
         }
         let text = trace::is_on().then(|| format!("{event:?}"));
@@ -279,12 +279,12 @@ impl World {
                 self.report.transfers += u64::from(matches!(job, TransferJob::Begin { .. }));
                 self.running(id).expect("it runs").work.push_back(Work::Transfer(job));
             }
-            Effect::Answer { request, answer } => self.answered(id, request, answer)?,
-            Effect::Tell(notice @ Notice::SourceDiffers { .. }) => return Err(format!("{id}: {notice:?}")),
-            Effect::Tell(notice) => {
+            Effect::Respond { request, answer } => self.answered(id, request, answer)?,
+            Effect::Notify(notice @ Notice::SourceDiffers { .. }) => return Err(format!("{id}: {notice:?}")),
+            Effect::Notify(notice) => {
                 self.report.found_old += u64::from(matches!(notice, Notice::StorageIsOld { .. }));
                 if matches!(notice, Notice::StorageIsWhole { .. }) {
-                    self.boards.get_mut(&id).expect("it runs").starts.begin_anew();
+                    self.boards.get_mut(&id).expect("it runs").starts.reset();
                 }
             }
         }
@@ -311,13 +311,13 @@ impl World {
             Message::Relay(_) if self.knobs.released == Some(to.0) => {
                 Err(format!("sends {message:?} to a released build"))
             }
-            Message::Relay(Relay::Entries { entries, .. }) => {
+            Message::Relay(RelayMessage::Entries { entries, .. }) => {
                 let is_learner = running.node().membership().learners.contains(&id);
                 self.report.relayed += entries.len() as u64;
                 self.report.relayed_by_learners += u64::from(is_learner) * entries.len() as u64;
                 Ok(())
             }
-            Message::Relay(Relay::Position { is_fed, .. }) => {
+            Message::Relay(RelayMessage::Position { is_fed, .. }) => {
                 self.report.returns += u64::from(!is_fed);
                 Ok(())
             }

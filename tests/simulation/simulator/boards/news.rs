@@ -1,7 +1,7 @@
 //! Tells boards which other boards are connected and which have gone, apart from any messages.
 
 use solder_base::types::{NodeId, Term};
-use solder_core::{raft::Memory, replica::Event};
+use solder_core::{raft::PeerMemory, replica::Event};
 
 use super::super::{
     checkers::Verdict,
@@ -71,18 +71,27 @@ impl World {
             (self.boards[&id].start, self.knobs.released.is_none_or(|old| old != by.0 && old != id.0));
         let other = self.running(by).expect("it runs");
         let node = other.replica.node();
-        let is_of_two = node.two_voters().is_some_and(|voters| voters.contains(&id));
-        let (last, is_old) = (node.last(), node.is_old());
+        let is_one_of_two = node.two_voters().is_some_and(|voters| voters.contains(&id));
+        let (last, is_rolled_back) = (node.last(), node.is_rolled_back());
         let last_candidacy = if relays { node.last_candidacy() } else { Term(0) };
         let known = other.memories.entry(id).or_default();
-        if (known.start, known.is_of_two, known.is_old) == (start, is_of_two, is_old) {
+        if (known.start, known.is_one_of_two, known.is_rolled_back) == (start, is_one_of_two, is_rolled_back)
+        {
             return Ok(());
         }
         // An older version neither sends nor reads the flag.
         let is_entry_of_term = known.is_entry_of_term && relays;
-        let memory = Memory { last, is_of_two, is_old, relays, is_entry_of_term, last_candidacy, ..*known };
-        (known.start, known.is_of_two, known.is_old) = (start, is_of_two, is_old);
-        self.feed(id, Event::Greeted { by, memory })
+        let memory = PeerMemory {
+            last,
+            is_one_of_two,
+            is_rolled_back,
+            relays,
+            is_entry_of_term,
+            last_candidacy,
+            ..*known
+        };
+        (known.start, known.is_one_of_two, known.is_rolled_back) = (start, is_one_of_two, is_rolled_back);
+        self.feed(id, Event::Handshake { by, memory })
     }
 
     /// Schedules this for now or later, or drops it.
@@ -97,6 +106,6 @@ impl World {
     pub(in super::super) fn meets(&mut self, id: NodeId, met: NodeId) -> Verdict {
         let is_unled = self.running(id).is_some_and(|running| running.replica.node().leader().is_none());
         self.report.met += u64::from(is_unled);
-        self.feed(id, Event::PeerMet(met))
+        self.feed(id, Event::PeerConnected(met))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use solder_base::types::{Bugs, ClusterId, Membership, NodeId, Start, Starts};
+use solder_base::types::{Bugs, ClusterId, Membership, NodeId, ProcessStart, StartHistory};
 use solder_core::{
     raft,
     replica::{self, Replica, boot},
@@ -37,8 +37,8 @@ impl World {
             disk: SimDisk::new(),
             database: Database::new(self.knobs.lmdb),
             marks: Marks::default(),
-            starts: Starts::default(),
-            start: Start::NONE,
+            starts: StartHistory::default(),
+            start: ProcessStart::NONE,
             life: 0,
             running: None,
             paused_until: 0,
@@ -88,9 +88,9 @@ impl World {
         let (bugs, bounds) = (self.bugs, self.knobs.bounds.clone());
         let board = self.boards.get_mut(&id).expect("it is there");
         board.life += 1;
-        board.starts.begin(board.life);
+        board.starts.record_start(board.life);
         board.start = board.starts.last();
-        let starts = if self.knobs.network.greets { board.starts.clone() } else { Starts::default() };
+        let starts = if self.knobs.network.greets { board.starts.clone() } else { StartHistory::default() };
         let backend = board.database.open()?;
         let is_tiny = self.knobs.tiny_flushes.is_some_and(|every| id.0.is_multiple_of(every));
         let flush_pages_max = if is_tiny { 1 } else { 64 };
@@ -101,7 +101,7 @@ impl World {
         }
         let options =
             wal::Options { segment_bytes: bounds.segment_bytes, cluster: CLUSTER, member: id, bugs };
-        let known = wal::Known {
+        let known = wal::StoreCheckpoint {
             applied: store.applied().index,
             catching_up: store.receive_mark().is_some(),
             members: store.membership(),
@@ -109,7 +109,7 @@ impl World {
         let (mut wal, found) = Wal::open(board.disk.clone(), options, known, self.rng.fork())?;
         self.report.torn += u64::from(found.warning.is_some());
         let Recovered { hard_state, start, entries, committed, .. } = found;
-        let log = boot::Log { hard_state, start, entries, committed };
+        let log = boot::RecoveredLog { hard_state, start, entries, committed };
         let mut boot = boot::reconcile(&store, log).map_err(|gap| Trouble::Fatal(gap.to_string()))?;
         boot.restored.starts = starts;
         if let Some(start) = boot.log_start {
@@ -148,7 +148,7 @@ impl World {
         if let Some(running) = board.running.take() {
             trace::tell(self.now, || format!("{id} loses power"));
             self.report.crashes_writing += u64::from(running.syncing.is_some());
-            self.report.crashes_in_parts += u64::from(running.store.unfinished().is_some());
+            self.report.crashes_in_parts += u64::from(running.store.partly_applied().is_some());
             self.report.crashes_catching_up += u64::from(running.store.receive_mark().is_some());
             if let (Some(Flush::Out(job)), true) = (&running.flush, self.rng.bool()) {
                 // The power fails after some of its transactions, or after all of them.
@@ -158,7 +158,7 @@ impl World {
                     committed = committed.saturating_sub(1);
                 };
                 fail_at_last();
-                let _ = job.run_in_pieces(&*running.backend, &mut fail_at_last);
+                let _ = job.run_with_pauses(&*running.backend, &mut fail_at_last);
                 board.database.set_full(false);
             }
             drop(running);
@@ -176,7 +176,7 @@ impl World {
         let Some(board) = self.boards.get_mut(&id) else { return };
         board.timing = timing;
         if let Some(running) = &mut board.running {
-            running.replica.retime(&replica_options(id, &bounds, timing, bugs));
+            running.replica.set_timeouts(&replica_options(id, &bounds, timing, bugs));
             self.report.retimed += 1;
         }
     }
@@ -231,11 +231,11 @@ fn replica_options(id: NodeId, bounds: &Bounds, timing: Timing, bugs: Bugs) -> r
             bugs,
         },
         // Much more often than in reality, because the simulation covers only seconds, not hours.
-        mark_alone_ticks: 20,
+        mark_idle_ticks: 20,
         request_timeout_ticks: timing.request_ticks,
         requests_max: 256,
         transfers_max: 2,
-        transfer_piece_bytes: bounds.piece_bytes,
+        transfer_chunk_bytes: bounds.piece_bytes,
         transfer_resend_ticks: 3,
         transfer_give_up_ticks: 50,
     }

@@ -83,7 +83,7 @@ impl World {
         match self.running(id) {
             Some(running) if running.store_room != room => {
                 running.store_room = room;
-                self.feed(id, Event::StoreRoom(room))
+                self.feed(id, Event::StoreSpace(room))
             }
             _ => Ok(()),
         }
@@ -114,7 +114,7 @@ impl World {
     fn transfer(&mut self, id: NodeId, job: TransferJob) -> Verdict {
         let piece_bytes = self.knobs.bounds.piece_bytes;
         let running = self.running(id).expect("it runs");
-        if jobs::needs_quiet(&job) && running.flush.is_some() {
+        if jobs::conflicts_with_flush(&job) && running.flush.is_some() {
             return self.work_later(id, Work::Transfer(job));
         }
         match jobs::transfer(&mut running.store, job.clone(), piece_bytes) {

@@ -6,23 +6,23 @@ mod new;
 use clap::{Args, Subcommand};
 use solder_server::{config, run};
 
-use crate::{Failure, Globals, Session};
+use crate::{CliError, GlobalArgs, Session};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum DiscoveryCommand {
     /// Make a discovery URL for a new cluster, and print it.
     ///
     /// Boards that are started with it find each other. The part after the # is a secret of 128 bits, by which they trust each
     /// other: it is made on this machine and never sent, neither now nor by the boards. etcd members (up to 3.6) accept the URL,
     /// too.
-    New(new::New),
+    New(new::DiscoveryNewArgs),
     /// Run a discovery service for all clients, and nothing else.
-    Serve(Serve),
+    Serve(DiscoveryServeArgs),
 }
 
 /// The flags of `solder serve` that apply here, with the same names and variables.
 #[derive(Args)]
-pub(crate) struct Serve {
+pub(crate) struct DiscoveryServeArgs {
     /// Addresses on which it is served [default: http://[::]:2379].
     #[arg(long, value_name = "URLS")]
     listen_client_urls: Option<String>,
@@ -49,26 +49,26 @@ pub(crate) struct Serve {
     log_format: Option<String>,
 }
 
-pub(crate) fn run(command: Command, globals: Globals) -> Result<(), Failure> {
+pub(crate) fn run(command: DiscoveryCommand, globals: GlobalArgs) -> Result<(), CliError> {
     match command {
-        Command::New(arguments) => {
+        DiscoveryCommand::New(args) => {
             let session = Session::new(globals, true, false)?;
-            async_io::block_on(session.explained(new::run(&arguments, &session)))
+            async_io::block_on(session.run_diagnosed(new::run(&args, &session)))
         }
-        Command::Serve(arguments) => serve(arguments).map_err(Failure::daemon),
+        DiscoveryCommand::Serve(args) => serve(args).map_err(CliError::daemon),
     }
 }
 
-fn serve(arguments: Serve) -> Result<(), String> {
-    let flags = config::Flags::of_discovery([
-        ("listen-client-urls", arguments.listen_client_urls),
-        ("advertise-client-urls", arguments.advertise_client_urls),
-        ("listen-metrics-urls", arguments.listen_metrics_urls),
-        ("data-dir", arguments.data_dir),
-        ("config-file", arguments.config_file),
-        ("board", arguments.board),
-        ("log-level", arguments.log_level),
-        ("log-format", arguments.log_format),
+fn serve(args: DiscoveryServeArgs) -> Result<(), String> {
+    let flags = config::Flags::for_discovery([
+        ("listen-client-urls", args.listen_client_urls),
+        ("advertise-client-urls", args.advertise_client_urls),
+        ("listen-metrics-urls", args.listen_metrics_urls),
+        ("data-dir", args.data_dir),
+        ("config-file", args.config_file),
+        ("board", args.board),
+        ("log-level", args.log_level),
+        ("log-format", args.log_format),
     ]);
     let settings = config::load(&flags)?;
     run::serve(&settings)

@@ -5,10 +5,10 @@ use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
 use solder_node::member;
 
-use crate::{Failure, Session, values};
+use crate::{CliError, Session, values};
 
 #[derive(Args)]
-pub(crate) struct New {
+pub(crate) struct DiscoveryNewArgs {
     /// Number of boards that found the cluster together: 1 to 9. Others may join them later.
     #[arg(long, default_value_t = 3, value_name = "N")]
     #[arg(value_parser = values::integer::<u8>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
@@ -16,29 +16,29 @@ pub(crate) struct New {
 }
 
 /// The discovery URL that the service returned: `http://HOST[:PORT]/<token>`.
-struct Made {
+struct DiscoveryUrl {
     host: String,
     token: String,
 }
 
-pub(super) async fn run(arguments: &New, session: &Session) -> Result<(), Failure> {
-    let answer = session.client.page("POST", &format!("/new?size={}", arguments.size)).await?;
-    let mut made = Made::parse(&answer)
+pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> Result<(), CliError> {
+    let body = session.client.page("POST", &format!("/new?size={}", args.size)).await?;
+    let mut url = DiscoveryUrl::parse(&body)
         .ok_or("the server's answer is no discovery URL: is it an older solder, or something else?")?;
     let mut warning = None;
-    if made.is_of_this_board() {
-        match seen_from_outside(&made, session).await {
-            Ok(host) => made.host = host,
-            Err(why) => warning = Some(why),
+    if url.is_loopback() {
+        match external_host(&url, session).await {
+            Ok(host) => url.host = host,
+            Err(reason) => warning = Some(reason),
         }
     }
-    let Made { host, token } = made;
-    let secret = hex(member::draw());
+    let DiscoveryUrl { host, token } = url;
+    let secret = hex(member::random_secret());
     outln!("http://{host}/{token}#{secret}");
     if let Some(warning) = warning {
         errln!("warning: {warning}");
     }
-    let (size, days) = (arguments.size, limits::DISCOVERY_TTL_S / 86_400);
+    let (size, days) = (args.size, limits::DISCOVERY_TTL_S / 86_400);
     let boards = if size == 1 { "board" } else { "boards" };
     errln!(
         "Start `solder serve --discovery 'URL'` on {size} {boards}, within {days} days: then the URL expires."
@@ -51,13 +51,13 @@ pub(super) async fn run(arguments: &New, session: &Session) -> Result<(), Failur
 
 /// Finds an address that other boards can use for a service that this command reached over loopback. The error explains
 /// why other boards cannot reach the service.
-async fn seen_from_outside(made: &Made, session: &Session) -> Result<String, String> {
-    let address = member::address_outward().ok_or_else(|| {
-        format!("no other board can reach {}: write an address of this one in its place", made.host)
+async fn external_host(url: &DiscoveryUrl, session: &Session) -> Result<String, String> {
+    let address = member::primary_address().ok_or_else(|| {
+        format!("no other board can reach {}: write an address of this one in its place", url.host)
     })?;
-    let host = made.at(address);
+    let host = url.with_address(address);
     let endpoint: Endpoint = host.parse()?;
-    let found = session.client.of(&endpoint).page("GET", &format!("/{}/_config/size", made.token)).await;
+    let found = session.client.of(&endpoint).page("GET", &format!("/{}/_config/size", url.token)).await;
     match found {
         Ok(_) => Ok(host),
         Err(ClientError::Unreachable(_)) => Err(
@@ -69,15 +69,15 @@ async fn seen_from_outside(made: &Made, session: &Session) -> Result<String, Str
     }
 }
 
-impl Made {
-    fn parse(answer: &str) -> Option<Made> {
-        let (host, token) = answer.trim().strip_prefix("http://")?.split_once('/')?;
+impl DiscoveryUrl {
+    fn parse(body: &str) -> Option<DiscoveryUrl> {
+        let (host, token) = body.trim().strip_prefix("http://")?.split_once('/')?;
         let is_token = token.len() == 32 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
         let is_host = host.parse::<Endpoint>().is_ok();
-        (is_token && is_host).then(|| Made { host: host.to_owned(), token: token.to_owned() })
+        (is_token && is_host).then(|| DiscoveryUrl { host: host.to_owned(), token: token.to_owned() })
     }
 
-    fn is_of_this_board(&self) -> bool {
+    fn is_loopback(&self) -> bool {
         let Ok(endpoint) = self.host.parse::<Endpoint>() else { return false };
         let name = endpoint.name();
         name.eq_ignore_ascii_case("localhost")
@@ -85,7 +85,7 @@ impl Made {
     }
 
     /// Returns `host:port` with the host replaced by `address`.
-    fn at(&self, address: std::net::IpAddr) -> String {
+    fn with_address(&self, address: std::net::IpAddr) -> String {
         let port = self.host.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(80);
         std::net::SocketAddr::new(address, port).to_string()
     }
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn what_a_service_answers() {
-        let host = |answer: String| Made::parse(&answer).map(|made| made.host);
+        let host = |body: String| DiscoveryUrl::parse(&body).map(|url| url.host);
         assert_eq!(host(format!("http://board:2379/{TOKEN}")).as_deref(), Some("board:2379"));
         assert_eq!(host(format!("http://[fd00::1]:1/{TOKEN}\n")).as_deref(), Some("[fd00::1]:1"));
         for bad in ["", "404 page not found", "http://board/", "http://board/0123#x", "http://a b/"] {
@@ -117,9 +117,9 @@ mod tests {
             ("10.0.0.9:1", false, "10.0.0.1:1"),
             ("board.local:1", false, "10.0.0.1:1"),
         ] {
-            let made = Made { host: host.to_owned(), token: TOKEN.to_owned() };
-            assert_eq!(made.is_of_this_board(), expected, "{host}");
-            assert_eq!(made.at([10, 0, 0, 1].into()), elsewhere);
+            let url = DiscoveryUrl { host: host.to_owned(), token: TOKEN.to_owned() };
+            assert_eq!(url.is_loopback(), expected, "{host}");
+            assert_eq!(url.with_address([10, 0, 0, 1].into()), elsewhere);
         }
     }
 }

@@ -7,34 +7,25 @@
 //!                                            +------------------ undo all changes -----+ the URL is rejected
 //! ```
 //!
-//! The join protocol is in `solder_node::join`. The server runs it at every start while `discovery` is set.
+//! The join protocol is in `solder_node::member::join`. The server runs it at every start while `discovery` is set.
 
-mod settings;
-mod waiting;
+mod config_file;
+mod wait;
 
 use clap::Args;
 use solder_base::input;
-use solder_node::{
-    join::{JoinUrl, Way},
-    member,
-};
+use solder_node::member;
+use solder_node::member::join::{Discovery, JoinUrl};
 use solder_server::config::Settings;
 
-use self::{
-    settings::SettingsFile,
-    waiting::{Joined, Refused},
-};
-use crate::{
-    Failure, Output, Status,
-    support::{
-        data_dir::{self, Aside},
-        prompt,
-        unit::Unit,
-    },
-};
+use self::config_file::ConfigFile;
+use self::wait::{JoinError, Joined};
+use crate::support::data_dir::{self, Replacement};
+use crate::support::{prompt, systemd::Unit};
+use crate::{CliError, Output, Status};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct JoinArgs {
     /// What 'solder invite' or 'solder discovery new' has printed. Without it, or with '-', it is read from standard input or asked
     /// for: so its secret is in no list of processes and no history of commands.
     url: Option<String>,
@@ -49,101 +40,102 @@ pub(crate) struct Arguments {
     fresh: bool,
 }
 
-pub(crate) fn run(arguments: Arguments) -> Result<(), Failure> {
-    let (given, replaces) = (arguments.url.or(arguments.discovery), arguments.replace);
+pub(crate) fn run(args: JoinArgs) -> Result<(), CliError> {
+    let (url_arg, replaces) = (args.url.or(args.discovery), args.replace);
     let Some(unit) = Unit::find() else {
-        return Err(how_to_join(given.as_deref(), replaces.as_deref()));
+        return Err(no_service_error(url_arg.as_deref(), replaces.as_deref()));
     };
-    let file = SettingsFile::open(&unit)?;
+    let file = ConfigFile::open(&unit)?;
     let prompt = "URL that `solder invite` has printed on a member";
-    let url = prompt::url(given, prompt, |text| JoinUrl::parse(text).is_ok())?;
+    let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
     let parsed = JoinUrl::parse(&url)?;
-    if parsed.way == Way::Here {
-        return Err(Failure::error(
+    if parsed.discovery == Discovery::AnnounceOnly {
+        return Err(CliError::other(
             "`mdns` names no cluster: give the URL that `solder invite` prints on a member of it",
         ));
     }
     let settings = file.write_discovery(&url, &parsed, replaces.as_deref())?;
-    let mut joining = Joining { unit: &unit, settings: &settings, aside: None };
-    match joining.run(arguments.fresh) {
-        Ok(Joined { said, not_replaced }) => {
-            Output::new().line(&said);
-            if let Some(old) = joining.aside.and_then(Aside::keep) {
+    let mut joining = JoinAttempt { unit: &unit, settings: &settings, backup: None };
+    match joining.run(args.fresh) {
+        Ok(Joined { message, replace_error }) => {
+            Output::new().line(&message);
+            if let Some(old) = joining.backup.and_then(Replacement::commit) {
                 let old = old.display();
                 errln!("The data that this board had is in {old}. Delete it once nothing in it is needed");
             }
-            not_replaced.map_or(Ok(()), |why| Err(Failure::error(why)))
+            replace_error.map_or(Ok(()), |reason| Err(CliError::other(reason)))
         }
-        Err(Refused { why, has_data }) => {
-            let had_aside = joining.aside.is_some();
+        Err(JoinError { reason, is_data_conflict }) => {
+            let had_backup = joining.backup.is_some();
             let undone = joining.undo();
             file.restore()?;
             unit.restart()?;
             undone?;
-            let before = if had_aside { "The settings and the data are" } else { "The settings are" };
-            let advice = if has_data && !had_aside && !why.contains("--fresh") {
+            let before = if had_backup { "The settings and the data are" } else { "The settings are" };
+            let advice = if is_data_conflict && !had_backup && !reason.contains("--fresh") {
                 "\nTo join without the data that this board has: `sudo solder join --fresh` puts it aside"
             } else {
                 ""
             };
-            Err(Failure::error(format!("{why}\n{before} as they were before{advice}")))
+            Err(CliError::other(format!("{reason}\n{before} as they were before{advice}")))
         }
     }
 }
 
-struct Joining<'a> {
+struct JoinAttempt<'a> {
     unit: &'a Unit,
     settings: &'a Settings,
     /// The backup of the board's previous data, if one was made.
-    aside: Option<Aside>,
+    backup: Option<Replacement>,
 }
 
-impl Joining<'_> {
-    fn run(&mut self, is_fresh: bool) -> Result<Joined, Refused> {
+impl JoinAttempt<'_> {
+    fn run(&mut self, is_fresh: bool) -> Result<Joined, JoinError> {
         if is_fresh {
-            self.put_aside()?;
+            self.back_up_data()?;
         }
         let had_data = member::has_data(&self.settings.data_dir);
-        match waiting::restart_and_wait(self.unit, self.settings, had_data) {
-            Err(Refused { why, has_data: true }) if self.aside.is_none() => {
-                let question = format!("{why}\nPut the data that this board has aside, and join without it?");
-                match prompt::confirms(&question) {
+        match wait::restart_and_wait(self.unit, self.settings, had_data) {
+            Err(JoinError { reason, is_data_conflict: true }) if self.backup.is_none() => {
+                let question =
+                    format!("{reason}\nPut the data that this board has aside, and join without it?");
+                match prompt::confirm(&question) {
                     Some(true) => {
-                        self.put_aside()?;
-                        waiting::restart_and_wait(self.unit, self.settings, false)
+                        self.back_up_data()?;
+                        wait::restart_and_wait(self.unit, self.settings, false)
                     }
                     Some(false) => {
-                        let why = "this board keeps its data, and is no member of that cluster".to_owned();
-                        Err(Refused { why, has_data: false })
+                        let reason = "this board keeps its data, and is no member of that cluster".to_owned();
+                        Err(JoinError { reason, is_data_conflict: false })
                     }
-                    None => Err(Refused { why, has_data: true }),
+                    None => Err(JoinError { reason, is_data_conflict: true }),
                 }
             }
             done => done,
         }
     }
 
-    fn put_aside(&mut self) -> Result<(), String> {
+    fn back_up_data(&mut self) -> Result<(), String> {
         self.unit.stop()?;
         let dir = &self.settings.data_dir;
         let owner = self.unit.owner(dir).ok_or("the user that the service runs as is unknown")?;
-        let aside = data_dir::replace(dir, owner, |new| data_dir::blank(new, dir));
-        self.aside = Some(aside.map_err(|failure| failure.reason())?);
+        let backup = data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir));
+        self.backup = Some(backup.map_err(|error| error.reason())?);
         Ok(())
     }
 
-    fn undo(&mut self) -> Result<(), Failure> {
-        let Some(aside) = self.aside.take() else { return Ok(()) };
+    fn undo(&mut self) -> Result<(), CliError> {
+        let Some(backup) = self.backup.take() else { return Ok(()) };
         self.unit.stop()?;
-        aside.undo()
+        backup.undo()
     }
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.
-fn how_to_join(url: Option<&str>, replaces: Option<&str>) -> Failure {
-    let url = url.map_or("URL".into(), input::plain_url);
+fn no_service_error(url: Option<&str>, replaces: Option<&str>) -> CliError {
+    let url = url.map_or("URL".into(), input::clean_url);
     let replace = replaces.map(|name| format!(" --replace '{name}'")).unwrap_or_default();
-    Failure::new(
+    CliError::new(
         Status::BadConnection,
         format!(
             "Solder does not run as a service here, and a board joins when its server starts. Run\n  solder serve --discovery '{url}'{replace}"

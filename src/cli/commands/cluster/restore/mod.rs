@@ -12,10 +12,10 @@
 //!
 //! `solder_core::snapshot` and `solder_node::member` build the store from the snapshot.
 
-mod accesses;
+mod next_steps;
 mod probe;
 pub(crate) mod recover;
-mod remarks;
+mod tokens;
 
 use std::path::{Path, PathBuf};
 
@@ -23,27 +23,21 @@ use clap::Args;
 use rustix::fs::{Access, access};
 use solder_base::types::{KeyRange, is_private};
 use solder_client::client::{Client, ClientError};
-use solder_core::snapshot::{self, Looked};
-use solder_edge::services::{KEPT_FILE, SERVICES};
-use solder_node::member::{self, CaCopy, Inherited, Predecessor, Restoring};
+use solder_core::snapshot::{self, SnapshotExtract};
+use solder_edge::services::{KEPT_FILE, SERVICES_PREFIX};
+use solder_node::member::{self, CaBackup, InheritedTokens, Predecessor, RestoreConfig};
 use solder_server::{config::Settings, run::member_options};
 
-use self::accesses::Choice;
+use self::tokens::TokenChoice;
 use super::snapshot::ca_copy;
-use crate::{
-    Failure, child, store,
-    support::{
-        data_dir::{self, Aside},
-        failure::lacks_login,
-        unit::{
-            Unit,
-            waiting::{self, Answer},
-        },
-    },
-};
+use crate::support::data_dir::{self, Replacement};
+use crate::support::error::needs_login;
+use crate::support::systemd::Unit;
+use crate::support::systemd::poll::{self, PollResult};
+use crate::{CliError, child, store};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RestoreArgs {
     /// What 'solder snapshot save' has written. With FILE.authority beside it, its CA is restored, too.
     file: PathBuf,
     /// The accesses that stay valid: all, none, or their names. Without it, they are asked for.
@@ -51,148 +45,168 @@ pub(crate) struct Arguments {
     accesses: Option<String>,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let file = &arguments.file;
+pub(crate) fn run(args: &RestoreArgs) -> Result<(), CliError> {
+    let file = &args.file;
     let Some(unit) = Unit::find() else {
-        return Err(Failure::error(format!(
+        return Err(CliError::other(format!(
             "Solder does not run as a service here. To make a data directory of the snapshot, run\n  solder snapshot restore '{}' --data-dir DIR",
             file.display()
         )));
     };
     let settings = unit.settings(None)?;
     let dir = &settings.data_dir;
-    let owner = owner_if_root(&unit, dir, &format!("restore '{}'", file.display()))?;
-    let looked = snapshot::look(file, |key| is_private(key) || key.starts_with(SERVICES.as_bytes()))
-        .map_err(Failure::error)?;
-    let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::beside(file)).transpose()?;
-    let client = waiting::client(&settings)?;
-    let mut choice = Choice { given: arguments.accesses.clone() };
+    let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
+    let contents =
+        snapshot::extract(file, |key| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes()))
+            .map_err(CliError::other)?;
+    let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::load(file)).transpose()?;
+    let client = poll::client(&settings)?;
+    let mut choice = TokenChoice { input: args.accesses.clone() };
     if unit.is_running {
-        choice.ask_early(&client)?;
+        choice.prompt_early(&client)?;
     }
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let _heard = child::stop_signals();
-    let mut restoring =
-        Restore { file, unit: &unit, settings: &settings, looked: &looked, saved_ca, owner, aside: None };
-    let done = match restoring.run(&choice, &client) {
-        Ok(done) => done,
-        Err(failure) => return Err(undo(&unit, restoring.aside, failure, "restored")),
+    let _signals = child::stop_signals();
+    let mut attempt = RestoreAttempt {
+        file,
+        unit: &unit,
+        settings: &settings,
+        contents: &contents,
+        saved_ca,
+        owner,
+        backup: None,
     };
-    let old = restoring.aside.and_then(Aside::keep);
-    outln!("restored: {} keys, as of revision {}", done.keys, looked.head.revision.0);
-    remarks::tell(&done, &looked, &settings, old.as_deref());
+    let outcome = match attempt.run(&choice, &client) {
+        Ok(outcome) => outcome,
+        Err(error) => return Err(roll_back(&unit, attempt.backup, error, "restored")),
+    };
+    let old = attempt.backup.and_then(Replacement::commit);
+    outln!("restored: {} keys, as of revision {}", outcome.keys, contents.head.revision.0);
+    next_steps::print(&outcome, &contents, &settings, old.as_deref());
     Ok(())
 }
 
 /// Checks that this user can replace the data directory, and returns the user and group of the service.
-fn owner_if_root(unit: &Unit, dir: &Path, command: &str) -> Result<(u32, u32), Failure> {
-    if dir.parent().is_none_or(|above| access(above, Access::WRITE_OK).is_err()) {
+fn require_root(unit: &Unit, dir: &Path, command: &str) -> Result<(u32, u32), CliError> {
+    if dir.parent().is_none_or(|parent| access(parent, Access::WRITE_OK).is_err()) {
         return Err(format!("{} is for root to replace: run `sudo solder {command}`", dir.display()).into());
     }
-    unit.owner(dir).ok_or_else(|| Failure::error("the user that the service runs as is unknown"))
+    unit.owner(dir).ok_or_else(|| CliError::other("the user that the service runs as is unknown"))
 }
 
 /// What was restored.
-struct Done {
+struct RestoreOutcome {
     keys: u64,
     name: String,
     has_ca: bool,
-    /// The access tokens that stay valid. `lost_accesses` has the tokens that were dropped.
-    accesses: Vec<String>,
-    lost_accesses: Vec<String>,
+    /// The access tokens that stay valid. `lost_tokens` has the tokens that were dropped.
+    kept_tokens: Vec<String>,
+    lost_tokens: Vec<String>,
     /// The users from before the restore. `None` if they are unknown, in which case the snapshot's users apply.
     users: Option<Vec<String>>,
     /// The data directory has a file with the board's services and their checks.
     has_services: bool,
     /// Other boards must be restored from the same snapshot before the cluster can serve.
-    waits: bool,
+    awaits_quorum: bool,
 }
 
-struct Restore<'a> {
+struct RestoreAttempt<'a> {
     file: &'a Path,
     unit: &'a Unit,
     settings: &'a Settings,
-    looked: &'a Looked,
+    contents: &'a SnapshotExtract,
     /// The CA from `FILE.authority`, if that file exists.
-    saved_ca: Option<CaCopy>,
+    saved_ca: Option<CaBackup>,
     owner: (u32, u32),
-    aside: Option<Aside>,
+    backup: Option<Replacement>,
 }
 
-impl Restore<'_> {
-    fn run(&mut self, choice: &Choice, client: &Client) -> Result<Done, Failure> {
+impl RestoreAttempt<'_> {
+    fn run(&mut self, choice: &TokenChoice, client: &Client) -> Result<RestoreOutcome, CliError> {
         self.unit.stop()?;
         let dir = &self.settings.data_dir;
         // Ignore errors: a damaged store is a common reason to restore.
-        let before =
-            Predecessor::of(dir).ok().flatten().filter(|before| before.is_of(self.looked.head.cluster));
-        let own_ca = before.as_ref().and_then(|before| before.ca(dir, self.looked.head.cluster).ok());
+        let previous = Predecessor::read(dir)
+            .ok()
+            .flatten()
+            .filter(|previous| previous.matches_cluster(self.contents.head.cluster));
+        let own_ca = previous.as_ref().and_then(|previous| previous.ca(dir, self.contents.head.cluster).ok());
         let is_alone = self.settings.initial_cluster.len() <= 1;
         let ca =
             self.saved_ca.as_ref().or(own_ca.as_ref()).filter(|_| is_alone && self.settings.reach.is_some());
-        let mut inherited = match &before {
-            Some(before) => before.inherited.clone(),
-            None => Inherited::of_snapshot(self.looked),
+        let mut inherited = match &previous {
+            Some(previous) => previous.inherited.clone(),
+            None => InheritedTokens::from_snapshot(self.contents),
         };
-        let known = inherited.accesses();
+        let tokens = inherited.token_names();
         // A token is only useful if clients still trust the board, through the CA or a configured certificate.
         let can_keep = ca.is_some() || self.settings.client_tls.is_some();
-        let accesses = if can_keep { choice.of(&known, before.is_some())? } else { Vec::new() };
-        let lost_accesses = known.into_iter().filter(|name| !accesses.contains(name)).collect();
+        let kept_tokens = if can_keep { choice.select(&tokens, previous.is_some())? } else { Vec::new() };
+        let lost_tokens = tokens.into_iter().filter(|name| !kept_tokens.contains(name)).collect();
         if can_keep {
-            inherited.keep_accesses(&accesses);
+            inherited.retain_tokens(&kept_tokens);
         } else {
-            inherited = Inherited::default();
+            inherited = InheritedTokens::default();
         }
-        let users = before.as_ref().map(|before| &before.users);
-        let how = Restoring { ca, inherited: Some(&inherited), users, ..Restoring::default() };
+        let users = previous.as_ref().map(|previous| &previous.users);
+        let restore_options =
+            RestoreConfig { ca, inherited: Some(&inherited), users, ..RestoreConfig::default() };
         let mut options = member_options(self.settings);
-        if let Some(name) = member::resident(dir).filter(|_| self.settings.is_default_name) {
+        if let Some(name) = member::member_name(dir).filter(|_| self.settings.is_default_name) {
             options.name = name;
         }
         let (name, mut keys) = (options.name.clone(), 0);
         let has_services = dir.join(KEPT_FILE).exists();
-        let aside = data_dir::replace(dir, self.owner, |new| {
+        let backup = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            member::restore(self.file, &options, how).map_err(Failure::error)?;
-            keys = snapshot::count_keys(new).map_err(Failure::error)?;
-            data_dir::keep_services(new, dir)
+            member::restore(self.file, &options, restore_options).map_err(CliError::other)?;
+            keys = snapshot::count_keys(new).map_err(CliError::other)?;
+            data_dir::copy_services(new, dir)
         })?;
-        self.aside = Some(aside);
+        self.backup = Some(backup);
         let restart = self.unit.restart()?;
-        let ask = async || serves(client, is_alone).await;
-        let waits = waiting::until(self.unit, &restart, ask, |_| {})?;
-        let users = before.as_ref().map(|before| before.user_names());
-        Ok(Done { keys, name, has_ca: ca.is_some(), accesses, lost_accesses, users, has_services, waits })
+        let poll = async || poll_serving(client, is_alone).await;
+        let awaits_quorum = poll::until(self.unit, &restart, poll, |_| {})?;
+        let users = previous.as_ref().map(|previous| previous.user_names());
+        Ok(RestoreOutcome {
+            keys,
+            name,
+            has_ca: ca.is_some(),
+            kept_tokens,
+            lost_tokens,
+            users,
+            has_services,
+            awaits_quorum,
+        })
     }
 }
 
 /// Checks whether the restored server serves. `Done(true)` means that it waits for other boards to be restored too.
-async fn serves(client: &Client, is_alone: bool) -> Result<Answer<bool>, ClientError> {
-    match client.range(&store::at(KeyRange::single(b"solder"), 0)).await {
-        Ok(_) => Ok(Answer::Done(false)),
-        Err(error) if lacks_login(&error) => Ok(Answer::Done(false)),
+async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool>, ClientError> {
+    match client.range(&store::range_at(KeyRange::single(b"solder"), 0)).await {
+        Ok(_) => Ok(PollResult::Done(false)),
+        Err(error) if needs_login(&error) => Ok(PollResult::Done(false)),
         Err(ClientError::Refused { .. } | ClientError::DeadlineExceeded) if !is_alone => {
-            Ok(Answer::Done(true))
+            Ok(PollResult::Done(true))
         }
-        Err(ClientError::Refused { message, .. }) => Ok(Answer::NotYet(message)),
+        Err(ClientError::Refused { message, .. }) => Ok(PollResult::Pending(message)),
         Err(error) => Err(error),
     }
 }
 
 /// Rolls back to the old data, and returns an error that reports both the failure and the result of the rollback.
-fn undo(unit: &Unit, aside: Option<Aside>, failure: Failure, verb: &str) -> Failure {
-    let why = failure.reason();
-    let roll_back = || -> Result<(), Failure> {
+fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &str) -> CliError {
+    let reason = error.reason();
+    let revert = || -> Result<(), CliError> {
         unit.stop()?;
-        aside.map_or(Ok(()), Aside::undo)?;
+        backup.map_or(Ok(()), Replacement::undo)?;
         if unit.is_running {
             unit.restart()?;
         }
         Ok(())
     };
-    match roll_back() {
-        Ok(()) => Failure::error(format!("{why}\nNothing was {verb}: the data is as it was before")),
-        Err(other) => Failure::error(format!("{why}\nNothing was {verb}, and: {}", other.reason())),
+    match revert() {
+        Ok(()) => CliError::other(format!("{reason}\nNothing was {verb}: the data is as it was before")),
+        Err(other) => CliError::other(format!("{reason}\nNothing was {verb}, and: {}", other.reason())),
     }
 }

@@ -15,26 +15,16 @@ use solder_client::{client::ClientError, rpc::conditions::CLUSTER_REPLACED};
 use solder_node::member::{self, Predecessor};
 use solder_server::{config::Settings, run::member_options};
 
-use super::{
-    accesses::Choice,
-    owner_if_root,
-    probe::{Board, Probe, Prober},
-    serves, undo,
-};
-use crate::{
-    Failure, child,
-    support::{
-        data_dir::{self, Aside},
-        prompt,
-        unit::{
-            Restart, Unit,
-            waiting::{self, Answer},
-        },
-    },
-};
+use super::probe::{ClusterProbe, ProbedBoard, Prober};
+use super::{poll_serving, require_root, roll_back, tokens::TokenChoice};
+use crate::support::data_dir::{self, Replacement};
+use crate::support::prompt;
+use crate::support::systemd::poll::{self, PollResult};
+use crate::support::systemd::{Restart, Unit};
+use crate::{CliError, child};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RecoverArgs {
     /// Confirm that the other boards are powered off. Fails if a reachable board has newer data.
     #[arg(long, short)]
     yes: bool,
@@ -43,34 +33,34 @@ pub(crate) struct Arguments {
     accesses: Option<String>,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+pub(crate) fn run(args: &RecoverArgs) -> Result<(), CliError> {
     let unit = Unit::find().ok_or(
         "Solder does not run as a service here. Stop the server, and start it once with --force-new-cluster",
     )?;
     let settings = unit.settings(None)?;
-    let owner = owner_if_root(&unit, &settings.data_dir, "recover")?;
-    let (client, prober) = (waiting::client(&settings)?, Prober::new(&settings)?);
+    let owner = require_root(&unit, &settings.data_dir, "recover")?;
+    let (client, prober) = (poll::client(&settings)?, Prober::new(&settings)?);
 
     if !unit.is_running {
         errln!("Starting the solder service, which knows the other boards.");
     }
     let start = if unit.is_running { Restart::default() } else { unit.restart()? };
-    let unreachable = |why| ClientError::Unreachable(vec![("its peer port".to_owned(), why)]);
-    let ask = async || prober.probe().await.map(Answer::Done).map_err(unreachable);
-    let probe = waiting::until(&unit, &start, ask, |why| errln!("{why}"))?;
+    let unreachable = |reason| ClientError::Unreachable(vec![("its peer port".to_owned(), reason)]);
+    let poll = async || prober.probe().await.map(PollResult::Done).map_err(unreachable);
+    let probe = poll::until(&unit, &start, poll, |reason| errln!("{reason}"))?;
     let conditions = block_on(client.conditions()).unwrap_or_default();
-    if let Some(replaced) = conditions.iter().find(|one| one.is(CLUSTER_REPLACED)) {
-        return Err(Failure::error(replaced));
+    if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
+        return Err(CliError::other(replaced));
     }
-    check(&probe, arguments.yes)?;
-    describe(&probe);
-    if !arguments.yes {
-        match prompt::confirms("Are all other boards powered off, or lost for good?") {
+    check_recoverable(&probe, args.yes)?;
+    print_probe(&probe);
+    if !args.yes {
+        match prompt::confirm("Are all other boards powered off, or lost for good?") {
             // A board may have come back while the user was thinking.
-            Some(true) => check(&block_on(prober.probe())?, false)?,
-            Some(false) => return Err(Failure::error("nothing was changed")),
+            Some(true) => check_recoverable(&block_on(prober.probe())?, false)?,
+            Some(false) => return Err(CliError::other("nothing was changed")),
             None => {
-                return Err(Failure::error(
+                return Err(CliError::other(
                     "nothing was changed. Power off the other boards, then confirm that with --yes",
                 ));
             }
@@ -80,34 +70,38 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let _signals = child::stop_signals();
     let mut backup = None;
-    let choice = Choice { given: arguments.accesses.clone() };
+    let choice = TokenChoice { input: args.accesses.clone() };
     let recovered = convert(&unit, &settings, owner, &choice, &mut backup).and_then(|tokens| {
-        waiting::until(&unit, &unit.restart()?, async || serves(&client, true).await, |_| {})?;
+        poll::until(&unit, &unit.restart()?, async || poll_serving(&client, true).await, |_| {})?;
         Ok(tokens)
     });
     let tokens = match recovered {
         Ok(tokens) => tokens,
-        Err(failure) => return Err(undo(&unit, backup, failure, "recovered")),
+        Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
     };
     outln!("recovered: this board is now a cluster of its own, and accepts writes");
-    if let Some(old) = backup.and_then(Aside::keep) {
+    if let Some(old) = backup.and_then(Replacement::commit) {
         errln!("A backup of the old data directory is in {}.", old.display());
     }
-    advise(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
+    print_next_steps(&probe, &tokens, prober.has_ca_key, &settings.data_dir);
     Ok(())
 }
 
 /// Refuses if recovery is not needed, or would discard newer data on a reachable board.
-fn check(Probe { own, is_voter, others }: &Probe, is_unattended: bool) -> Result<(), Failure> {
+fn check_recoverable(
+    ClusterProbe { own, is_voter, others }: &ClusterProbe,
+    is_unattended: bool,
+) -> Result<(), CliError> {
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
     let voters_online = usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
-    let why = if let Some((Board { name, .. }, _)) = online().find(|(_, state)| state.cluster != own.cluster)
+    let reason = if let Some((ProbedBoard { name, .. }, _)) =
+        online().find(|(_, state)| state.cluster != own.cluster)
     {
         format!(
             "{name} has been recovered already. Run `solder invite` there, then `sudo solder join --fresh` here"
         )
-    } else if own.is_led || voters_online > voters / 2 || online().any(|(_, state)| state.is_led) {
+    } else if own.has_leader || voters_online > voters / 2 || online().any(|(_, state)| state.has_leader) {
         "the cluster still has a quorum, so there is nothing to recover. `solder status` shows what to do"
             .to_owned()
     } else if let Some((board, _)) =
@@ -117,18 +111,18 @@ fn check(Probe { own, is_voter, others }: &Probe, is_unattended: bool) -> Result
     } else {
         return Ok(());
     };
-    Err(Failure::error(why))
+    Err(CliError::other(reason))
 }
 
-fn describe(Probe { own, others, .. }: &Probe) {
+fn print_probe(ClusterProbe { own, others, .. }: &ClusterProbe) {
     errln!("This board has the cluster's log up to entry {}. The other boards:", own.memory.last.index);
-    for Board { name, state, .. } in others {
+    for ProbedBoard { name, state, .. } in others {
         match state.as_ref().map(|state| state.memory.last) {
             Ok(last) if last > own.memory.last => {
                 errln!("  {name}: running, with NEWER data (entry {}). Recover there to keep it", last.index)
             }
             Ok(_) => errln!("  {name}: running, with no newer data. It will have to join again"),
-            Err(why) => errln!("  {name}: unreachable ({why})"),
+            Err(reason) => errln!("  {name}: unreachable ({reason})"),
         }
     }
     errln!("Writes that only the other boards have received will be lost, even if they were acknowledged.");
@@ -142,35 +136,36 @@ fn convert(
     unit: &Unit,
     settings: &Settings,
     owner: (u32, u32),
-    choice: &Choice,
-    backup: &mut Option<Aside>,
-) -> Result<Vec<String>, Failure> {
+    choice: &TokenChoice,
+    backup: &mut Option<Replacement>,
+) -> Result<Vec<String>, CliError> {
     unit.stop()?;
     let dir = &settings.data_dir;
-    let known = Predecessor::of(dir).map_err(Failure::error)?.map(|old| old.inherited.accesses());
-    let tokens = choice.of(&known.unwrap_or_default(), true)?;
+    let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
+    let tokens = choice.select(&all_tokens.unwrap_or_default(), true)?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
-        copy(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
+        copy_dir(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
-        member::recover(&options, &tokens).map_err(Failure::error)
+        member::recover(&options, &tokens).map_err(CliError::other)
     })?);
     Ok(tokens)
 }
 
 /// Copies a directory durably. Symbolic links are followed, so that the copy shares no file with the original.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     if from.is_dir() {
         fs::create_dir(to)?;
         fs::set_permissions(to, fs::metadata(from)?.permissions())?;
-        fs::read_dir(from)?
-            .try_for_each(|entry| entry.and_then(|entry| copy(&entry.path(), &to.join(entry.file_name()))))?;
+        fs::read_dir(from)?.try_for_each(|entry| {
+            entry.and_then(|entry| copy_dir(&entry.path(), &to.join(entry.file_name())))
+        })?;
         sync_directory(to)
     } else {
         fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all())
     }
 }
 
-fn advise(probe: &Probe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
+fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
     if !tokens.is_empty() {
         errln!("These access tokens are still valid: {}.", tokens.join(", "));
         errln!(

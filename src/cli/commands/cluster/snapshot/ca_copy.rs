@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use solder_base::types::{Bytes, ClusterId, MemberRow, hex};
 use solder_core::snapshot;
-use solder_node::member::{self, CaCopy};
+use solder_node::member::{self, CaBackup};
 
-use crate::{Failure, say, support::unit};
+use crate::{CliError, print_line, support::systemd};
 
 /// The file for a snapshot's CA.
 pub(crate) fn path(snapshot: &Path) -> PathBuf {
@@ -18,56 +18,57 @@ pub(crate) fn path(snapshot: &Path) -> PathBuf {
 }
 
 /// A CA, and the key by which the cluster identifies the member that has it.
-pub(super) struct Held {
-    pub(super) copy: CaCopy,
-    key: Bytes,
+pub(super) struct LocalCa {
+    pub(super) copy: CaBackup,
+    member_key: Bytes,
 }
 
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of `solder serve`.
-pub(super) fn held(dir: Option<&Path>) -> Result<Held, Failure> {
+pub(super) fn read_local(dir: Option<&Path>) -> Result<LocalCa, CliError> {
     let dir = match dir {
         Some(dir) => dir.to_owned(),
-        None => unit::settings::data_dir().map_err(Failure::error)?,
+        None => systemd::settings::data_dir().map_err(CliError::other)?,
     };
-    let cluster = member::cluster(&dir).map_err(Failure::error)?;
-    let (copy, key) = CaCopy::of(&member::tls_dir(&dir), cluster).map_err(Failure::error)?;
-    Ok(Held { copy, key })
+    let cluster = member::cluster(&dir).map_err(CliError::other)?;
+    let (copy, member_key) =
+        CaBackup::from_key_dir(&member::tls_dir(&dir), cluster).map_err(CliError::other)?;
+    Ok(LocalCa { copy, member_key })
 }
 
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot. This compares member
 /// keys, because unrelated clusters can have the same cluster ID.
-pub(super) fn keep(held: Option<&Held>, snapshot: &Path) -> Result<(), Failure> {
-    let Some(Held { copy, key }) = held else { return Ok(()) };
-    let is_it = |row: &[u8]| MemberRow::decode(row).is_ok_and(|row| row.key == *key);
-    if !snapshot::members(snapshot).map_err(Failure::error)?.iter().any(|(_, row)| is_it(row)) {
-        return Err(Failure::error(
+pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> Result<(), CliError> {
+    let Some(LocalCa { copy, member_key }) = local else { return Ok(()) };
+    let is_holder = |row: &[u8]| MemberRow::decode(row).is_ok_and(|row| row.key == *member_key);
+    if !snapshot::members(snapshot).map_err(CliError::other)?.iter().any(|(_, row)| is_holder(row)) {
+        return Err(CliError::other(
             "the CA was not saved: the key in that data directory belongs to no member of the saved cluster: name the data \
              directory of a member with --with-authority=DIR",
         ));
     }
     let path = path(snapshot);
-    copy.write(&path).map_err(Failure::error)?;
-    say(format!(
+    copy.write(&path).map_err(CliError::other)?;
+    print_line(format!(
         "CA saved at {}: keep this file secret, because anyone who has it can join the cluster",
         path.display()
     ))
 }
 
-pub(crate) fn beside(snapshot: &Path) -> Result<CaCopy, Failure> {
-    CaCopy::read(&path(snapshot)).map_err(Failure::error)
+pub(crate) fn load(snapshot: &Path) -> Result<CaBackup, CliError> {
+    CaBackup::read(&path(snapshot)).map_err(CliError::other)
 }
 
 /// Prints the CA as part of a snapshot's status.
-pub(super) fn tell(snapshot: &Path, cluster: ClusterId) {
+pub(super) fn print_status(snapshot: &Path, cluster: ClusterId) {
     let path = path(snapshot);
     if !path.exists() {
         return;
     }
-    match CaCopy::read(&path) {
+    match CaBackup::read(&path) {
         Ok(copy) if copy.cluster() == cluster => {
-            errln!("{} has the CA of its cluster: SHA-256 {}", path.display(), hex(copy.pin()));
+            errln!("{} has the CA of its cluster: SHA-256 {}", path.display(), hex(copy.ca_fingerprint()));
         }
         Ok(copy) => errln!("{} has the CA of another cluster, {}", path.display(), copy.cluster()),
-        Err(wrong) => errln!("{wrong}"),
+        Err(error) => errln!("{error}"),
     }
 }

@@ -2,30 +2,25 @@
 
 pub(crate) mod ca_copy;
 
-use std::{
-    ffi::OsString,
-    fs::{self, File},
-    io::{self, BufWriter, IsTerminal as _, Write},
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
-};
+use std::fs::{self, File};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{ffi::OsString, os::unix::fs::OpenOptionsExt as _};
 
 use clap::{Args, Subcommand};
 use ring::digest::{Context, SHA256};
-use solder_base::{
-    system::rename,
-    types::{Bytes, is_private},
-};
+use solder_base::system::rename_durably;
+use solder_base::types::{Bytes, is_private};
 use solder_client::rpc::SnapshotResponse;
-use solder_core::snapshot::{self, Content};
-use solder_node::member::{self, Inherited};
+use solder_core::snapshot::{self, SnapshotScope};
+use solder_node::member::{self, InheritedTokens};
 use solder_server::{config, run::member_options};
 
-use crate::{Answer, Failure, Session, Status, go};
+use crate::{CliError, Response, Session, Status, go};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum SnapshotCommand {
     /// Save all that the store holds to a file.
     Save {
         /// The file; one of that name is replaced, but not with --data-dir.
@@ -44,11 +39,11 @@ pub(crate) enum Command {
         file: PathBuf,
     },
     /// Make a data directory of a snapshot, for a member of a new cluster.
-    Restore(Restore),
+    Restore(SnapshotRestoreArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct Restore {
+pub(crate) struct SnapshotRestoreArgs {
     /// The file.
     file: PathBuf,
     /// The directory, which must not exist or be empty [default: NAME.solder].
@@ -84,88 +79,90 @@ pub(crate) struct Restore {
     with_authority: bool,
 }
 
-pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> Result<(), CliError> {
     match command {
-        Command::Save { file: None, .. } => Err(Failure::bad_arguments("snapshot save expects one argument")),
-        Command::Save { file: Some(file), .. } if file.is_dir() => Err(Failure::bad_arguments(format!(
+        SnapshotCommand::Save { file: None, .. } => {
+            Err(CliError::usage("snapshot save expects one argument"))
+        }
+        SnapshotCommand::Save { file: Some(file), .. } if file.is_dir() => Err(CliError::usage(format!(
             "{} is a directory: name a file in it, such as {}",
             file.display(),
             file.join("solder.snapshot").display()
         ))),
-        Command::Save { file: Some(file), data_dir: None, with_authority } => {
-            let ca_copy = with_authority.map(|dir| ca_copy::held(dir.as_deref())).transpose()?;
-            save(&file, ca_copy.as_ref().map(|held| held.copy.proof()), session).await?;
-            ca_copy::keep(ca_copy.as_ref(), &file)
+        SnapshotCommand::Save { file: Some(file), data_dir: None, with_authority } => {
+            let ca_copy = with_authority.map(|dir| ca_copy::read_local(dir.as_deref())).transpose()?;
+            save(&file, ca_copy.as_ref().map(|local| local.copy.proof()), session).await?;
+            ca_copy::save(ca_copy.as_ref(), &file)
         }
-        Command::Save { file: Some(file), data_dir: Some(data_dir), with_authority } => {
+        SnapshotCommand::Save { file: Some(file), data_dir: Some(data_dir), with_authority } => {
             let dir = with_authority.map(|dir| dir.unwrap_or_else(|| data_dir.clone()));
-            let ca_copy = dir.map(|dir| ca_copy::held(Some(&dir))).transpose()?;
-            let content = if ca_copy.is_some() { Content::Whole } else { Content::Seen };
-            snapshot::save_offline(&data_dir, &file, content).map_err(Failure::error)?;
-            saved(&file);
-            ca_copy::keep(ca_copy.as_ref(), &file)
+            let ca_copy = dir.map(|dir| ca_copy::read_local(Some(&dir))).transpose()?;
+            let content = if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
+            snapshot::save_offline(&data_dir, &file, content).map_err(CliError::other)?;
+            print_saved(&file);
+            ca_copy::save(ca_copy.as_ref(), &file)
         }
-        Command::Status { file } => {
-            let found = snapshot::verify(&file, false).map_err(Failure::error)?;
-            session.print(&Answer::Snapshot(&found))?;
-            ca_copy::tell(&file, found.cluster);
+        SnapshotCommand::Status { file } => {
+            let summary = snapshot::verify(&file, false).map_err(CliError::other)?;
+            session.print(&Response::Snapshot(&summary))?;
+            ca_copy::print_status(&file, summary.cluster);
             Ok(())
         }
-        Command::Restore(arguments) => restore(arguments),
+        SnapshotCommand::Restore(args) => restore(args),
     }
 }
 
-fn restore(arguments: Restore) -> Result<(), Failure> {
-    let flags = config::Flags::of([
-        ("data-dir", arguments.data_dir),
-        ("name", arguments.name),
-        ("initial-cluster", arguments.initial_cluster),
-        ("initial-cluster-token", arguments.initial_cluster_token),
-        ("initial-advertise-peer-urls", arguments.initial_advertise_peer_urls),
-        ("board", arguments.board),
+fn restore(args: SnapshotRestoreArgs) -> Result<(), CliError> {
+    let flags = config::Flags::from_pairs([
+        ("data-dir", args.data_dir),
+        ("name", args.name),
+        ("initial-cluster", args.initial_cluster),
+        ("initial-cluster-token", args.initial_cluster_token),
+        ("initial-advertise-peer-urls", args.initial_advertise_peer_urls),
+        ("board", args.board),
     ]);
     // The settings that `serve` would use, including variables and a configuration file.
-    let options = member_options(&config::load(&flags).map_err(Failure::error)?);
-    let copy = arguments.with_authority.then(|| ca_copy::beside(&arguments.file)).transpose()?;
-    let how = member::Restoring {
+    let options = member_options(&config::load(&flags).map_err(CliError::other)?);
+    let copy = args.with_authority.then(|| ca_copy::load(&args.file)).transpose()?;
+    let how = member::RestoreConfig {
         ca: copy.as_ref(),
-        bump_revision: arguments.bump_revision,
-        mark_compacted: arguments.mark_compacted,
-        skip_hash_check: arguments.skip_hash_check,
-        ..member::Restoring::default()
+        bump_revision: args.bump_revision,
+        mark_compacted: args.mark_compacted,
+        skip_hash_check: args.skip_hash_check,
+        ..member::RestoreConfig::default()
     };
-    let restored = member::restore(&arguments.file, &options, how).map_err(Failure::error)?;
+    let restored = member::restore(&args.file, &options, how).map_err(CliError::other)?;
     let directory = options.data_dir.display();
     outln!("{directory} holds the snapshot, at revision {}", restored.revision.0);
-    tell_what_is_valid_again(&arguments.file, copy.is_some());
-    if copy.is_none() && ca_copy::path(&arguments.file).exists() {
+    warn_about_credentials(&args.file, copy.is_some());
+    if copy.is_none() && ca_copy::path(&args.file).exists() {
         errln!(
             "{} was not used, so the new cluster has a new CA: it accepts no boards and URLs of the old one. To keep the old \
              CA, restore with --with-authority",
-            ca_copy::path(&arguments.file).display()
+            ca_copy::path(&args.file).display()
         );
     }
     Ok(())
 }
 
 /// Downloads a snapshot. If `ca_copy` holds a proof of the CA key, the snapshot also includes the invitations.
-async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<(), Failure> {
+async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<(), CliError> {
     if session.endpoints().len() > 1 && !session.has_login() {
-        return Err(Failure::bad_arguments(format!(
+        return Err(CliError::usage(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
             session.endpoint_list()
         )));
     }
-    let mut download = Download::begin(file)?;
+    let mut download = Download::create(file)?;
     let mut stream = match ca_copy {
         Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
         None => session.client.snapshot().await?,
     };
-    while let Some(piece) = stream.next::<SnapshotResponse>().await? {
-        download.take(&piece)?;
+    while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
+        download.write_chunk(&chunk)?;
     }
     download.finish(file)?;
-    saved(file);
+    print_saved(file);
     Ok(())
 }
 
@@ -173,7 +170,7 @@ fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     OsString::from_iter([file.as_os_str(), suffix.as_ref()]).into()
 }
 
-fn saved(file: &Path) {
+fn print_saved(file: &Path) {
     outln!("Snapshot saved at {}", file.display());
 }
 
@@ -185,55 +182,58 @@ struct Download {
     file: BufWriter<File>,
     hash: Context,
     /// The last received bytes, which may be the hash.
-    last: Vec<u8>,
-    progress: Progress,
+    tail: Vec<u8>,
+    progress: DownloadProgress,
     done: bool,
 }
 
 impl Download {
-    fn begin(file: &Path) -> Result<Download, Failure> {
+    fn create(file: &Path) -> Result<Download, CliError> {
         let partial = with_suffix(file, ".part");
         // Only the owner may read the file: values may be secrets.
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
         let file = file.map_err(|error| {
             let path = partial.display();
-            Failure::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
+            CliError::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
         })?;
-        let progress = Progress { told: io::stderr().is_terminal().then(Instant::now), bytes: 0 };
+        let progress =
+            DownloadProgress { printed_at: io::stderr().is_terminal().then(Instant::now), bytes: 0 };
         let (file, hash) = (BufWriter::new(file), Context::new(&SHA256));
-        Ok(Download { partial, file, hash, last: Vec::new(), progress, done: false })
+        Ok(Download { partial, file, hash, tail: Vec::new(), progress, done: false })
     }
 
-    fn take(&mut self, piece: &SnapshotResponse) -> Result<(), Failure> {
-        self.last.extend_from_slice(&piece.blob);
-        let settled = self.last.len().saturating_sub(HASH_BYTES);
-        self.hash.update(&self.last[..settled]);
-        self.last.drain(..settled);
-        self.file.write_all(&piece.blob).map_err(|error| self.lost(&error))?;
-        self.progress.tell(piece.blob.len() as u64, piece.remaining_bytes);
+    fn write_chunk(&mut self, chunk: &SnapshotResponse) -> Result<(), CliError> {
+        self.tail.extend_from_slice(&chunk.blob);
+        let hashed = self.tail.len().saturating_sub(HASH_BYTES);
+        self.hash.update(&self.tail[..hashed]);
+        self.tail.drain(..hashed);
+        self.file.write_all(&chunk.blob).map_err(|error| self.write_error(&error))?;
+        self.progress.advance(chunk.blob.len() as u64, chunk.remaining_bytes);
         Ok(())
     }
 
-    fn finish(mut self, file: &Path) -> Result<(), Failure> {
-        if self.hash.clone().finish().as_ref() != &self.last[..] {
-            return Err(Failure::error(
+    fn finish(mut self, file: &Path) -> Result<(), CliError> {
+        if self.hash.clone().finish().as_ref() != &self.tail[..] {
+            return Err(CliError::other(
                 "the snapshot is broken or cut off: its checksum does not match: try again",
             ));
         }
-        let kept = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        kept.and_then(|()| rename(&self.partial, file)).map_err(|error| self.lost(&error))?;
+        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
+        synced
+            .and_then(|()| rename_durably(&self.partial, file))
+            .map_err(|error| self.write_error(&error))?;
         self.done = true;
         Ok(())
     }
 
-    fn lost(&self, error: &io::Error) -> Failure {
-        Failure::error(format!("cannot write {}: {}", self.partial.display(), go::reason(error)))
+    fn write_error(&self, error: &io::Error) -> CliError {
+        CliError::other(format!("cannot write {}: {}", self.partial.display(), go::reason(error)))
     }
 }
 
 impl Drop for Download {
     fn drop(&mut self) {
-        self.progress.end();
+        self.progress.clear();
         if !self.done {
             // A partial snapshot is of no use.
             let _ = fs::remove_file(&self.partial);
@@ -242,26 +242,26 @@ impl Drop for Download {
 }
 
 /// Shows the progress of a download if standard error is a terminal.
-struct Progress {
+struct DownloadProgress {
     /// When the progress was last printed, or `None` if there is no terminal.
-    told: Option<Instant>,
+    printed_at: Option<Instant>,
     bytes: u64,
 }
 
-const TELL_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Progress {
-    fn tell(&mut self, bytes: u64, left: u64) {
+impl DownloadProgress {
+    fn advance(&mut self, bytes: u64, remaining: u64) {
         self.bytes += bytes;
-        if self.told.is_some_and(|told| told.elapsed() >= TELL_EVERY) {
-            self.told = Some(Instant::now());
-            let (have, all) = (go::size(self.bytes), go::size(self.bytes.saturating_add(left)));
+        if self.printed_at.is_some_and(|told| told.elapsed() >= PROGRESS_INTERVAL) {
+            self.printed_at = Some(Instant::now());
+            let (have, all) = (go::size(self.bytes), go::size(self.bytes.saturating_add(remaining)));
             eprint!("\rsnapshot: {have} of {all} \x1b[K");
         }
     }
 
-    fn end(&self) {
-        if self.told.is_some() {
+    fn clear(&self) {
+        if self.printed_at.is_some() {
             eprint!("\r\x1b[K");
         }
     }
@@ -269,14 +269,15 @@ impl Progress {
 
 /// Lists the credentials that the restore makes valid again, even if they were revoked after the backup. These are the
 /// users and, if `has_ca`, the access tokens and invitations.
-fn tell_what_is_valid_again(file: &Path, has_ca: bool) {
+fn warn_about_credentials(file: &Path, has_ca: bool) {
     // The snapshot was just read, but this can still fail if it was restored with `--skip-hash-check`.
-    let Ok(looked) = snapshot::look(file, is_private) else { return };
-    let inherited = if has_ca { Inherited::of_snapshot(&looked) } else { Inherited::default() };
+    let Ok(contents) = snapshot::extract(file, is_private) else { return };
+    let inherited =
+        if has_ca { InheritedTokens::from_snapshot(&contents) } else { InheritedTokens::default() };
     let kinds = [
-        ("accesses", inherited.accesses(), "solder access revoke NAME"),
+        ("accesses", inherited.token_names(), "solder access revoke NAME"),
         ("invitations", inherited.invitations(), "solder invite --revoke ID"),
-        ("users", member::users_of(&looked.members), "solder user delete NAME"),
+        ("users", member::snapshot_users(&contents.members), "solder user delete NAME"),
     ];
     let valid = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());
     let lines: Vec<String> =

@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use solder_base::{input, types::KeyRange};
 use solder_client::rpc::{DeleteRangeRequest, TxnRequest};
 use solder_control::device::{
-    Automation, Days, DeviceName, Gate, Gesture, IfUnknown, Overview, Part, Progress, Rule, Threshold,
-    TimeOfDay, Trigger, Window, Wire,
+    Automation, AutomationStatus, Days, DeviceName, Gate, Gesture, IfUnknown, KeyPart, Overview, Rule,
+    Threshold, TimeOfDay, Trigger, Window, Wire,
 };
-use solder_edge::devices::{device_name, find};
+use solder_edge::devices::{parse_device_name, resolve_device};
 
-use super::{list::of_board, tell, unknown};
-use crate::{Failure, Format, Output, Session, store, values};
+use super::{list::filter_board, lookup_error, print_notes};
+use crate::{CliError, Format, Output, Session, store, values};
 
 const THRESHOLD: &str = "Thresholds";
 
@@ -23,7 +23,7 @@ struct Limit(f64, String);
 
 impl Limit {
     fn parse(given: &str) -> Result<Limit, String> {
-        let text = input::bare(given);
+        let text = input::unquote(given);
         let (number, unit) =
             text.split_at(text.rfind(|char: char| char.is_ascii_digit()).map_or(text.len(), |at| at + 1));
         Ok(Limit(Threshold::parse_limit(number)?, unit.trim().to_owned()))
@@ -31,7 +31,7 @@ impl Limit {
 }
 
 #[derive(Args)]
-pub(crate) struct WireArguments {
+pub(crate) struct WireArgs {
     /// BOARD/NAME of the input or sensor.
     input: String,
     /// BOARD/NAME of the output.
@@ -55,7 +55,7 @@ pub(crate) struct WireArguments {
     #[arg(long, value_name = "off|on|hold", conflicts_with = "toggle", value_parser = IfUnknown::parse)]
     if_unknown: Option<IfUnknown>,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
     /// Switch the output on when the sensor falls below this value.
     #[arg(long, value_name = "NUMBER", group = "limit", help_heading = THRESHOLD, allow_hyphen_values = true, value_parser = Limit::parse)]
     #[arg(conflicts_with_all = ["toggle", "hold", "invert", "debounce"])]
@@ -79,7 +79,7 @@ pub(crate) struct WireArguments {
 }
 
 #[derive(Args)]
-pub(crate) struct ScheduleArguments {
+pub(crate) struct ScheduleArgs {
     /// BOARD/NAME of the output.
     output: String,
     /// Start of the window, for example 18:00, sunrise or sunset-30m.
@@ -99,12 +99,12 @@ pub(crate) struct ScheduleArguments {
     #[arg(long, requires = "from", conflicts_with = "change")]
     replace: bool,
     #[command(flatten)]
-    change: Change,
+    change: ChangeArgs,
 }
 
 #[derive(Args)]
 #[group(id = "change", multiple = false)]
-struct Change {
+struct ChangeArgs {
     /// Stop the automation, but keep its settings.
     #[arg(long)]
     pause: bool,
@@ -116,23 +116,24 @@ struct Change {
     remove: bool,
 }
 
-/// Prints the automations. Unless `is_all`, omits schedules and the `NOW` column, as `gpio wires` does.
+/// Prints the automations. Unless `allows_free_lines`, omits schedules and the `NOW` column, as `gpio wires` does.
 pub(super) fn print(
     overview: &Overview,
     board: Option<&str>,
     is_all: bool,
     session: &Session,
-) -> Result<(), Failure> {
-    let (overview, mut rows, mut items) = (of_board(overview, board), Vec::new(), Vec::new());
+) -> Result<(), CliError> {
+    let (overview, mut rows, mut items) = (filter_board(overview, board), Vec::new(), Vec::new());
     for (output, state) in &overview.devices {
-        let schedule = state.schedule.iter().filter(|_| is_all).map(|does| (Part::Schedule.source(), does));
-        for (input, does) in state.wires.iter().map(|(input, does)| (input.clone(), does)).chain(schedule) {
+        let schedule =
+            state.schedule.iter().filter(|_| is_all).map(|rule| (KeyPart::Schedule.automation_id(), rule));
+        for (input, rule) in state.wires.iter().map(|(input, rule)| (input.clone(), rule)).chain(schedule) {
             let progress = state.progress.get(&input).filter(|_| is_all);
-            let mut item = json!({ "input": input, "output": output, "does": does });
+            let mut item = json!({ "input": input, "output": output, "does": rule });
             progress.inspect(|progress| item["now"] = json!(progress));
             items.push(item);
             let now = progress.map_or_else(|| state.reason.clone(), describe);
-            rows.push([input, output.clone(), does.clone(), if is_all { now } else { String::new() }]);
+            rows.push([input, output.clone(), rule.clone(), if is_all { now } else { String::new() }]);
         }
     }
     let mut output = Output::new();
@@ -146,7 +147,7 @@ pub(super) fn print(
     Ok(())
 }
 
-fn describe(Progress { wants, until, note }: &Progress) -> String {
+fn describe(AutomationStatus { wants, until, note }: &AutomationStatus) -> String {
     match (note.is_empty(), until.is_empty()) {
         (false, _) => format!("wants {wants}: {note}"),
         (true, true) => wants.clone(),
@@ -154,7 +155,7 @@ fn describe(Progress { wants, until, note }: &Progress) -> String {
     }
 }
 
-impl WireArguments {
+impl WireArgs {
     fn rule(&self) -> Result<Rule, String> {
         let if_unknown = self.if_unknown;
         let Some(Limit(start, _)) = self.below.clone().or(self.above.clone()) else {
@@ -175,51 +176,46 @@ impl WireArguments {
     }
 }
 
-pub(super) async fn wire(
-    arguments: WireArguments,
-    overview: &Overview,
-    session: &Session,
-) -> Result<(), Failure> {
-    let rule = arguments.rule().map_err(Failure::bad_arguments)?;
-    let Change { pause, resume, remove } = arguments.change;
+pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session) -> Result<(), CliError> {
+    let rule = args.rule().map_err(CliError::usage)?;
+    let ChangeArgs { pause, resume, remove } = args.change;
     if (pause || resume) && rule != Rule::Wire(Wire::default()) {
-        return Err(Failure::bad_arguments(
-            "--pause and --resume change nothing else: leave out the other flags",
-        ));
+        return Err(CliError::usage("--pause and --resume change nothing else: leave out the other flags"));
     }
-    let part = match &*arguments.input {
+    let part = match &*args.input {
         // `gpio automations` and `access revoke` list a schedule as an input called "schedule".
-        "schedule" if pause || resume || remove => Part::Schedule,
-        input => Part::Wire(find_device(input, remove, overview)?),
+        "schedule" if pause || resume || remove => KeyPart::Schedule,
+        input => KeyPart::Wire(find_device(input, remove, overview)?),
     };
-    let unit = overview.devices.get(&part.source()).map_or("", |sensor| &sensor.unit);
-    let plain = |unit: &str| unit.replace('°', "").to_lowercase();
-    let differs = |typed: &str| !plain(typed).is_empty() && !unit.is_empty() && plain(typed) != plain(unit);
-    let limits = [&arguments.below, &arguments.above, &arguments.until];
+    let unit = overview.devices.get(&part.automation_id()).map_or("", |sensor| &sensor.unit);
+    let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
+    let differs =
+        |typed: &str| !normalize(typed).is_empty() && !unit.is_empty() && normalize(typed) != normalize(unit);
+    let limits = [&args.below, &args.above, &args.until];
     if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
-        return Err(Failure::bad_arguments(format!(
+        return Err(CliError::usage(format!(
             "{} measures in {unit}, not in {typed}: convert the values",
-            part.source()
+            part.automation_id()
         )));
     }
-    let key = Key::read(&arguments.output, part, remove, overview, session).await?;
+    let key = AutomationKey::read(&args.output, part, remove, overview, session).await?;
     let automation = match () {
         () if remove => None,
         () if pause || resume => Some(Automation { is_paused: pause, ..key.automation()? }),
-        () => Some(Automation { rule, gate: arguments.gate, is_paused: false }),
+        () => Some(Automation { rule, gate: args.gate, is_paused: false }),
     };
     key.write(automation, overview, session).await
 }
 
 pub(super) async fn schedule(
-    arguments: ScheduleArguments,
+    args: ScheduleArgs,
     overview: &Overview,
     session: &Session,
-) -> Result<(), Failure> {
-    let ScheduleArguments { output, from, to, days, gate, replace, change } = arguments;
+) -> Result<(), CliError> {
+    let ScheduleArgs { output, from, to, days, gate, replace, change } = args;
     let window = from.zip(to).map(|(from, to)| Window::new(from, to, days.unwrap_or(Days::ALL)));
-    let window = window.transpose().map_err(Failure::bad_arguments)?;
-    let key = Key::read(&output, Part::Schedule, change.remove, overview, session).await?;
+    let window = window.transpose().map_err(CliError::usage)?;
+    let key = AutomationKey::read(&output, KeyPart::Schedule, change.remove, overview, session).await?;
     let mut automation = match window {
         None if change.remove => return key.write(None, overview, session).await,
         None => Automation { is_paused: change.pause, ..key.automation()? },
@@ -235,7 +231,7 @@ pub(super) async fn schedule(
         match (windows.iter().position(is_same), change.remove) {
             (None, false) => windows.push(window),
             (None, true) => {
-                return Err(Failure::error(format!("{} has no window {window}", key.output)));
+                return Err(CliError::other(format!("{} has no window {window}", key.output)));
             }
             (Some(at), true) => _ = windows.remove(at),
             (Some(_), false) => {}
@@ -245,47 +241,47 @@ pub(super) async fn schedule(
     key.write(has_windows.then_some(automation), overview, session).await
 }
 
-/// Resolves a device name. `may_be_gone` also accepts unknown devices, so that their automations can be removed.
-fn find_device(given: &str, may_be_gone: bool, overview: &Overview) -> Result<DeviceName, Failure> {
-    find(given, overview)
-        .or_else(|error| if may_be_gone { device_name(given) } else { Err(error) })
-        .map_err(unknown)
+/// Resolves a device name. `allow_unknown` also accepts unknown devices, so that their automations can be removed.
+fn find_device(given: &str, allow_unknown: bool, overview: &Overview) -> Result<DeviceName, CliError> {
+    resolve_device(given, overview)
+        .or_else(|error| if allow_unknown { parse_device_name(given) } else { Err(error) })
+        .map_err(lookup_error)
 }
 
 /// The key that stores one automation, with the value and mod revision that were read.
-struct Key {
+struct AutomationKey {
     output: DeviceName,
-    part: Part,
+    part: KeyPart,
     value: Option<String>,
     revision: i64,
 }
 
-impl Key {
+impl AutomationKey {
     async fn read(
         output: &str,
-        part: Part,
-        may_be_gone: bool,
+        part: KeyPart,
+        allow_unknown: bool,
         overview: &Overview,
         session: &Session,
-    ) -> Result<Key, Failure> {
-        tell(overview.notes.iter().map(String::as_str));
-        let output = find_device(output, may_be_gone, overview)?;
+    ) -> Result<AutomationKey, CliError> {
+        print_notes(overview.notes.iter().map(String::as_str));
+        let output = find_device(output, allow_unknown, overview)?;
         let found = session.range(KeyRange::single(output.key(&part)), "devices").await?.kvs.pop();
         let value = found.as_ref().map(|found| String::from_utf8_lossy(&found.value).into_owned());
-        Ok(Key { output, part, value, revision: found.map_or(0, |found| found.mod_revision) })
+        Ok(AutomationKey { output, part, value, revision: found.map_or(0, |found| found.mod_revision) })
     }
 
-    fn missing(&self) -> Failure {
+    fn not_found(&self) -> CliError {
         match self.part.input() {
-            Some(input) => Failure::error(format!("{input} is not wired to {}", self.output)),
-            None => Failure::error(format!("{} has no schedule", self.output)),
+            Some(input) => CliError::other(format!("{input} is not wired to {}", self.output)),
+            None => CliError::other(format!("{} has no schedule", self.output)),
         }
     }
 
-    fn automation(&self) -> Result<Automation, Failure> {
+    fn automation(&self) -> Result<Automation, CliError> {
         let invalid =
-            |error| Failure::error(format!("the stored automation is not valid, so remove it: {error}"));
-        Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.missing())?).map_err(invalid)
+            |error| CliError::other(format!("the stored automation is not valid, so remove it: {error}"));
+        Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.not_found())?).map_err(invalid)
     }
 
     /// Writes or deletes the key, and prints the result.
@@ -294,13 +290,13 @@ impl Key {
         automation: Option<Automation>,
         overview: &Overview,
         session: &Session,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let (key, output) = (self.output.key(&self.part), &self.output);
         let source = self.part.input().map_or("the schedule".to_owned(), DeviceName::to_string);
         let Some(mut automation) = automation else {
             let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
             if session.client.delete_range(&request).await?.deleted == 0 {
-                return Err(self.missing());
+                return Err(self.not_found());
             }
             outln!("{source} no longer switches {output}");
             if let Ok(Automation { rule: Rule::Wire(wire), .. }) = self.automation()
@@ -314,26 +310,27 @@ impl Key {
             gate.device = find_device(&gate.device.to_string(), false, overview)?;
         }
         let text = automation.to_string();
-        Automation::parse(&self.part, &text).map_err(Failure::bad_arguments)?;
-        overview.check(output, &self.part, &automation).map_err(Failure::error)?;
+        Automation::parse(&self.part, &text).map_err(CliError::usage)?;
+        overview.check_automation(output, &self.part, &automation).map_err(CliError::other)?;
         let state = overview.devices.get(&output.to_string());
         let is_momentary = state.is_some_and(|state| state.momentary);
         let wire = if let Rule::Wire(wire) = automation.rule { Some(wire) } else { None };
         if is_momentary && wire.is_some_and(|wire| wire.if_unknown.is_some()) {
-            return Err(Failure::error(format!(
+            return Err(CliError::other(format!(
                 "{output} is momentary, so only presses switch it. Leave out --if-unknown"
             )));
         }
-        let compare = vec![store::written_at(&key, self.revision)];
+        let compare = vec![store::mod_revision_is(&key, self.revision)];
         let request = TxnRequest { compare, success: vec![store::put(key, &*text, 0)], failure: Vec::new() };
         if !session.client.txn(&request).await?.succeeded {
-            return Err(Failure::error(
+            return Err(CliError::other(
                 "another client has just changed this automation. Check it, and try again",
             ));
         }
         outln!("{source} switches {output}: {text}");
-        let is_other_kind =
-            |other: &String| (Part::of_source(other) == Part::Schedule) != (self.part == Part::Schedule);
+        let is_other_kind = |other: &String| {
+            (KeyPart::from_automation_id(other) == KeyPart::Schedule) != (self.part == KeyPart::Schedule)
+        };
         let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
         if has_both && !automation.is_paused {
             errln!(

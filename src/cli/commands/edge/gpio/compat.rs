@@ -6,27 +6,27 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::types::{KeyRange, KeyRev, LeaseId, Revision};
 use solder_client::rpc::KeyValue;
-use solder_control::device::{DEVICES, DeviceName, House, Overview, Part, Report};
+use solder_control::device::{DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview, Report};
 use solder_core::store::RevRecord;
-use solder_edge::devices::{find, level};
+use solder_edge::devices::{level, resolve_device};
 
-use super::unknown;
-use crate::{Failure, Session, store};
+use super::lookup_error;
+use crate::{CliError, Session, store};
 
 /// How long to wait for a board's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn overview(session: &Session) -> Result<Overview, Failure> {
-    let mut house = House::new(None);
+pub(super) async fn overview(session: &Session) -> Result<Overview, CliError> {
+    let mut house = DeviceRegistry::new(None);
     let response = session.range(KeyRange::prefix(DEVICES.as_bytes()), "devices").await?;
     response.kvs.iter().for_each(|kv| house.apply(&record(kv)));
     Ok(house.overview())
 }
 
 /// Sends a command to the device called `name`. Returns a sentence that describes the result.
-pub(super) async fn set(name: &str, command: &str, session: &Session) -> Result<String, Failure> {
-    let device = find(name, &overview(session).await?).map_err(unknown)?;
+pub(super) async fn set(name: &str, command: &str, session: &Session) -> Result<String, CliError> {
+    let device = resolve_device(name, &overview(session).await?).map_err(lookup_error)?;
     let text = match command {
         "toggle" => {
             let devices = overview(session).await?.devices;
@@ -35,35 +35,40 @@ pub(super) async fn set(name: &str, command: &str, session: &Session) -> Result<
             if is_on { "off" } else { "on" }.to_owned()
         }
         input if input.starts_with("input") => input.to_owned(),
-        text => level(text).map_err(Failure::bad_arguments)?.to_string(),
+        text => level(text).map_err(CliError::usage)?.to_string(),
     };
-    Ok(format!("{device} is {}", write(&device, &Part::Set, &text, session).await?.state))
+    Ok(format!("{device} is {}", write(&device, &KeyPart::Set, &text, session).await?.state))
 }
 
 /// Presses a simulated button for `held`. Returns its full name.
-pub(super) async fn press(name: &str, held: Duration, session: &Session) -> Result<String, Failure> {
-    let device = find(name, &overview(session).await?).map_err(unknown)?;
-    write(&device, &Part::Press, "on", session).await?;
+pub(super) async fn press(name: &str, held: Duration, session: &Session) -> Result<String, CliError> {
+    let device = resolve_device(name, &overview(session).await?).map_err(lookup_error)?;
+    write(&device, &KeyPart::Press, "on", session).await?;
     Timer::after(held).await;
-    write(&device, &Part::Press, "off", session).await?;
+    write(&device, &KeyPart::Press, "off", session).await?;
     Ok(device.to_string())
 }
 
 /// Writes a command to the device's key, and waits for the board to report the result.
-async fn write(device: &DeviceName, part: &Part, value: &str, session: &Session) -> Result<Report, Failure> {
+async fn write(
+    device: &DeviceName,
+    part: &KeyPart,
+    value: &str,
+    session: &Session,
+) -> Result<Report, CliError> {
     let response = session.client.put(&store::put_request(device.key(part), value)).await?;
     let revision = store::revision_of(&response.header).unsigned_abs();
     let started = Instant::now();
     while started.elapsed() < REPORT_TIMEOUT {
-        let response = session.range(KeyRange::single(device.key(&Part::Info)), "devices").await?;
+        let response = session.range(KeyRange::single(device.key(&KeyPart::Info)), "devices").await?;
         let report = response.kvs.first().and_then(|kv| Report::parse(&kv.value));
         match report.filter(|report| report.set >= revision) {
             Some(report) if report.error.is_empty() => return Ok(report),
-            Some(report) => return Err(Failure::error(format!("{device}: {}", report.error))),
+            Some(report) => return Err(CliError::other(format!("{device}: {}", report.error))),
             None => Timer::after(POLL_INTERVAL).await,
         };
     }
-    Err(Failure::error(format!(
+    Err(CliError::other(format!(
         "{device}: {} has not answered yet. It carries out the command when it is back, unless there is a newer one",
         device.board
     )))

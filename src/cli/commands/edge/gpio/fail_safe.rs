@@ -5,10 +5,10 @@ use solder_edge::devices::drive_to_safe_levels;
 use solder_node::member::is_in_use;
 
 use super::run_device::service_settings;
-use crate::Failure;
+use crate::CliError;
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct FailSafeArgs {
     /// Read this config file instead of the service's.
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
@@ -17,16 +17,16 @@ pub(crate) struct Arguments {
     data_dir: Option<String>,
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
+pub(crate) fn run(args: &FailSafeArgs) -> Result<(), CliError> {
     let settings = service_settings([
-        ("config-file", arguments.config_file.clone()),
-        ("data-dir", arguments.data_dir.clone()),
+        ("config-file", args.config_file.clone()),
+        ("data-dir", args.data_dir.clone()),
     ])
     .inspect_err(|_| errln!("Warning: no output was switched, so some may still be on. Correct the config file, and run this again."))?;
     let Some(devices) = &settings.devices else { return Ok(()) };
     let data_dir = settings.data_dir.display();
     if is_in_use(&settings.data_dir) {
-        return Err(Failure::error(format!(
+        return Err(CliError::other(format!(
             "a server is running in {data_dir}. Use `solder gpio set`, or stop the server"
         )));
     }
@@ -45,5 +45,5 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             Err(error) => failed.push(format!("cannot drive {name} to its safe level: {error}")),
         }
     }
-    if failed.is_empty() { Ok(()) } else { Err(Failure::error(failed.join("\n"))) }
+    if failed.is_empty() { Ok(()) } else { Err(CliError::other(failed.join("\n"))) }
 }

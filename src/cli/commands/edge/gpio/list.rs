@@ -1,41 +1,41 @@
 //! `gpio list`: prints the devices and GPIO lines of the boards as a table or as JSON.
 
-use solder_control::device::{DeviceName, Health, Kind, Overview, State};
+use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
 
-use crate::{Failure, Format, Output, Session, say};
+use crate::{CliError, Format, Output, Session, print_line};
 
-pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> Result<(), Failure> {
-    let overview = of_board(overview, board);
+pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> Result<(), CliError> {
+    let overview = filter_board(overview, board);
     if session.style.format == Format::Json {
-        return say(serde_json::to_string(&overview).expect("texts and numbers"));
+        return print_line(serde_json::to_string(&overview).expect("texts and numbers"));
     }
     if overview.devices.is_empty()
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
     {
-        return Err(Failure::error(
+        return Err(CliError::other(
             "no board has published its lines: `gpio = \"auto\"` in a board's settings does that, and `solder serve --gpio simulated` \
              shows simulated ones",
         ));
     }
     let mut output = Output::new();
     output.columns(&rows(&overview));
-    for (board, known) in overview.boards.iter().filter(|(_, known)| !known.sensors.is_empty()) {
-        output.single_line(format_args!("Sensors found on {board}: {}", known.sensors.join(", ")));
+    for (board, info) in overview.boards.iter().filter(|(_, info)| !info.sensors.is_empty()) {
+        output.single_line(format_args!("Sensors found on {board}: {}", info.sensors.join(", ")));
     }
     overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
     Ok(())
 }
 
 /// Filters the overview to one board, if given. Matches the board's name or host name, ignoring case.
-pub(super) fn of_board(overview: &Overview, board: Option<&str>) -> Overview {
+pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview {
     let mut overview = overview.clone();
     if let Some(board) = board {
-        let is_meant = |name: &str| name.to_lowercase() == board.to_lowercase();
-        let hosts = overview.boards.iter().filter(|(_, known)| is_meant(&known.host));
+        let matches = |name: &str| name.to_lowercase() == board.to_lowercase();
+        let hosts = overview.boards.iter().filter(|(_, info)| matches(&info.host));
         let hosts: Vec<String> = hosts.map(|(name, _)| name.clone()).collect();
-        let is_of_it = |name: &str| is_meant(name) || hosts.iter().any(|host| host == name);
-        overview.devices.retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_of_it(board)));
-        overview.boards.retain(|name, _| is_of_it(name));
+        let is_selected = |name: &str| matches(name) || hosts.iter().any(|host| host == name);
+        overview.devices.retain(|name, _| name.split_once('/').is_some_and(|(board, _)| is_selected(board)));
+        overview.boards.retain(|name, _| is_selected(name));
     }
     overview
 }
@@ -43,40 +43,40 @@ pub(super) fn of_board(overview: &Overview, board: Option<&str>) -> Overview {
 fn rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows = vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
     for (name, state) in &overview.devices {
-        rows.push(row(name, state, user(state)));
+        rows.push(row(name, state, user_column(state)));
     }
     // Also list the devices under the board's host name, which is the name that users look for.
-    for (board, known) in overview.boards.iter().filter(|(_, known)| !known.host.is_empty()) {
+    for (board, info) in overview.boards.iter().filter(|(_, info)| !info.host.is_empty()) {
         for (name, state) in &overview.devices {
-            if let Some(device) = DeviceName::exact(name).filter(|device| device.board == *board) {
-                let alias = format!("{}/{}", known.host, device.name);
+            if let Some(device) = DeviceName::parse(name).filter(|device| device.board == *board) {
+                let alias = format!("{}/{}", info.host, device.name);
                 rows.push(row(&alias, state, format!("another name of {name}, after its host")));
             }
         }
     }
-    for (board, known) in &overview.boards {
+    for (board, info) in &overview.boards {
         // Skip lines that belong to devices, which are already listed.
         let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);
         let own = || overview.devices.iter().filter(|(name, _)| is_own(name));
         let is_device =
-            |line: &str, place: &str| own().any(|(_, state)| state.line == line || state.line == place);
-        for line in known.lines.iter().filter(|line| !is_device(&line.name, &line.place)) {
+            |line: &str, position: &str| own().any(|(_, state)| state.line == line || state.line == position);
+        for line in info.lines.iter().filter(|line| !is_device(&line.name, &line.address)) {
             let (device, name) = (format!("{board}/{}", line.name), line.name.clone());
-            let (direction, user) = (line.direction.clone(), line.user.clone());
-            rows.push([device, String::new(), direction, name, user, String::new(), String::new()]);
+            let (direction, user_text) = (line.direction.clone(), line.consumer.clone());
+            rows.push([device, String::new(), direction, name, user_text, String::new(), String::new()]);
         }
     }
     rows
 }
 
-fn row(name: &str, state: &State, user: String) -> [String; 7] {
-    let direction = if state.kind == Kind::Output { "output" } else { "input" }.to_owned();
+fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
+    let direction = if state.kind == DeviceKind::Output { "output" } else { "input" }.to_owned();
     let (since, by) = (state.since.clone(), state.by.clone());
-    [name.to_owned(), state.state.clone(), direction, state.line.clone(), user, since, by]
+    [name.to_owned(), state.state.clone(), direction, state.line.clone(), user_text, since, by]
 }
 
 /// The `USER` column of a device: `solder`, followed by any notes about its state.
-fn user(state: &State) -> String {
+fn user_column(state: &DeviceState) -> String {
     let mut notes = Vec::new();
     match state.health {
         Health::Away if state.is_known() => notes.push(format!("{}; this is its last state", state.reason)),
@@ -93,8 +93,8 @@ fn user(state: &State) -> String {
         } else {
             format!("'{}' is wanted", wanted.level)
         };
-        let is_told = wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
-        notes.push(if is_told { text } else { format!("{text}: {}", wanted.why) });
+        let is_repeated = wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
+        notes.push(if is_repeated { text } else { format!("{text}: {}", wanted.why) });
     }
     if notes.is_empty() { "solder".to_owned() } else { format!("solder: {}", notes.join("; ")) }
 }

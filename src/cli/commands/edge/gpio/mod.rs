@@ -6,22 +6,22 @@ mod automations;
 mod compat;
 pub(crate) mod fail_safe;
 mod list;
+mod requests;
 pub(crate) mod run_device;
-mod server;
 
 use std::time::Duration;
 
 use clap::Subcommand;
 use solder_base::input;
-use solder_control::device::{Action, Health, Overview, State};
-use solder_edge::devices::{check_hardware, find};
-use solder_server::config::{self, Flags, Surroundings};
+use solder_control::device::{Action, DeviceState, Health, Overview};
+use solder_edge::devices::{check_hardware, resolve_device};
+use solder_server::config::{self, Flags, HostInfo};
 
-use self::server::Devices;
-use crate::{Failure, Format, Session, say, values};
+use self::requests::DeviceClient;
+use crate::{CliError, Format, Session, print_line, values};
 
 #[derive(Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum GpioCommand {
     /// List the devices and lines of every board: name, state, direction, line, user, and since when and by what it has its state.
     List {
         /// Only those of this board.
@@ -55,9 +55,9 @@ pub(crate) enum Command {
         device: String,
     },
     /// Let an input or a sensor switch an output on any board.
-    Wire(automations::WireArguments),
+    Wire(automations::WireArgs),
     /// Switch an output on during a daily window. Run it again to add more windows.
-    Schedule(automations::ScheduleArguments),
+    Schedule(automations::ScheduleArgs),
     /// List all wires, thresholds and schedules, with their next change.
     Automations {
         /// Only those for outputs of this board.
@@ -78,79 +78,80 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(command: Command, session: &Session) -> Result<(), Failure> {
+pub(crate) async fn run(command: GpioCommand, session: &Session) -> Result<(), CliError> {
     let is_list = matches!(
         command,
-        Command::List { .. } | Command::Get { .. } | Command::Wires { .. } | Command::Automations { .. }
+        GpioCommand::List { .. }
+            | GpioCommand::Get { .. }
+            | GpioCommand::Wires { .. }
+            | GpioCommand::Automations { .. }
     );
     match session.style.format {
         Format::Simple => {}
         Format::Json if is_list => {}
         format => return Err(format.unsupported()),
     }
-    let devices = Devices { session };
+    let devices = DeviceClient { session };
     match command {
-        Command::List { board } => list::print(&devices.overview().await?, board.as_deref(), session),
-        Command::Wires { ref board } | Command::Automations { ref board } => {
-            let is_all = matches!(command, Command::Automations { .. });
+        GpioCommand::List { board } => list::print(&devices.overview().await?, board.as_deref(), session),
+        GpioCommand::Wires { ref board } | GpioCommand::Automations { ref board } => {
+            let is_all = matches!(command, GpioCommand::Automations { .. });
             automations::print(&devices.overview().await?, board.as_deref(), is_all, session)
         }
-        Command::Get { device } => get(&device, &devices.overview().await?, session),
-        Command::Set { device, value, when_back, duration } => {
-            let mut text = input::bare(&value).to_ascii_lowercase();
+        GpioCommand::Get { device } => get(&device, &devices.overview().await?, session),
+        GpioCommand::Set { device, value, when_back, duration } => {
+            let mut text = input::unquote(&value).to_ascii_lowercase();
             if let Some(duration) = duration {
                 text = format!("{text} for {}", input::write_duration(duration));
                 Action::parse(&text)
-                    .map_err(|_| Failure::bad_arguments("--for needs on, off or a level such as 40%"))?;
+                    .map_err(|_| CliError::usage("--for needs on, off or a level such as 40%"))?;
             }
-            say(devices.order(&device, &text, when_back).await?)
+            print_line(devices.send_command(&device, &text, when_back).await?)
         }
-        Command::Pulse { device } => say(devices.order(&device, "pulse", false).await?),
-        Command::Press { device, held } => {
-            say(format!("{} was pressed", devices.press(&device, held).await?))
+        GpioCommand::Pulse { device } => print_line(devices.send_command(&device, "pulse", false).await?),
+        GpioCommand::Press { device, held } => {
+            print_line(format!("{} was pressed", devices.press(&device, held).await?))
         }
-        Command::Cancel { device } => {
-            say(format!("no command waits for {} any more", devices.cancel(&device).await?))
+        GpioCommand::Cancel { device } => {
+            print_line(format!("no command waits for {} any more", devices.cancel(&device).await?))
         }
-        Command::Wire(arguments) => automations::wire(arguments, &devices.overview().await?, session).await,
-        Command::Schedule(arguments) => {
-            automations::schedule(arguments, &devices.overview().await?, session).await
-        }
+        GpioCommand::Wire(args) => automations::wire(args, &devices.overview().await?, session).await,
+        GpioCommand::Schedule(args) => automations::schedule(args, &devices.overview().await?, session).await,
     }
 }
 
 /// Prints notes, such as references to missing devices, to standard error. They are easy to overlook in a list.
-fn tell<'a>(notes: impl IntoIterator<Item = &'a str>) {
+fn print_notes<'a>(notes: impl IntoIterator<Item = &'a str>) {
     notes.into_iter().for_each(|note| errln!("Note: {note}"));
 }
 
 /// Converts a failed device lookup. A malformed name is a usage error. An unknown name is an ordinary error, because
 /// its board may not have joined yet.
-fn unknown(error: String) -> Failure {
-    if error.contains("write BOARD/NAME") { Failure::bad_arguments(error) } else { Failure::error(error) }
+fn lookup_error(error: String) -> CliError {
+    if error.contains("write BOARD/NAME") { CliError::usage(error) } else { CliError::other(error) }
 }
 
-fn get(given: &str, overview: &Overview, session: &Session) -> Result<(), Failure> {
-    tell(overview.notes.iter().map(String::as_str));
-    let device = find(given, overview).map_err(unknown)?;
+fn get(name: &str, overview: &Overview, session: &Session) -> Result<(), CliError> {
+    print_notes(overview.notes.iter().map(String::as_str));
+    let device = resolve_device(name, overview).map_err(lookup_error)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
-        return Err(Failure::error(format!("{device} is a free line")));
+        return Err(CliError::other(format!("{device} is a free line")));
     };
     if session.style.format == Format::Json {
-        return say(serde_json::to_string(state).expect("texts and numbers"));
+        return print_line(serde_json::to_string(state).expect("texts and numbers"));
     }
     match state.health {
-        Health::Healthy => say(with_unit(state)),
+        Health::Healthy => print_line(with_unit(state)),
         Health::Away if state.is_known() => {
-            Err(Failure::error(format!("{device} was {} last: {}", with_unit(state), state.reason)))
+            Err(CliError::other(format!("{device} was {} last: {}", with_unit(state), state.reason)))
         }
         Health::Failed | Health::Away => {
-            Err(Failure::error(format!("{device} has no state: {}", state.reason)))
+            Err(CliError::other(format!("{device} has no state: {}", state.reason)))
         }
     }
 }
 
-fn with_unit(state: &State) -> String {
+fn with_unit(state: &DeviceState) -> String {
     if state.unit.is_empty() || !state.is_known() {
         state.state.clone()
     } else {
@@ -160,7 +161,7 @@ fn with_unit(state: &State) -> String {
 
 /// Lists the hardware that the configured devices need but this machine lacks, as comments to print after the settings.
 /// Missing hardware is only a warning: the server starts anyway, and the config may be meant for another machine.
-pub(crate) fn hardware_warnings(flags: &Flags, surroundings: &Surroundings) -> Result<String, String> {
+pub(crate) fn hardware_warnings(flags: &Flags, surroundings: &HostInfo) -> Result<String, String> {
     let settings = config::resolve(flags, surroundings)?;
     let faults = settings.devices.iter().flat_map(check_hardware);
     let faults: String = faults.map(|fault| format!("# warning: {}\n", fault.replace('\n', " "))).collect();

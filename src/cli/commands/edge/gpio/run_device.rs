@@ -4,25 +4,21 @@
 use std::io::{self, BufRead as _, Read as _};
 
 use clap::Args;
-use rustix::{
-    event::{PollFd, PollFlags, poll},
-    fs::{FileType, fstat},
-    io::retry_on_intr,
-};
-use solder_edge::{
-    devices::{Kind, Source, level},
-    programs::{self, Program, alert, write_answer},
-    services::Check,
-};
-use solder_server::config::{self, Flags, Settings, Surroundings};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{FileType, fstat};
+use rustix::io::retry_on_intr;
+use solder_edge::devices::{HardwareKind, SensorSource, level};
+use solder_edge::programs::{self, Program, alert, encode_response};
+use solder_edge::services::HealthCheck;
+use solder_server::config::{self, Flags, HostInfo, Settings};
 
-use crate::{Failure, say};
+use crate::{CliError, print_line};
 
 /// The longest request on standard input: a name and a level, or an alert.
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RunDeviceArgs {
     /// The name in the board's settings, for example blinds, service/web for the check of a service, or alert/send for a test alert. '-': name and level are a line on standard input.
     device: String,
     /// For an output: on, off, or a percentage.
@@ -35,28 +31,28 @@ pub(crate) struct Arguments {
 /// Reads the settings as the systemd service does, also when the command is run by hand.
 pub(crate) fn service_settings<const N: usize>(
     flags: [(&'static str, Option<String>); N],
-) -> Result<Settings, Failure> {
-    let mut surroundings = Surroundings::here().map_err(Failure::daemon)?;
-    let directory = surroundings.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
+) -> Result<Settings, CliError> {
+    let mut context = HostInfo::detect().map_err(CliError::daemon)?;
+    let directory = context.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
     directory.or_insert_with(|| "/etc/solder".to_owned());
-    config::resolve(&Flags::of(flags), &surroundings).map_err(Failure::daemon)
+    config::resolve(&Flags::from_pairs(flags), &context).map_err(CliError::daemon)
 }
 
-pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
-    let settings = service_settings([("config-file", arguments.config_file.clone())])?;
-    if arguments.device != "-" {
-        return say(answer(&settings, &arguments.device, arguments.level.as_deref())?);
+pub(crate) fn run(args: &RunDeviceArgs) -> Result<(), CliError> {
+    let settings = service_settings([("config-file", args.config_file.clone())])?;
+    if args.device != "-" {
+        return print_line(run_program(&settings, &args.device, args.level.as_deref())?);
     }
     let mut request = String::new();
     let read = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut request);
     read.map_err(|error| format!("standard input cannot be read: {error}"))?;
     exit_with_server();
     let (device, level) = request.trim().split_once(' ').unwrap_or((request.trim(), ""));
-    let answer = answer(&settings, device, Some(level).filter(|level| !level.is_empty()));
-    if let Err(error) = &answer {
+    let result = run_program(&settings, device, Some(level).filter(|level| !level.is_empty()));
+    if let Err(error) = &result {
         errln!("{device}: {error}");
     }
-    say(write_answer(&answer).trim_end())
+    print_line(encode_response(&result).trim_end())
 }
 
 /// Exits if the server closes the socket on standard input, for example because it has crashed. That kills the program.
@@ -72,35 +68,37 @@ fn exit_with_server() {
 }
 
 /// The prefix that distinguishes a service from a device of the same name.
-const SERVICE: &str = "service/";
+const SERVICE_PREFIX: &str = "service/";
 
-fn answer(settings: &Settings, name: &str, given: Option<&str>) -> Result<String, String> {
+fn run_program(settings: &Settings, name: &str, argument: Option<&str>) -> Result<String, String> {
     if name == alert::NAME {
         let program = settings.on_alert.as_ref().ok_or("the config of this board has no `on-alert`")?;
         let test = serde_json::json!({
             "code": "test", "severity": "warning", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
         });
-        return smol::block_on(alert::run(program, given.unwrap_or(&test.to_string())));
+        return smol::block_on(alert::run(program, argument.unwrap_or(&test.to_string())));
     }
-    if let Some(name) = name.strip_prefix(SERVICE) {
+    if let Some(name) = name.strip_prefix(SERVICE_PREFIX) {
         let service = settings.services.services.get(name);
         return match service.map(|service| &service.check) {
-            Some(Check::Program(program)) => smol::block_on(programs::run(program, None)),
+            Some(HealthCheck::Program(program)) => smol::block_on(programs::run(program, None)),
             _ => Err(format!("the settings of this board have no service {name:?} with a check-command")),
         };
     }
     let devices = settings.devices.as_ref().map(|settings| &settings.devices);
     let device = devices.and_then(|devices| devices.get(name));
     let device = device.ok_or_else(|| format!("the settings of this board have no device {name:?}"))?;
-    let (program, level): (&Program, Option<String>) = match (&device.kind, given) {
-        (Kind::Command(program), Some(given)) => (program, Some(level(given)?.to_string())),
-        (Kind::Command(_), None) => {
+    let (program, level): (&Program, Option<String>) = match (&device.kind, argument) {
+        (HardwareKind::Program(program), Some(argument)) => (program, Some(level(argument)?.to_string())),
+        (HardwareKind::Program(_), None) => {
             return Err(format!("{name} is an output: write for example `{name} on`"));
         }
-        (Kind::Sensor(sensor), given) => match (&sensor.source, given) {
-            (Source::Program(program), None) => (program, None),
-            (Source::Program(_), Some(_)) => return Err(format!("{name} is a sensor, which cannot be set")),
-            (Source::File(file), _) => {
+        (HardwareKind::Sensor(sensor), argument) => match (&sensor.source, argument) {
+            (SensorSource::Program(program), None) => (program, None),
+            (SensorSource::Program(_), Some(_)) => {
+                return Err(format!("{name} is a sensor, which cannot be set"));
+            }
+            (SensorSource::File(file), _) => {
                 return Err(format!("{name} is the file {}, no program", file.display()));
             }
         },

@@ -3,31 +3,33 @@
 use solder_base::input;
 use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget};
 
-use crate::{Failure, go};
+use crate::{CliError, go};
 
-pub(super) fn parse(line: &[u8]) -> Result<Compare, Failure> {
-    const RIGHT: &str =
+pub(super) fn parse(line: &[u8]) -> Result<Compare, CliError> {
+    const HINT: &str =
         "write for example value(\"lamp\") = \"on\", with a blank on each side of =, !=, > or <";
-    let invalid = |text: String| Failure::invalid_input(format!("{text}: {RIGHT}"));
-    let shown = String::from_utf8_lossy(line);
+    let invalid = |text: String| CliError::invalid_input(format!("{text}: {HINT}"));
+    let printable = String::from_utf8_lossy(line);
     let Some(open) = line.iter().position(|byte| *byte == b'(') else {
-        return Err(invalid(format!("malformed comparison: {shown}")));
+        return Err(invalid(format!("malformed comparison: {printable}")));
     };
     let target = String::from_utf8_lossy(&line[..open]);
-    let parts = Parts::read(&line[open + 1..]);
-    let Parts { key: Some(key), operator: Some(operator), value: Some(value) } = parts else {
-        return Err(invalid(format!("malformed comparison: {shown}; got {target}{}", parts.shown())));
+    let parts = CompareParts::parse(&line[open + 1..]);
+    let CompareParts { key: Some(key), operator: Some(operator), value: Some(value) } = parts else {
+        return Err(invalid(format!("malformed comparison: {printable}; got {target}{}", parts.describe())));
     };
     let Some((target, operand)) = operand(&target, &value) else {
-        return Err(invalid(format!("malformed comparison: {shown} (unknown target {target})")));
+        return Err(invalid(format!("malformed comparison: {printable} (unknown target {target})")));
     };
-    let operand = operand.ok_or_else(|| invalid(format!("invalid txn compare request: {shown}")))?;
+    let operand = operand.ok_or_else(|| invalid(format!("invalid txn compare request: {printable}")))?;
     let result = match operator.as_str() {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        other => return Err(invalid(format!("malformed comparison: {shown} (unknown operator {other})"))),
+        other => {
+            return Err(invalid(format!("malformed comparison: {printable} (unknown operator {other})")));
+        }
     };
     Ok(Compare { result, target, key: key.into(), operand, ..Compare::default() })
 }
@@ -37,7 +39,7 @@ pub(super) fn parse(line: &[u8]) -> Result<Compare, Failure> {
 fn operand(target: &str, value: &[u8]) -> Option<(CompareTarget, Option<CompareOperand>)> {
     let text = str::from_utf8(value).unwrap_or_default();
     let number = go::parse_int(text, 10).ok();
-    let lease = go::parse_int(input::hexadecimal(text), 16).ok();
+    let lease = go::parse_int(input::strip_hex_prefix(text), 16).ok();
     Some(match target.to_ascii_lowercase().as_str() {
         "ver" | "version" => (CompareTarget::Version, number.map(CompareOperand::Version)),
         "c" | "create" => (CompareTarget::Create, number.map(CompareOperand::CreateRevision)),
@@ -50,28 +52,28 @@ fn operand(target: &str, value: &[u8]) -> Option<(CompareTarget, Option<CompareO
 
 /// The part after the opening parenthesis, as far as it can be parsed: `"key") = "value"`.
 #[derive(Default)]
-struct Parts {
+struct CompareParts {
     key: Option<Vec<u8>>,
     operator: Option<String>,
     value: Option<Vec<u8>>,
 }
 
-impl Parts {
-    fn read(text: &[u8]) -> Parts {
-        let mut parts = Parts::default();
+impl CompareParts {
+    fn parse(text: &[u8]) -> CompareParts {
+        let mut parts = CompareParts::default();
         let Some((key, rest)) = go::unquote(text.trim_ascii_start()) else { return parts };
         parts.key = Some(key);
-        let Some(rest) = rest.strip_prefix(b")").and_then(blanks) else { return parts };
+        let Some(rest) = rest.strip_prefix(b")").and_then(skip_whitespace) else { return parts };
         let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
         if end == 0 {
             return parts;
         }
         parts.operator = Some(String::from_utf8_lossy(&rest[..end]).into());
-        parts.value = blanks(&rest[end..]).and_then(go::unquote).map(|(value, _)| value);
+        parts.value = skip_whitespace(&rest[end..]).and_then(go::unquote).map(|(value, _)| value);
         parts
     }
 
-    fn shown(&self) -> String {
+    fn describe(&self) -> String {
         let text = |part: &Option<Vec<u8>>| go::quote(part.as_deref().unwrap_or_default());
         let operator = self.operator.as_deref().unwrap_or_default();
         format!("({}) {operator} {}", text(&self.key), text(&self.value))
@@ -79,7 +81,7 @@ impl Parts {
 }
 
 /// Skips whitespace. Returns `None` if there is none.
-fn blanks(text: &[u8]) -> Option<&[u8]> {
+fn skip_whitespace(text: &[u8]) -> Option<&[u8]> {
     text.first().is_some_and(u8::is_ascii_whitespace).then(|| text.trim_ascii_start())
 }
 
@@ -103,7 +105,7 @@ mod tests {
             (r#"lease("k") = "7f""#, Equal, Lease(0x7f)),
         ];
         for (line, result, operand) in cases {
-            let found = parse(line.as_bytes()).map_err(|failure| failure.line).expect(line);
+            let found = parse(line.as_bytes()).map_err(|error| error.message).expect(line);
             assert_eq!((found.key, found.result, found.operand), (b"k".into(), result, operand), "{line}");
         }
     }

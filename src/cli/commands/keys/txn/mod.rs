@@ -6,21 +6,17 @@ mod operation;
 mod script;
 pub(crate) mod words;
 
-use std::{
-    fs::File,
-    io::{self, BufRead, BufReader},
-    os::fd::AsFd as _,
-    path::PathBuf,
-};
+use std::io::{self, BufRead, BufReader};
+use std::{fs::File, os::fd::AsFd as _, path::PathBuf};
 
 use clap::Args;
 use solder_client::rpc::TxnRequest;
 
 use self::script::Script;
-use crate::{Answer, Failure, Output, Session, go};
+use crate::{CliError, Output, Response, Session, go};
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct TxnArgs {
     /// Read it from that file rather than from standard input.
     file: Option<PathBuf>,
     /// Prompt for each part.
@@ -28,25 +24,25 @@ pub(crate) struct Arguments {
     interactive: bool,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let input: Box<dyn BufRead> = match &arguments.file {
+pub(crate) async fn run(args: TxnArgs, session: &Session) -> Result<(), CliError> {
+    let input: Box<dyn BufRead> = match &args.file {
         None => Box::new(io::stdin().lock()),
         Some(file) => {
             let unreadable = |error| {
-                Failure::invalid_input(format!("cannot read {}: {}", file.display(), go::reason(&error)))
+                CliError::invalid_input(format!("cannot read {}: {}", file.display(), go::reason(&error)))
             };
             Box::new(BufReader::new(File::open(file).map_err(unreadable)?))
         }
     };
-    let is_file = arguments.file.is_some() || is_file(io::stdin());
-    let script = Script::new(input, arguments.interactive, is_file);
+    let is_file = args.file.is_some() || is_file(io::stdin());
+    let script = Script::new(input, args.interactive, is_file);
     let request = read(script, &mut |prompt| {
-        if arguments.interactive {
+        if args.interactive {
             Output::new().line(prompt);
         }
     })?;
     let response = session.client.txn(&request).await?;
-    session.print(&Answer::Txn(&response))
+    session.print(&Response::Txn(&response))
 }
 
 /// Whether standard input is a regular file. Input from a pipe may be truncated.
@@ -58,10 +54,10 @@ fn is_file(input: io::Stdin) -> bool {
 /// Parses a transaction without contacting a server. The error explains why the text is invalid.
 pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
     let script = Script::new(Box::new(text), false, false);
-    read(script, &mut |_| ()).map_err(|failure| failure.line.unwrap_or_default())
+    read(script, &mut |_| ()).map_err(|failure| failure.message.unwrap_or_default())
 }
 
-fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> Result<TxnRequest, Failure> {
+fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> Result<TxnRequest, CliError> {
     prompt("compares:");
     let compare = script.part(compare::parse)?;
     prompt("success requests (get, put, del):");
@@ -78,8 +74,9 @@ mod tests {
     use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp};
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
-        read(Script::new(Box::new(text.as_bytes()), false, false), &mut |_| ())
-            .map_err(|failure| (failure.status, failure.line.expect("a reason").replacen("Error: ", "", 1)))
+        read(Script::new(Box::new(text.as_bytes()), false, false), &mut |_| ()).map_err(|failure| {
+            (failure.status, failure.message.expect("a reason").replacen("Error: ", "", 1))
+        })
     }
 
     #[test]

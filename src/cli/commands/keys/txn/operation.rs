@@ -4,36 +4,32 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use solder_client::rpc::RequestOp;
 
 use super::words;
-use crate::{
-    Failure,
-    commands::keys::{del, get, put},
-    support::flags,
-    values,
-};
+use crate::commands::keys::{del, get, put};
+use crate::{CliError, support::flags, values};
 
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
 enum Operation {
-    Put(put::Basic),
-    Get(get::Arguments),
-    Del(del::Basic),
+    Put(put::PutOpArgs),
+    Get(get::GetArgs),
+    Del(del::DelOpArgs),
 }
 
-pub(super) fn parse(line: &[u8]) -> Result<RequestOp, Failure> {
-    let shown = String::from_utf8_lossy(line);
-    let mut words = words::split(line).ok_or_else(|| Failure::invalid_input("invalid syntax"))?;
+pub(super) fn parse(line: &[u8]) -> Result<RequestOp, CliError> {
+    let printable = String::from_utf8_lossy(line);
+    let mut words = words::split(line).ok_or_else(|| CliError::invalid_input("invalid syntax"))?;
     if words.len() < 2 {
-        return Err(Failure::invalid_input(format!("invalid txn compare request: {shown}")));
+        return Err(CliError::invalid_input(format!("invalid txn compare request: {printable}")));
     }
     words[0].make_ascii_lowercase();
-    let command = values::read_as_settings(Operation::command());
-    let words = flags::plain_dashes(words.into_iter(), &command);
+    let command = values::use_config_parsers(Operation::command());
+    let words = flags::normalize_dashes(words.into_iter(), &command);
     let command = values::allow_dashes(command, &words);
     let matches = command.try_get_matches_from(words);
     let parsed = matches.and_then(|matches| Operation::from_arg_matches(&matches));
     let operation = parsed.map_err(|_| {
-            Failure::invalid_input(format!(
-                "invalid txn request: {shown}: write put KEY VALUE, get KEY or del KEY, with \"quotation marks\" around what has blanks"
+            CliError::invalid_input(format!(
+                "invalid txn request: {printable}: write put KEY VALUE, get KEY or del KEY, with \"quotation marks\" around what has blanks"
             ))
         })?;
     Ok(match operation {

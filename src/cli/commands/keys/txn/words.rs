@@ -10,7 +10,7 @@ pub(crate) fn split(line: &[u8]) -> Option<Vec<OsString>> {
     let mut rest = line;
     while let [first, after @ ..] = rest {
         rest = match first {
-            b'"' | b'\'' => match end_of(after, char::from(*first)) {
+            b'"' | b'\'' => match closing_quote(after, char::from(*first)) {
                 Some(end) => {
                     let is_raw = *first == b'\'';
                     words.push(if is_raw { after[..end].to_vec() } else { go::unquote(&rest[..end + 2])?.0 });
@@ -18,9 +18,9 @@ pub(crate) fn split(line: &[u8]) -> Option<Vec<OsString>> {
                 }
                 None => after,
             },
-            blank if is_blank(blank) => after,
+            space if is_space(space) => after,
             _ => {
-                let end = rest.iter().position(is_blank).unwrap_or(rest.len());
+                let end = rest.iter().position(is_space).unwrap_or(rest.len());
                 words.push(rest[..end].to_vec());
                 &rest[end..]
             }
@@ -37,7 +37,7 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
         let first = rest.chars().next()?;
         let (inner, is_quote) = (&rest[first.len_utf8()..], matches!(first, '"' | '\''));
         rest = if is_quote {
-            match end_of(inner.as_bytes(), first) {
+            match closing_quote(inner.as_bytes(), first) {
                 Some(end) => &inner[end + 1..],
                 None => return Some(first),
             }
@@ -51,13 +51,13 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
 
 /// Whether a quote from an earlier line is closed on this line, at the end of a word.
 pub(super) fn closes(line: &str, quote: char) -> bool {
-    end_of(line.as_bytes(), quote).is_some_and(|end| {
+    closing_quote(line.as_bytes(), quote).is_some_and(|end| {
         line[end + 1..].chars().next().is_none_or(|after| after.is_whitespace() || after == ')')
     })
 }
 
 /// The index of the closing quote. `text` starts after the opening quote.
-fn end_of(text: &[u8], quote: char) -> Option<usize> {
+fn closing_quote(text: &[u8], quote: char) -> Option<usize> {
     let mut is_escaped = false;
     text.iter().position(|byte| {
         let ends = char::from(*byte) == quote && !is_escaped;
@@ -66,7 +66,7 @@ fn end_of(text: &[u8], quote: char) -> Option<usize> {
     })
 }
 
-fn is_blank(byte: &u8) -> bool {
+fn is_space(byte: &u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | b'\x0c')
 }
 

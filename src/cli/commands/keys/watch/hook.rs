@@ -1,21 +1,16 @@
 //! Runs the user's command for watch events, with an optional random delay and retries.
 
-use std::{
-    collections::BTreeMap,
-    ffi::{OsStr, OsString},
-    io::{self, ErrorKind},
-    os::unix::ffi::OsStrExt as _,
-    process::{Command, ExitStatus},
-    time::{Duration, Instant},
-};
+use std::ffi::{OsStr, OsString};
+use std::io::{self, ErrorKind};
+use std::process::{Command, ExitStatus};
+use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, os::unix::ffi::OsStrExt as _};
 
-use solder_base::{signal::moment, types::Bytes};
+use solder_base::{signal::sleep_until, types::Bytes};
 use solder_client::rpc::{Event, WatchResponse};
 
-use crate::{
-    Failure, Status, bytes, go,
-    support::backoff::{Backoff, RERUN, chance},
-};
+use crate::support::backoff::{Backoff, RERUN, jitter};
+use crate::{CliError, Status, go, os_bytes};
 
 /// The user's command, and its scheduled runs.
 pub(super) struct Hook {
@@ -25,17 +20,17 @@ pub(super) struct Hook {
     splay: Option<Duration>,
     on_failure: OnFailure,
     /// The last event, while its random delay lasts.
-    pending: Option<Run>,
+    pending: Option<Invocation>,
     /// The scheduled retries, one for each key whose newest event made the command fail.
-    retries: BTreeMap<Bytes, Run>,
+    retries: BTreeMap<Bytes, Invocation>,
 }
 
 /// The environment variables of the command.
-type Variables = [(&'static str, OsString); 8];
+type HookEnv = [(&'static str, OsString); 8];
 
 /// Set for every command that a watch runs.
-pub(super) const EVENT: &str = "SOLDER_WATCH_EVENT";
-const VALUE: &str = "SOLDER_WATCH_VALUE";
+pub(super) const EVENT_VAR: &str = "SOLDER_WATCH_EVENT";
+const VALUE_VAR: &str = "SOLDER_WATCH_VALUE";
 
 /// The memory limit for scheduled retries.
 const RETRIES_BYTES_MAX: usize = 16 << 20;
@@ -43,22 +38,22 @@ const RETRIES_BYTES_MAX: usize = 16 << 20;
 /// What happens when the command fails.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnFailure {
-    End,
-    GoOn,
+    Exit,
+    Continue,
     Retry,
 }
 
 /// A run of the command for one event.
-struct Run {
-    at: Instant,
+struct Invocation {
+    due: Instant,
     key: Bytes,
-    variables: Variables,
+    variables: HookEnv,
     backoff: Backoff,
 }
 
-impl Run {
+impl Invocation {
     fn bytes(&self) -> usize {
-        size_of::<Run>() + self.variables.iter().map(|(_, value)| value.len()).sum::<usize>()
+        size_of::<Invocation>() + self.variables.iter().map(|(_, value)| value.len()).sum::<usize>()
     }
 }
 
@@ -68,7 +63,7 @@ impl Hook {
     }
 
     /// Runs the command for each event, or schedules it.
-    pub(super) async fn tell(&mut self, response: &WatchResponse) -> Result<(), Failure> {
+    pub(super) async fn handle(&mut self, response: &WatchResponse) -> Result<(), CliError> {
         if self.command.is_empty() {
             return Ok(());
         }
@@ -76,8 +71,8 @@ impl Hook {
         for event in &response.events {
             let key = event.kv.as_ref().map(|kv| kv.key.clone()).unwrap_or_default();
             self.retries.remove(&key);
-            let at = self.pending.take().map_or_else(|| Instant::now() + chance(self.splay), |run| run.at);
-            let run = Run { at, key, variables: variables(revision, event), backoff: RERUN };
+            let due = self.pending.take().map_or_else(|| Instant::now() + jitter(self.splay), |run| run.due);
+            let run = Invocation { due, key, variables: variables(revision, event), backoff: RERUN };
             match self.splay {
                 None => self.execute(run).await?,
                 Some(_) => {
@@ -90,17 +85,17 @@ impl Hook {
         Ok(())
     }
 
-    fn next(&self) -> Option<&Run> {
-        self.pending.as_ref().or_else(|| self.retries.values().min_by_key(|run| run.at))
+    fn next(&self) -> Option<&Invocation> {
+        self.pending.as_ref().or_else(|| self.retries.values().min_by_key(|run| run.due))
     }
 
     /// Returns when a scheduled command is due. Cancel-safe.
     pub(super) async fn due(&self) {
-        moment(self.next().map(|run| run.at)).await;
+        sleep_until(self.next().map(|run| run.due)).await;
     }
 
     /// Runs the next scheduled command, if there is one.
-    pub(super) async fn run(&mut self) -> Result<(), Failure> {
+    pub(super) async fn run_next(&mut self) -> Result<(), CliError> {
         let key = self.next().map(|run| run.key.clone());
         match self.pending.take().or_else(|| self.retries.remove(&key?)) {
             Some(run) => self.execute(run).await,
@@ -109,60 +104,61 @@ impl Hook {
     }
 
     /// Waits for the scheduled command, and runs it.
-    pub(super) async fn finish(&mut self) -> Result<(), Failure> {
+    pub(super) async fn finish(&mut self) -> Result<(), CliError> {
         if self.pending.is_some() {
             self.due().await;
         }
-        self.run().await
+        self.run_next().await
     }
 
-    async fn execute(&mut self, one: Run) -> Result<(), Failure> {
+    async fn execute(&mut self, invocation: Invocation) -> Result<(), CliError> {
         let command = self.command.clone();
         // Runs on a thread, so that other watches continue.
-        let (ended, one) = smol::unblock(move || (run(&command, &one.variables), one)).await;
-        let (problem, on_failure) = match ended {
+        let (exit, invocation) =
+            smol::unblock(move || (run(&command, &invocation.variables), invocation)).await;
+        let (problem, on_failure) = match exit {
             Ok(status) if status.success() => return Ok(()),
-            Ok(status) => (go::exit(status), self.on_failure),
-            Err(error) => (go::reason(&error), OnFailure::End),
+            Ok(status) => (go::exit_status(status), self.on_failure),
+            Err(error) => (go::reason(&error), OnFailure::Exit),
         };
-        let words: Vec<String> = self.command.iter().map(|word| go::quote(&bytes(word))).collect();
-        let next = if on_failure == OnFailure::Retry { self.retry(one) } else { String::new() };
+        let words: Vec<String> = self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
+        let next = if on_failure == OnFailure::Retry { self.retry(invocation) } else { String::new() };
         errln!("command [{}] error ({problem}){next}", words.join(" "));
-        if on_failure == OnFailure::End { Err(Failure::silent(Status::Error)) } else { Ok(()) }
+        if on_failure == OnFailure::Exit { Err(CliError::silent(Status::Error)) } else { Ok(()) }
     }
 
     /// Schedules a retry unless too many are waiting. Returns a suffix for the error message.
-    fn retry(&mut self, mut run: Run) -> String {
-        let (key, pause) = (go::quote(&run.key), run.backoff.next_pause());
-        if self.retries.values().map(Run::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
+    fn retry(&mut self, mut run: Invocation) -> String {
+        let (key, delay) = (go::quote(&run.key), run.backoff.next_pause());
+        if self.retries.values().map(Invocation::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
             return format!(": {key} is not tried again, because too many other keys wait for that");
         }
-        self.retries.insert(run.key.clone(), Run { at: Instant::now() + pause, ..run });
-        format!(": {key} is tried again in {}", go::duration(pause))
+        self.retries.insert(run.key.clone(), Invocation { due: Instant::now() + delay, ..run });
+        format!(": {key} is tried again in {}", go::duration(delay))
     }
 }
 
 /// Runs the command with all variables that fit into an environment: a value must have no zero byte, and there is a
 /// size limit.
-fn run(words: &[OsString], variables: &Variables) -> io::Result<ExitStatus> {
+fn run(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
-    let mut lacking = None;
+    let mut omitted = None;
     for (name, value) in variables {
         if value.as_bytes().contains(&0) {
             // An inherited value would belong to another event.
             command.env_remove(name);
-            lacking = lacking.or(Some(*name));
+            omitted = omitted.or(Some(*name));
         } else {
             command.env(name, value);
         }
     }
     let mut status = command.status();
     if status.as_ref().is_err_and(|error| error.kind() == ErrorKind::ArgumentListTooLong) {
-        status = command.env_remove(VALUE).env_remove("ETCD_WATCH_VALUE").status();
-        lacking = Some(VALUE);
+        status = command.env_remove(VALUE_VAR).env_remove("ETCD_WATCH_VALUE").status();
+        omitted = Some(VALUE_VAR);
     }
-    if let Some(name) = lacking {
+    if let Some(name) = omitted {
         let key = variables.iter().find(|(name, _)| *name == "ETCD_WATCH_KEY").map(|(_, key)| key.display());
         errln!(
             "{name} is not set for the key {}: a variable holds no zero bytes and no long texts. The command can read the value with \
@@ -174,7 +170,7 @@ fn run(words: &[OsString], variables: &Variables) -> io::Result<ExitStatus> {
 }
 
 /// etcdctl's variables have quotation marks and escapes; Solder's have the stored bytes.
-fn variables(revision: i64, event: &Event) -> Variables {
+fn variables(revision: i64, event: &Event) -> HookEnv {
     let kv = event.kv.clone().unwrap_or_default();
     let kind = event.kind.name().unwrap_or_default();
     let raw = |bytes: &[u8]| OsStr::from_bytes(bytes).to_owned();
@@ -184,8 +180,8 @@ fn variables(revision: i64, event: &Event) -> Variables {
         ("ETCD_WATCH_KEY", go::quote(&kv.key).into()),
         ("ETCD_WATCH_VALUE", go::quote(&kv.value).into()),
         ("SOLDER_WATCH_REVISION", kv.mod_revision.to_string().into()),
-        (EVENT, kind.into()),
+        (EVENT_VAR, kind.into()),
         ("SOLDER_WATCH_KEY", raw(&kv.key)),
-        (VALUE, raw(&kv.value)),
+        (VALUE_VAR, raw(&kv.value)),
     ]
 }

@@ -1,28 +1,24 @@
 //! `watch`: prints changes, or runs a command for them.
 
 mod hook;
+mod initial_sync;
 mod interactive;
-mod present;
 
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
 use futures_lite::FutureExt as _;
-use solder_base::{
-    signal::returning,
-    types::{AuthError, KeyRange},
-};
-use solder_client::{
-    client::{ClientError, Watch},
-    rpc::{WatchCreateRequest, WatchResponse},
-};
+use solder_base::signal::returning;
+use solder_base::types::{AuthError, KeyRange};
+use solder_client::client::{ClientError, Watch};
+use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 
 use self::hook::{Hook, OnFailure};
-use crate::{Answer, Failure, Session, Status, bytes, go, store, values};
+use crate::{CliError, Response, Session, Status, go, os_bytes, store, values};
 
 /// The arguments that an interactive line also accepts.
 #[derive(Args, Clone)]
-pub(crate) struct Basic {
+pub(crate) struct WatchOpArgs {
     /// The key, or the first one of a range.
     key: Option<OsString>,
     /// The range ends before this key.
@@ -47,9 +43,9 @@ pub(crate) struct Basic {
 }
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct WatchArgs {
     #[command(flatten)]
-    basic: Basic,
+    basic: WatchOpArgs,
     /// Read `watch` and `progress` lines from standard input.
     #[arg(short, long)]
     interactive: bool,
@@ -72,77 +68,77 @@ pub(crate) struct Arguments {
     no_retry: bool,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let defaults = Defaults::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
-    if arguments.interactive {
+pub(crate) async fn run(args: WatchArgs, session: &Session) -> Result<(), CliError> {
+    let defaults = DefaultRange::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
+    if args.interactive {
         return interactive::run(session, &defaults).await;
     }
     let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
-    let request = arguments.basic.request(&defaults, separator)?;
-    let on_failure = match arguments {
-        Arguments { once: true, .. } | Arguments { now: false, retry: false, .. } => OnFailure::End,
-        Arguments { no_retry: true, .. } => OnFailure::GoOn,
+    let request = args.basic.request(&defaults, separator)?;
+    let on_failure = match args {
+        WatchArgs { once: true, .. } | WatchArgs { now: false, retry: false, .. } => OnFailure::Exit,
+        WatchArgs { no_retry: true, .. } => OnFailure::Continue,
         _ => OnFailure::Retry,
     };
-    let hook = Hook::new(arguments.basic.command, arguments.splay, on_failure);
-    let events_max = if arguments.once { 1 } else { usize::MAX };
-    let mut follower = Follower { watch: session.client.watch(request.clone()), hook, events_max };
-    if arguments.now {
-        return present::run(request, follower, arguments.once, session).await;
+    let hook = Hook::new(args.basic.command, args.splay, on_failure);
+    let events_max = if args.once { 1 } else { usize::MAX };
+    let mut watcher = Watcher { watch: session.client.watch(request.clone()), hook, events_max };
+    if args.now {
+        return initial_sync::run(request, watcher, args.once, session).await;
     }
     loop {
-        let told = follower.step(session).await?;
-        if told.canceled {
-            return Err(canceled(&told));
+        let response = watcher.step(session).await?;
+        if response.canceled {
+            return Err(canceled_error(&response));
         }
-        if arguments.once && !told.events.is_empty() {
-            return follower.hook.finish().await;
+        if args.once && !response.events.is_empty() {
+            return watcher.hook.finish().await;
         }
     }
 }
 
 /// Builds the error for a canceled watch. The server's reason is already printed. The advice is added here, because a
 /// watch stream has no field for it.
-fn canceled(response: &WatchResponse) -> Failure {
-    let is_for = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
-    let advice = if is_for(AuthError::UserNameEmpty) {
+fn canceled_error(response: &WatchResponse) -> CliError {
+    let is_caused_by = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
+    let advice = if is_caused_by(AuthError::UserNameEmpty) {
         ": log in with --user NAME:PASSWORD, or with an access by `solder login`"
-    } else if is_for(AuthError::Denied) {
+    } else if is_caused_by(AuthError::Denied) {
         ": the user's roles, or the access, do not permit reading all of these keys"
     } else {
         ""
     };
-    Failure::new(Status::Interrupted, format!("watch is canceled by the server{advice}"))
+    CliError::new(Status::Interrupted, format!("watch is canceled by the server{advice}"))
 }
 
 /// The default range to watch, from `SOLDER_WATCH_KEY` and `SOLDER_WATCH_RANGE_END`, or `ETCDCTL_*` in etcdctl mode.
-pub(crate) struct Defaults {
+pub(crate) struct DefaultRange {
     key: Option<OsString>,
     range_end: Option<OsString>,
 }
 
-impl Defaults {
-    fn from_environment(prefix: &str) -> Result<Defaults, Failure> {
+impl DefaultRange {
+    fn from_environment(prefix: &str) -> Result<DefaultRange, CliError> {
         // In a command that was run by a watch, these variables describe that watch's event.
-        let is_hook = std::env::var_os(hook::EVENT).is_some();
+        let is_hook = std::env::var_os(hook::EVENT_VAR).is_some();
         let get = |name: &str| {
             let value = std::env::var_os(format!("{prefix}_{name}")).filter(|value| !value.is_empty());
             value.filter(|_| !is_hook || prefix != "SOLDER")
         };
         let (key, range_end) = (get("WATCH_KEY"), get("WATCH_RANGE_END"));
         if let (None, Some(end)) = (&key, &range_end) {
-            let end = go::quote(&bytes(end));
+            let end = go::quote(&os_bytes(end));
             let text = format!("{prefix}_WATCH_KEY is empty but got {prefix}_WATCH_RANGE_END={end}");
-            return Err(Failure::bad_arguments(text));
+            return Err(CliError::usage(text));
         }
-        Ok(Defaults { key, range_end })
+        Ok(DefaultRange { key, range_end })
     }
 }
 
-impl Basic {
+impl WatchOpArgs {
     /// `separator`: the line ends with `--`, after which a command should follow.
-    fn request(&self, defaults: &Defaults, separator: bool) -> Result<WatchCreateRequest, Failure> {
-        let bad_count = |detail| Failure::bad_arguments(format!("bad number of arguments{detail}"));
+    fn request(&self, defaults: &DefaultRange, separator: bool) -> Result<WatchCreateRequest, CliError> {
+        let bad_count = |detail| CliError::usage(format!("bad number of arguments{detail}"));
         if separator && self.command.is_empty() {
             return Err(bad_count(" (found separator --, but no commands)"));
         }
@@ -154,38 +150,38 @@ impl Basic {
         };
         let range = match range_end {
             Some(_) if self.prefix => {
-                return Err(Failure::bad_arguments("`range_end` and `--prefix` are mutually exclusive"));
+                return Err(CliError::usage("`range_end` and `--prefix` are mutually exclusive"));
             }
-            Some(end) => KeyRange::new(bytes(key), bytes(end)),
-            None if self.prefix => KeyRange::prefix(&bytes(key)),
-            None => KeyRange::single(bytes(key)),
+            Some(end) => KeyRange::new(os_bytes(key), os_bytes(end)),
+            None if self.prefix => KeyRange::prefix(&os_bytes(key)),
+            None => KeyRange::single(os_bytes(key)),
         };
-        let Basic { progress_notify, prev_kv, rev, .. } = *self;
+        let WatchOpArgs { progress_notify, prev_kv, rev, .. } = *self;
         Ok(WatchCreateRequest { progress_notify, prev_kv, ..store::watch(range, rev) })
     }
 }
 
 /// A watch, and the command to run for its events.
-struct Follower<'a> {
+struct Watcher<'a> {
     watch: Watch<'a>,
     hook: Hook,
     /// The maximum number of events to handle from one message.
     events_max: usize,
 }
 
-impl Follower<'_> {
+impl Watcher<'_> {
     /// Prints the next message and lets the command run.
-    async fn step(&mut self, session: &Session) -> Result<WatchResponse, Failure> {
+    async fn step(&mut self, session: &Session) -> Result<WatchResponse, CliError> {
         let response = self.next().await??;
-        self.tell(response, session).await
+        self.handle(response, session).await
     }
 
     /// Runs scheduled commands until the watch has a result. The outer error is that of a command.
-    async fn next(&mut self) -> Result<Result<WatchResponse, ClientError>, Failure> {
+    async fn next(&mut self) -> Result<Result<WatchResponse, ClientError>, CliError> {
         loop {
             let due = returning(self.hook.due(), None);
             let Some(mut result) = due.or(async { Some(self.watch.next().await) }).await else {
-                self.hook.run().await?;
+                self.hook.run_next().await?;
                 continue;
             };
             result.iter_mut().for_each(|response| response.events.truncate(self.events_max));
@@ -193,28 +189,32 @@ impl Follower<'_> {
         }
     }
 
-    async fn tell(&mut self, response: WatchResponse, session: &Session) -> Result<WatchResponse, Failure> {
+    async fn handle(
+        &mut self,
+        response: WatchResponse,
+        session: &Session,
+    ) -> Result<WatchResponse, CliError> {
         print(&response, session)?;
-        self.hook.tell(&response).await?;
+        self.hook.handle(&response).await?;
         Ok(response)
     }
 }
 
-fn print(response: &WatchResponse, session: &Session) -> Result<(), Failure> {
+fn print(response: &WatchResponse, session: &Session) -> Result<(), CliError> {
     if response.canceled {
-        errln!("watch was canceled ({})", reason(response));
+        errln!("watch was canceled ({})", cancel_reason(response));
     } else if response.created {
         return Ok(());
     } else if response.events.is_empty() {
         outln!("progress notify: {}", store::revision_of(&response.header));
     }
-    session.print(&Answer::Watch(response))
+    session.print(&Response::Watch(response))
 }
 
-fn reason(response: &WatchResponse) -> &str {
+fn cancel_reason(response: &WatchResponse) -> &str {
     match response.cancel_reason.as_str() {
         "" if response.compact_revision != 0 => "etcdserver: mvcc: required revision has been compacted",
         "" => "etcdserver: mvcc: required revision is a future revision",
-        reason => reason,
+        text => text,
     }
 }

@@ -2,9 +2,9 @@
 
 use std::{io, path::Path};
 
-use solder_edge::devices::{Change, Measured, Told, add_past};
+use solder_edge::devices::{DeviceHistory, Sample, StateChange, import_history};
 
-use super::{house, place::Place};
+use super::{house, layout::DemoLayout};
 
 const QUARTER_S: i64 = 900;
 
@@ -26,9 +26,9 @@ const LAMP_CHANGES: [&[(i64, &str, &str)]; 3] = [
 ];
 
 /// The members must already have created their data directories.
-pub(super) fn add(place: &Place) {
-    for board in 0..place.members().min(LAMP_CHANGES.len()) {
-        if let Err(error) = write(&place.dir.join(format!("n{}", board + 1)), board) {
+pub(super) fn add(layout: &DemoLayout) {
+    for board in 0..layout.members().min(LAMP_CHANGES.len()) {
+        if let Err(error) = write(&layout.dir.join(format!("n{}", board + 1)), board) {
             log::warn!("the devices of n{} have no past: {error}", board + 1);
         }
     }
@@ -39,11 +39,15 @@ fn write(data_dir: &Path, board: usize) -> io::Result<()> {
     let measured = (-96..0).map(|quarter| {
         let at_s = now + quarter * QUARTER_S;
         let last = house::temperature(board, at_s);
-        (at_s, Measured { last, low: last - 0.1, high: last + 0.1 })
+        (at_s, Sample { last, low: last - 0.1, high: last + 0.1 })
     });
-    add_past(data_dir, "temperature", Told { measured: measured.collect(), ..Told::default() })?;
+    import_history(
+        data_dir,
+        "temperature",
+        DeviceHistory { samples: measured.collect(), ..DeviceHistory::default() },
+    )?;
     let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, by)| {
-        (now - minutes_ago * 60, Change { state: state.to_owned(), by: by.to_owned() })
+        (now - minutes_ago * 60, StateChange { state: state.to_owned(), by: by.to_owned() })
     });
-    add_past(data_dir, "lamp", Told { changes: changes.collect(), ..Told::default() })
+    import_history(data_dir, "lamp", DeviceHistory { changes: changes.collect(), ..DeviceHistory::default() })
 }

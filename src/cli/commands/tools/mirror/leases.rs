@@ -1,20 +1,16 @@
 //! Copies leases for `mirror --once`. They keep their IDs, so that their clients can renew them at the target. The
 //! mirror renews them itself until the copy is complete.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use solder_client::client::within;
+use solder_client::rpc::{
+    self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
+    StreamCall as _,
 };
 
-use solder_client::{
-    client::within,
-    rpc::{
-        self, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest,
-        StreamCall as _,
-    },
-};
-
-use super::{At as _, Halt, Route};
+use super::{MirrorError, OnSide as _, Route};
 use crate::store;
 
 /// The gRPC status code for granting a lease that already exists.
@@ -25,38 +21,38 @@ const RENEWALS_MAX: usize = 100;
 
 /// How often to check for due renewals. A lease is due after a third of its TTL, so even the shortest lease (two
 /// seconds) tolerates this delay.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) struct Leases<'a> {
+pub(super) struct LeaseCopier<'a> {
     route: &'a Route,
     /// The next renewal time of each copied lease. The target's limit on leases bounds this map.
-    moved: BTreeMap<i64, Instant>,
+    renew_at: BTreeMap<i64, Instant>,
     /// The leases that the mirror had to grant because the target did not have them.
     pub(super) granted: BTreeSet<i64>,
-    looked_at: Instant,
+    checked_at: Instant,
     /// The number of renewals per request. It shrinks if the target does not respond to all of them.
     batch_len: usize,
 }
 
-impl<'a> Leases<'a> {
-    pub(super) fn new(route: &'a Route) -> Leases<'a> {
-        Leases {
+impl<'a> LeaseCopier<'a> {
+    pub(super) fn new(route: &'a Route) -> LeaseCopier<'a> {
+        LeaseCopier {
             route,
-            moved: BTreeMap::new(),
+            renew_at: BTreeMap::new(),
             granted: BTreeSet::new(),
-            looked_at: Instant::now(),
+            checked_at: Instant::now(),
             batch_len: RENEWALS_MAX,
         }
     }
 
     /// Ensures that the target has this lease. Returns false if the lease has expired or was revoked at the source.
-    pub(super) async fn bring(&mut self, id: i64) -> Result<bool, Halt> {
-        if self.moved.contains_key(&id) {
+    pub(super) async fn copy(&mut self, id: i64) -> Result<bool, MirrorError> {
+        if self.renew_at.contains_key(&id) {
             return Ok(true);
         }
         let Route { source, target, .. } = self.route;
         let request = LeaseTimeToLiveRequest { id, keys: false };
-        let ttl = source.client.lease_time_to_live(&request).await.at(source)?.granted_ttl;
+        let ttl = source.client.lease_time_to_live(&request).await.on(source)?.granted_ttl;
         if ttl <= 0 {
             return Ok(false);
         }
@@ -64,17 +60,17 @@ impl<'a> Leases<'a> {
             // The lease is probably from an earlier run. A longer TTL is no conflict, because clusters differ in their
             // minimum TTL.
             Err(error) if store::has_code(&error, FAILED_PRECONDITION) => {
-                let own = target.client.lease_time_to_live(&request).await.at(target)?.granted_ttl;
-                if (1..ttl).contains(&own) {
-                    return Err(Halt::Refused(format!(
-                        "{} has a lease {id:x} of its own, for {own} s instead of {ttl} s: revoke it, or wait until it ends",
+                let target_ttl = target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
+                if (1..ttl).contains(&target_ttl) {
+                    return Err(MirrorError::Fatal(format!(
+                        "{} has a lease {id:x} of its own, for {target_ttl} s instead of {ttl} s: revoke it, or wait until it ends",
                         target.name
                     )));
                 }
                 self.renew(&[id]).await?;
             }
             granted => {
-                self.renewed(id, granted.at(target)?.ttl);
+                self.schedule_renewal(id, granted.on(target)?.ttl);
                 self.granted.insert(id);
             }
         }
@@ -82,19 +78,21 @@ impl<'a> Leases<'a> {
     }
 
     /// Renews the leases that are due. Call this often.
-    pub(super) async fn keep(&mut self) -> Result<(), Halt> {
+    pub(super) async fn renew_due(&mut self) -> Result<(), MirrorError> {
         let now = Instant::now();
-        if now - self.looked_at < LOOK_EVERY {
+        if now - self.checked_at < POLL_INTERVAL {
             return Ok(());
         }
-        self.looked_at = now;
-        self.renew(&self.moved.iter().filter(|(_, due)| **due <= now).map(|(id, _)| *id).collect::<Vec<_>>())
-            .await
+        self.checked_at = now;
+        self.renew(
+            &self.renew_at.iter().filter(|(_, due)| **due <= now).map(|(id, _)| *id).collect::<Vec<_>>(),
+        )
+        .await
     }
 
     /// Renews every lease to its full TTL, which also proves that none has expired and taken its keys with it. Returns
     /// the number of leases.
-    pub(super) async fn hand_over(&mut self) -> Result<usize, Halt> {
+    pub(super) async fn finish(&mut self) -> Result<usize, MirrorError> {
         let source = &self.route.source;
         // A lease without keys belongs to no prefix, so it is copied only when all keys are mirrored.
         if self.route.prefix.is_empty() {
@@ -103,35 +101,35 @@ impl<'a> Leases<'a> {
                     errln!("Warning: leases without keys are not copied: {}: {error}", source.name);
                 }
                 all => {
-                    for lease in all.at(source)?.leases {
-                        self.bring(lease.id).await?;
-                        self.keep().await?;
+                    for lease in all.on(source)?.leases {
+                        self.copy(lease.id).await?;
+                        self.renew_due().await?;
                     }
                 }
             }
         }
-        self.renew(&self.moved.keys().copied().collect::<Vec<_>>()).await?;
-        Ok(self.moved.len())
+        self.renew(&self.renew_at.keys().copied().collect::<Vec<_>>()).await?;
+        Ok(self.renew_at.len())
     }
 
-    fn renewed(&mut self, id: i64, ttl_s: i64) {
+    fn schedule_renewal(&mut self, id: i64, ttl_s: i64) {
         let ttl = Duration::from_secs(ttl_s.clamp(0, 86_400).unsigned_abs());
-        self.moved.insert(id, Instant::now() + ttl / 3);
+        self.renew_at.insert(id, Instant::now() + ttl / 3);
     }
 
-    async fn renew(&mut self, mut ids: &[i64]) -> Result<(), Halt> {
+    async fn renew(&mut self, mut ids: &[i64]) -> Result<(), MirrorError> {
         let target = &self.route.target;
-        let time = target.client.options().command_timeout;
-        let retry = |why: String| Halt::Retry(format!("{}: {why}", target.name));
+        let timeout = target.client.options().command_timeout;
+        let retry = |reason: String| MirrorError::Retry(format!("{}: {reason}", target.name));
         while !ids.is_empty() {
             let batch = &ids[..ids.len().min(self.batch_len)];
             let body: Vec<u8> =
                 batch.iter().flat_map(|id| rpc::encode(&LeaseKeepAliveRequest { id: *id })).collect();
             let opening = target.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &body);
-            let mut stream = within(time, opening).await.at(target)?;
+            let mut stream = within(timeout, opening).await.on(target)?;
             for id in batch {
-                match within(time, stream.next::<LeaseKeepAliveResponse>()).await {
-                    Ok(Some(answer)) if answer.ttl > 0 => self.renewed(*id, answer.ttl),
+                match within(timeout, stream.next::<LeaseKeepAliveResponse>()).await {
+                    Ok(Some(response)) if response.ttl > 0 => self.schedule_renewal(*id, response.ttl),
                     Ok(Some(_)) => {
                         return Err(retry(format!("lease {id:x} expired before the copy was complete")));
                     }
@@ -141,7 +139,7 @@ impl<'a> Leases<'a> {
                         break;
                     }
                     Ok(None) => return Err(retry(format!("no response to the renewal of lease {id:x}"))),
-                    Err(error) => return Err(target.halt(error)),
+                    Err(error) => return Err(target.classify(error)),
                 }
                 ids = &ids[1..];
             }

@@ -12,10 +12,10 @@
 //! - `leases` copies leases for `--once`.
 //! - `remote` connects to the other cluster.
 
-mod admit;
+mod checkpoint;
 mod copy;
 mod leases;
-mod position;
+mod preflight;
 mod remote;
 mod writer;
 
@@ -25,37 +25,28 @@ use async_io::Timer;
 use clap::Args;
 use futures_lite::future::or;
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::{
-    client::{Client, ClientError, Options},
-    rpc::{RangeRequest, ResponseHeader},
-};
-use solder_edge::{programs::alert::ALERTS, services::TROUBLES};
-use solder_node::auth::MIRRORS;
+use solder_client::client::{Client, ClientError, Options};
+use solder_client::rpc::{RangeRequest, ResponseHeader};
+use solder_edge::{programs::alert::ALERTS, services::TASK_ERRORS_PREFIX};
+use solder_node::auth::MIRROR_PREFIX;
 
-use self::{
-    admit::Existing,
-    remote::Remote,
-    writer::{Counts, Writer},
-};
-use crate::{
-    Failure, Session, bytes, child, go, store,
-    support::{
-        backoff::{Backoff, RECONNECT},
-        trouble::Trouble,
-    },
-};
+use self::writer::{BatchWriter, Counts};
+use self::{preflight::ExistingKeys, remote::Remote};
+use crate::support::backoff::{Backoff, RECONNECT};
+use crate::support::problem::ProblemReporter;
+use crate::{CliError, Session, child, go, os_bytes, store};
 
 /// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch message can have 2
 /// MiB, and several times that as JSON.
-const ANSWER_BYTES_MAX: usize = 24 << 20;
+const RESPONSE_BYTES_MAX: usize = 24 << 20;
 
 /// The attempt limit for `--once`. The backoff delays add up to about half a minute.
 const ATTEMPTS_MAX: u32 = 15;
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct MirrorArgs {
     #[command(flatten)]
-    remote: remote::Arguments,
+    remote: remote::RemoteArgs,
     /// Copy the keys that begin with this [default: all keys].
     #[arg(long, value_name = "KEY")]
     prefix: Option<OsString>,
@@ -74,13 +65,13 @@ pub(crate) struct Arguments {
 }
 
 /// Why an attempt to mirror stopped.
-enum Halt {
+enum MirrorError {
     /// A transient error. The mirror reports it and retries after a delay.
     Retry(String),
     /// A second mirror, or a write whose response was lost, changed the checkpoint. The mirror restarts silently.
-    Overtaken,
+    Conflict,
     /// A permanent error. The command exits.
-    Refused(String),
+    Fatal(String),
 }
 
 /// One of the two clusters.
@@ -89,48 +80,53 @@ struct Side {
     /// As in "the source (etcd:2379)".
     name: String,
     is_remote: bool,
-    has_answered: Cell<bool>,
+    has_responded: Cell<bool>,
 }
 
 impl Side {
     fn new(role: &str, options: Options) -> Side {
         let name = format!("the {role} ({})", options.endpoints[0]);
         let client =
-            Client::new(Options { answer_bytes_max: ANSWER_BYTES_MAX, ..options }).for_bulk_transfers();
-        Side { client, name, is_remote: false, has_answered: Cell::new(false) }
+            Client::new(Options { answer_bytes_max: RESPONSE_BYTES_MAX, ..options }).for_bulk_transfers();
+        Side { client, name, is_remote: false, has_responded: Cell::new(false) }
     }
 
-    fn halt(&self, error: ClientError) -> Halt {
+    fn classify(&self, error: ClientError) -> MirrorError {
         let text = error.to_string();
         let remote = if self.is_remote { &remote::ADVICE[..] } else { &[] };
         let general = [("too many operations", ": a mirror needs --max-txn-ops 128 there")];
-        let at_first =
-            if self.is_remote && !self.has_answered.get() { &remote::ADVICE_AT_FIRST[..] } else { &[] };
-        let advice = remote.iter().chain(at_first).chain(&general).find(|(cause, _)| text.contains(cause));
-        let why = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
+        let initial =
+            if self.is_remote && !self.has_responded.get() { &remote::FIRST_CONTACT_ADVICE[..] } else { &[] };
+        let advice = remote.iter().chain(initial).chain(&general).find(|(cause, _)| text.contains(cause));
+        let reason = format!("{}: {text}{}", self.name, advice.map_or("", |(_, advice)| advice));
         // These errors are transient: a full store may get free space, a lease can be granted again, and a new login
         // gives a new token. Code 2 (UNKNOWN) stands for any response from a proxy.
         let codes = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2];
-        let may_pass = codes.iter().any(|code| store::has_code(&error, *code))
-            || ["invalid auth token", "auth store is old"].iter().any(|text| why.contains(text));
-        if may_pass || store::may_pass(&error) { Halt::Retry(why) } else { Halt::Refused(why) }
+        let is_transient = codes.iter().any(|code| store::has_code(&error, *code))
+            || ["invalid auth token", "auth store is old"].iter().any(|text| reason.contains(text));
+        if is_transient || store::is_retryable(&error) {
+            MirrorError::Retry(reason)
+        } else {
+            MirrorError::Fatal(reason)
+        }
     }
 
     /// Returns the cluster's ID and newest revision, using a linearizable read.
-    async fn now(&self, range: &KeyRange) -> Result<ResponseHeader, Halt> {
-        let request = RangeRequest { count_only: true, ..store::at(KeyRange::single(range.key.clone()), 0) };
-        Ok(self.client.range(&request).await.at(self)?.header.unwrap_or_default())
+    async fn header(&self, range: &KeyRange) -> Result<ResponseHeader, MirrorError> {
+        let request =
+            RangeRequest { count_only: true, ..store::range_at(KeyRange::single(range.key.clone()), 0) };
+        Ok(self.client.range(&request).await.on(self)?.header.unwrap_or_default())
     }
 }
 
-/// Converts a client error into a `Halt` that names the cluster it came from.
-trait At<T> {
-    fn at(self, side: &Side) -> Result<T, Halt>;
+/// Converts a client error into a `MirrorError` that names the cluster it came from.
+trait OnSide<T> {
+    fn on(self, side: &Side) -> Result<T, MirrorError>;
 }
 
-impl<T> At<T> for Result<T, ClientError> {
-    fn at(self, side: &Side) -> Result<T, Halt> {
-        self.inspect(|_| side.has_answered.set(true)).map_err(|error| side.halt(error))
+impl<T> OnSide<T> for Result<T, ClientError> {
+    fn on(self, side: &Side) -> Result<T, MirrorError> {
+        self.inspect(|_| side.has_responded.set(true)).map_err(|error| side.classify(error))
     }
 }
 
@@ -144,81 +140,81 @@ struct Route {
 
 /// Mirror checkpoints, problem reports and alerts describe the cluster that stores them, so they are never copied.
 fn is_copied(key: &[u8]) -> bool {
-    ![MIRRORS, TROUBLES, ALERTS].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+    ![MIRROR_PREFIX, TASK_ERRORS_PREFIX, ALERTS].iter().any(|prefix| key.starts_with(prefix.as_bytes()))
 }
 
-fn keys_of(prefix: &[u8]) -> String {
+fn describe_keys(prefix: &[u8]) -> String {
     if prefix.is_empty() { "all keys".to_owned() } else { go::quote(prefix) }
 }
 
 /// The state that lasts from one attempt to the next.
 struct Mirror<'a> {
-    arguments: &'a Arguments,
-    own: &'a Options,
+    args: &'a MirrorArgs,
+    local: &'a Options,
     remote: Remote,
     prefix: Bytes,
     /// `--overwrite` and `--merge` apply only at startup, never to a source that is replaced later.
-    existing: Cell<Existing>,
+    existing: Cell<ExistingKeys>,
     backoff: Cell<Backoff>,
-    has_begun: Cell<bool>,
-    has_worked: Cell<bool>,
+    has_started: Cell<bool>,
+    has_synced: Cell<bool>,
     counts: Cell<Counts>,
-    trouble: Trouble,
+    problem: ProblemReporter,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let remote = Remote::new(&arguments.remote, &session.globals)?;
-    let prefix = arguments.prefix.as_ref().map(bytes).unwrap_or_default();
-    let existing = match arguments {
-        Arguments { overwrite: true, .. } => Existing::Overwrite,
-        Arguments { merge: true, .. } => Existing::Merge,
-        _ => Existing::Refuse,
+pub(crate) async fn run(args: MirrorArgs, session: &Session) -> Result<(), CliError> {
+    let remote = Remote::new(&args.remote, &session.globals)?;
+    let prefix = args.prefix.as_ref().map(os_bytes).unwrap_or_default();
+    let existing = match args {
+        MirrorArgs { overwrite: true, .. } => ExistingKeys::Overwrite,
+        MirrorArgs { merge: true, .. } => ExistingKeys::Merge,
+        _ => ExistingKeys::Refuse,
     };
     let mirror = Mirror {
-        trouble: Trouble::new(&format!("mirror {} {}", remote.name(), prefix.escape_ascii())),
-        arguments: &arguments,
-        own: session.client.options(),
+        problem: ProblemReporter::new(&format!("mirror {} {}", remote.name(), prefix.escape_ascii())),
+        args: &args,
+        local: session.client.options(),
         remote,
         prefix,
         existing: Cell::new(existing),
         backoff: Cell::new(RECONNECT),
-        has_begun: Cell::new(false),
-        has_worked: Cell::new(false),
+        has_started: Cell::new(false),
+        has_synced: Cell::new(false),
         counts: Cell::default(),
     };
-    if arguments.once {
+    if args.once {
         return mirror.run().await;
     }
     let mut signals = child::stop_signals()?;
-    or(child::stopped(&mut signals), or(mirror.trouble.publish(&session.client), mirror.run())).await
+    or(child::wait_for_stop(&mut signals), or(mirror.problem.publish(&session.client), mirror.run())).await
 }
 
 impl Mirror<'_> {
-    async fn run(&self) -> Result<(), Failure> {
+    async fn run(&self) -> Result<(), CliError> {
         let mut attempts: u32 = 0;
         loop {
             attempts = attempts.saturating_add(1);
-            let is_last = self.arguments.once && attempts >= ATTEMPTS_MAX;
+            let is_last = self.args.once && attempts >= ATTEMPTS_MAX;
             match self.attempt().await {
                 Ok(()) => return Ok(()),
-                Err(Halt::Refused(why)) => return Err(why.into()),
-                Err(Halt::Retry(why)) if self.arguments.once && !self.has_begun.get() => {
-                    return Err(why.into());
+                Err(MirrorError::Fatal(reason)) => return Err(reason.into()),
+                Err(MirrorError::Retry(reason)) if self.args.once && !self.has_started.get() => {
+                    return Err(reason.into());
                 }
-                Err(Halt::Retry(why)) if is_last => {
+                Err(MirrorError::Retry(reason)) if is_last => {
                     return Err(
-                        format!("{why}: the copy is not complete. The same command continues it").into()
+                        format!("{reason}: the copy is not complete. The same command continues it").into()
                     );
                 }
-                Err(Halt::Overtaken) if is_last => {
-                    return Err(Failure::error("another mirror writes the same keys: stop it first"));
+                Err(MirrorError::Conflict) if is_last => {
+                    return Err(CliError::other("another mirror writes the same keys: stop it first"));
                 }
-                Err(Halt::Retry(why)) => {
-                    let keys = keys_of(&self.prefix);
-                    self.trouble
-                        .set(format!("the mirror of {keys} is interrupted: {why}. It is tried again"));
+                Err(MirrorError::Retry(reason)) => {
+                    let keys = describe_keys(&self.prefix);
+                    self.problem
+                        .set(format!("the mirror of {keys} is interrupted: {reason}. It is tried again"));
                 }
-                Err(Halt::Overtaken) => {}
+                Err(MirrorError::Conflict) => {}
             }
             let mut backoff = self.backoff.get();
             Timer::after(backoff.next_pause()).await;
@@ -226,59 +222,60 @@ impl Mirror<'_> {
         }
     }
 
-    async fn route(&self) -> Result<Route, Halt> {
-        let (source, target) = match self.arguments.to {
-            true => (Side::new("source", self.own.clone()), self.remote.connect("target").await?),
-            false => (self.remote.connect("source").await?, Side::new("target", self.own.clone())),
+    async fn route(&self) -> Result<Route, MirrorError> {
+        let (source, target) = match self.args.to {
+            true => (Side::new("source", self.local.clone()), self.remote.connect("target").await?),
+            false => (self.remote.connect("source").await?, Side::new("target", self.local.clone())),
         };
         Ok(Route { source, target, prefix: self.prefix.clone(), range: KeyRange::prefix(&self.prefix) })
     }
 
-    async fn attempt(&self) -> Result<(), Halt> {
-        let (route, once) = (self.route().await?, self.arguments.once);
-        let (position, is_new) = admit::admit(&route, self.existing.get(), !self.has_begun.get()).await?;
-        let mut writer = Writer::new(&route, position, once, &self.counts);
+    async fn attempt(&self) -> Result<(), MirrorError> {
+        let (route, once) = (self.route().await?, self.args.once);
+        let (checkpoint, is_new) =
+            preflight::check(&route, self.existing.get(), !self.has_started.get()).await?;
+        let mut writer = BatchWriter::new(&route, checkpoint, once, &self.counts);
         if is_new {
             writer.save().await?;
             // Check again, because a mirror in the opposite direction may have started at the same moment.
-            admit::admit(&route, Existing::Refuse, false).await?;
+            preflight::check(&route, ExistingKeys::Refuse, false).await?;
         }
-        self.existing.set(Existing::Refuse);
-        self.has_begun.set(true);
+        self.existing.set(ExistingKeys::Refuse);
+        self.has_started.set(true);
         if once {
-            return self.move_in(&route, &mut writer).await;
+            return self.copy_once(&route, &mut writer).await;
         }
-        let (keys, source, target) = (keys_of(&route.prefix), &route.source.name, &route.target.name);
-        let works = |revision: i64| {
+        let (keys, source, target) = (describe_keys(&route.prefix), &route.source.name, &route.target.name);
+        let on_synced = |revision: i64| {
             self.backoff.set(RECONNECT);
-            if self.trouble.end() | !self.has_worked.replace(true) {
+            if self.problem.clear() | !self.has_synced.replace(true) {
                 errln!("mirroring {keys} from {source} to {target}: at revision {revision}");
             }
         };
         // Keys that `--once` has put on leases may have expired.
-        let mut must_compare = writer.position.is_comparing || writer.position.has_leases;
+        let mut must_compare = writer.checkpoint.is_comparing || writer.checkpoint.has_leases;
         loop {
             if must_compare {
                 self.counts.take();
                 copy::compare(&route, &mut writer).await?;
-                errln!("compared {keys} at revision {}: {}", writer.position.revision, self.counts.get());
+                errln!("compared {keys} at revision {}: {}", writer.checkpoint.revision, self.counts.get());
             }
-            must_compare = !copy::follow(&route, &mut writer, None, works).await?;
+            must_compare = !copy::follow(&route, &mut writer, None, on_synced).await?;
         }
     }
 
-    async fn move_in(&self, route: &Route, writer: &mut Writer<'_>) -> Result<(), Halt> {
+    async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> Result<(), MirrorError> {
         loop {
             copy::compare(route, writer).await?;
-            let newest = route.source.now(&route.range).await?.revision;
+            let newest = route.source.header(&route.range).await?.revision;
             if copy::follow(route, writer, Some(newest), drop).await? {
                 break;
             }
         }
-        let (revision, source) = (writer.position.revision, &route.source.name);
+        let (revision, source) = (writer.checkpoint.revision, &route.source.name);
         let is_current = copy::is_unchanged(route, revision, 0).await?;
-        let leases = writer.hand_over_leases().await?;
-        let (keys, counts) = (keys_of(&route.prefix), self.counts.get());
+        let leases = writer.finish_leases().await?;
+        let (keys, counts) = (describe_keys(&route.prefix), self.counts.get());
         outln!("copied {keys} as of revision {revision} of {source}: {counts}; leases: {leases}");
         if !is_current {
             errln!(

@@ -4,17 +4,15 @@ use std::{path::PathBuf, sync::Arc};
 
 use clap::Args;
 use solder_base::tls::{self, Trust};
-use solder_client::{
-    client::{Client, Endpoint, Options, Security},
-    rpc::AuthenticateRequest,
-};
+use solder_client::client::{Client, Endpoint, Options, Security};
+use solder_client::rpc::AuthenticateRequest;
 
-use super::{At as _, Halt, Side};
-use crate::{Failure, Globals, commands::cluster::users, support::session::Endpoints};
+use super::{MirrorError, OnSide as _, Side};
+use crate::{CliError, GlobalArgs, commands::cluster::users, support::session::Endpoints};
 
 #[derive(Args)]
 #[group(id = "remote")]
-pub(super) struct Arguments {
+pub(super) struct RemoteArgs {
     /// The other cluster, Solder or etcd: client addresses with commas between them, or the URL of an access.
     url: Endpoints,
     /// Certificate of the other cluster's CA [default: that of --cacert, or those of this system].
@@ -50,7 +48,7 @@ pub(super) const ADVICE: [(&str, &str); 6] = [
 
 /// Like `ADVICE`, but only for a cluster that has never responded. A gRPC-only server ends an HTTP/1.1 connection in
 /// one of these ways.
-pub(super) const ADVICE_AT_FIRST: [(&str, &str); 4] = [
+pub(super) const FIRST_CONTACT_ADVICE: [(&str, &str); 4] = [
     ("does not speak HTTP/1.1", GRPC_ONLY),
     ("the server closed it", GRPC_ONLY),
     ("reset by peer", GRPC_ONLY),
@@ -66,13 +64,13 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) fn new(arguments: &Arguments, globals: &Globals) -> Result<Remote, Failure> {
-        let mut endpoints = arguments.url.0.clone().map_err(Failure::bad_arguments)?;
+    pub(super) fn new(args: &RemoteArgs, globals: &GlobalArgs) -> Result<Remote, CliError> {
+        let mut endpoints = args.url.0.clone().map_err(CliError::usage)?;
         if endpoints.iter().any(Endpoint::lacks_security) {
-            let security = Arc::new(security(arguments, globals)?);
+            let security = Arc::new(security(args, globals)?);
             endpoints = endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect();
         }
-        let user = arguments.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
+        let user = args.remote_user.as_deref().map(|user| users::credential(user, None)).transpose()?;
         let login = user.as_deref().and_then(|user| user.split_once(':'));
         let login = login
             .map(|(name, password)| AuthenticateRequest { name: name.into(), password: password.into() });
@@ -84,20 +82,20 @@ impl Remote {
     }
 
     /// Creates the client. With `--remote-user`, logs in first, because etcd accepts only tokens.
-    pub(super) async fn connect(&self, role: &str) -> Result<Side, Halt> {
+    pub(super) async fn connect(&self, role: &str) -> Result<Side, MirrorError> {
         let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
         let Some(login) = &self.login else { return Ok(side) };
-        let token = side.client.call(login).await.at(&side)?.token;
+        let token = side.client.call(login).await.on(&side)?.token;
         let options = Options { authorization: Some(token), ..side.client.options().clone() };
         Ok(Side { client: Client::new(options).for_bulk_transfers(), ..side })
     }
 }
 
-fn security(arguments: &Arguments, globals: &Globals) -> Result<Security, Failure> {
-    let trust = match (&arguments.remote_cacert, globals.trust()?) {
-        (Some(path), _) => Trust::Authorities(tls::certificates(path)?),
+fn security(args: &RemoteArgs, globals: &GlobalArgs) -> Result<Security, CliError> {
+    let trust = match (&args.remote_cacert, globals.trust()?) {
+        (Some(path), _) => Trust::Authorities(tls::read_certificates(path)?),
         (None, Some(trust)) => trust,
         (None, None) => Trust::Authorities(tls::system_authorities()?),
     };
-    Ok(globals.security(&trust, arguments.remote_cert.as_deref().zip(arguments.remote_key.as_deref()))?)
+    Ok(globals.security(&trust, args.remote_cert.as_deref().zip(args.remote_key.as_deref()))?)
 }

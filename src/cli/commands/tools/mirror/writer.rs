@@ -2,17 +2,12 @@
 
 use std::{cell::Cell, collections::BTreeMap, mem};
 
-use solder_base::types::{
-    Bytes, is_private,
-    limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_OPS_MAX},
-};
+use solder_base::types::limits::{COMMAND_BYTES_MAX, KEY_BYTES_MAX, TXN_OPS_MAX};
+use solder_base::types::{Bytes, is_private};
 use solder_client::rpc::{KeyValue, RangeRequest, RequestOp};
 
-use super::{
-    At as _, Halt, Route, is_copied,
-    leases::Leases,
-    position::{FOREIGN_MAX, Position},
-};
+use super::checkpoint::{Checkpoint, FOREIGN_MAX};
+use super::{MirrorError, OnSide as _, Route, is_copied, leases::LeaseCopier};
 use crate::{go, store};
 
 /// One operation of each transaction is reserved for the checkpoint.
@@ -32,37 +27,37 @@ pub(super) struct Counts {
     deleted: usize,
 }
 
-pub(super) struct Writer<'a> {
+pub(super) struct BatchWriter<'a> {
     route: &'a Route,
     /// The checkpoint as it will be once the collected changes are written.
-    pub(super) position: Position,
+    pub(super) checkpoint: Checkpoint,
     changes: BTreeMap<Bytes, RequestOp>,
     bytes: usize,
     /// `None`: keys are copied without their leases.
-    leases: Option<Leases<'a>>,
+    leases: Option<LeaseCopier<'a>>,
     counts: &'a Cell<Counts>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> BatchWriter<'a> {
     pub(super) fn new(
         route: &'a Route,
-        position: Position,
-        moves_leases: bool,
+        checkpoint: Checkpoint,
+        copies_leases: bool,
         counts: &'a Cell<Counts>,
-    ) -> Writer<'a> {
-        let leases = moves_leases.then(|| Leases::new(route));
-        Writer { route, position, changes: BTreeMap::new(), bytes: 0, leases, counts }
+    ) -> BatchWriter<'a> {
+        let leases = copies_leases.then(|| LeaseCopier::new(route));
+        BatchWriter { route, checkpoint, changes: BTreeMap::new(), bytes: 0, leases, counts }
     }
 
-    pub(super) fn moves_leases(&self) -> bool {
+    pub(super) fn copies_leases(&self) -> bool {
         self.leases.is_some()
     }
 
     /// Returns the lease that a source key gets at the target, or `None` if the lease and its key no longer exist.
-    pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> Result<Option<i64>, Halt> {
-        self.keep_leases().await?;
+    pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> Result<Option<i64>, MirrorError> {
+        self.renew_leases().await?;
         match &mut self.leases {
-            Some(leases) if kv.lease != 0 => Ok(leases.bring(kv.lease).await?.then_some(kv.lease)),
+            Some(leases) if kv.lease != 0 => Ok(leases.copy(kv.lease).await?.then_some(kv.lease)),
             _ => Ok(Some(0)),
         }
     }
@@ -73,22 +68,22 @@ impl<'a> Writer<'a> {
         copy.lease == lease && self.leases.as_ref().is_none_or(|leases| !leases.granted.contains(&lease))
     }
 
-    pub(super) async fn keep_leases(&mut self) -> Result<(), Halt> {
+    pub(super) async fn renew_leases(&mut self) -> Result<(), MirrorError> {
         let Some(leases) = &mut self.leases else { return Ok(()) };
-        leases.keep().await
+        leases.renew_due().await
     }
 
-    pub(super) async fn hand_over_leases(&mut self) -> Result<usize, Halt> {
+    pub(super) async fn finish_leases(&mut self) -> Result<usize, MirrorError> {
         let Some(leases) = &mut self.leases else { return Ok(0) };
-        leases.hand_over().await
+        leases.finish().await
     }
 
-    pub(super) fn is_collected(&self, key: &Bytes) -> bool {
+    pub(super) fn is_pending(&self, key: &Bytes) -> bool {
         self.changes.contains_key(key)
     }
 
     /// Writes what is collected, unless this much more fits into the same transaction.
-    pub(super) async fn make_room(&mut self, changes: usize, bytes: usize) -> Result<(), Halt> {
+    pub(super) async fn reserve(&mut self, changes: usize, bytes: usize) -> Result<(), MirrorError> {
         if fits_transaction(self.changes.len() + changes, self.bytes + bytes) {
             Ok(())
         } else {
@@ -96,30 +91,30 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) async fn put(&mut self, kv: KeyValue, lease: i64) -> Result<(), Halt> {
-        self.position.saw(&kv);
-        self.position.has_leases |= lease != 0;
-        self.collect(kv.key.clone(), kv.value.len(), store::put(kv.key, kv.value, lease)).await
+    pub(super) async fn put(&mut self, kv: KeyValue, lease: i64) -> Result<(), MirrorError> {
+        self.checkpoint.record_value(&kv);
+        self.checkpoint.has_leases |= lease != 0;
+        self.push(kv.key.clone(), kv.value.len(), store::put(kv.key, kv.value, lease)).await
     }
 
-    pub(super) async fn delete(&mut self, key: Bytes) -> Result<(), Halt> {
-        self.collect(key.clone(), 0, store::delete(key)).await
+    pub(super) async fn delete(&mut self, key: Bytes) -> Result<(), MirrorError> {
+        self.push(key.clone(), 0, store::delete(key)).await
     }
 
-    async fn collect(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> Result<(), Halt> {
+    async fn push(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> Result<(), MirrorError> {
         if key.len() > KEY_BYTES_MAX || is_private(&key) {
-            let why =
+            let reason =
                 format!("Solder takes no keys of more than {KEY_BYTES_MAX} bytes, and none below /_solder/");
-            return self.refuse(&key, &why).await;
+            return self.reject_key(&key, &reason).await;
         }
-        self.make_room(1, key.len() + value_bytes).await?;
+        self.reserve(1, key.len() + value_bytes).await?;
         match change {
             // This value is too large to share a transaction with the checkpoint. If the mirror is interrupted right
             // after the put, it writes the value again, which is harmless.
             RequestOp::Put(put) if key.len() + value_bytes > BYTES_MAX => {
-                match self.route.target.client.put(&put).await.at(&self.route.target) {
-                    Err(Halt::Refused(why)) => return self.refuse(&key, &why).await,
-                    done => self.position.wrote(store::revision_of(&done?.header)),
+                match self.route.target.client.put(&put).await.on(&self.route.target) {
+                    Err(MirrorError::Fatal(reason)) => return self.reject_key(&key, &reason).await,
+                    done => self.checkpoint.record_write(store::revision_of(&done?.header)),
                 }
                 self.count(1, 0);
             }
@@ -131,35 +126,35 @@ impl<'a> Writer<'a> {
 
     /// Fails because `key` cannot be copied. Makes the next run compare instead of follow, because the source's history
     /// still contains the key after the user deletes it.
-    async fn refuse(&mut self, key: &[u8], why: &str) -> Result<(), Halt> {
-        self.position.is_comparing = true;
+    async fn reject_key(&mut self, key: &[u8], reason: &str) -> Result<(), MirrorError> {
+        self.checkpoint.is_comparing = true;
         self.save().await?;
         let name = go::quote(&key[..key.len().min(100)]);
-        Err(Halt::Refused(format!(
-            "the key {name} cannot be copied: {why}. Delete it at the source, and run this again"
+        Err(MirrorError::Fatal(format!(
+            "the key {name} cannot be copied: {reason}. Delete it at the source, and run this again"
         )))
     }
 
-    pub(super) async fn flush(&mut self) -> Result<(), Halt> {
+    pub(super) async fn flush(&mut self) -> Result<(), MirrorError> {
         if self.bytes == 0 { Ok(()) } else { self.save().await }
     }
 
     /// Writes the checkpoint, with all changes that are collected.
-    pub(super) async fn save(&mut self) -> Result<(), Halt> {
-        if self.position.foreign.len() >= FOREIGN_MAX {
-            self.forget_foreign().await?;
+    pub(super) async fn save(&mut self) -> Result<(), MirrorError> {
+        if self.checkpoint.foreign.len() >= FOREIGN_MAX {
+            self.shrink_foreign().await?;
         }
-        self.keep_leases().await?;
+        self.renew_leases().await?;
         let Route { target, prefix, .. } = self.route;
         let success: Vec<RequestOp> = mem::take(&mut self.changes).into_values().collect();
         let written = success.iter().filter(|change| matches!(change, RequestOp::Put(_))).count();
         let deleted = success.len() - written;
-        let answer = target.client.txn(&self.position.with(prefix, success)).await.at(target)?;
-        if !answer.succeeded {
-            return Err(Halt::Overtaken);
+        let response = target.client.txn(&self.checkpoint.txn(prefix, success)).await.on(target)?;
+        if !response.succeeded {
+            return Err(MirrorError::Conflict);
         }
-        self.position.stored_at = store::revision_of(&answer.header);
-        self.position.wrote(self.position.stored_at);
+        self.checkpoint.stored_at = store::revision_of(&response.header);
+        self.checkpoint.record_write(self.checkpoint.stored_at);
         self.bytes = 0;
         self.count(written, deleted);
         Ok(())
@@ -171,19 +166,22 @@ impl<'a> Writer<'a> {
     }
 
     /// Shrinks the list of foreign revisions. Most writes of other clients are outside the prefix and can be forgotten.
-    async fn forget_foreign(&mut self) -> Result<(), Halt> {
-        let (target, min_mod_revision) = (&self.route.target, self.position.foreign[0].0);
-        let request =
-            RangeRequest { keys_only: true, min_mod_revision, ..store::at(self.route.range.clone(), 0) };
+    async fn shrink_foreign(&mut self) -> Result<(), MirrorError> {
+        let (target, min_mod_revision) = (&self.route.target, self.checkpoint.foreign[0].0);
+        let request = RangeRequest {
+            keys_only: true,
+            min_mod_revision,
+            ..store::range_at(self.route.range.clone(), 0)
+        };
         let (mut keys, mut has_key) =
-            (store::Cursor::new(&target.client, request), vec![false; self.position.foreign.len()]);
-        while let Some(kv) = keys.next().await.at(target)? {
-            if let Some(span) = self.position.foreign_span(kv.mod_revision).filter(|_| is_copied(&kv.key)) {
+            (store::RangeCursor::new(&target.client, request), vec![false; self.checkpoint.foreign.len()]);
+        while let Some(kv) = keys.next().await.on(target)? {
+            if let Some(span) = self.checkpoint.foreign_span(kv.mod_revision).filter(|_| is_copied(&kv.key)) {
                 has_key[span] = true;
             }
-            self.keep_leases().await?;
+            self.renew_leases().await?;
         }
-        self.position.retain_foreign(&has_key);
+        self.checkpoint.retain_foreign(&has_key);
         Ok(())
     }
 }

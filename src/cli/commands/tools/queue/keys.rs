@@ -10,59 +10,58 @@
 
 use std::{str::FromStr, time::Duration};
 
-use solder_base::{
-    input, system,
-    types::{Bytes, KeyRange, limits::KEY_BYTES_MAX},
-};
-use solder_client::{
-    client::{Client, ClientError, equal},
-    rpc::{
-        Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RequestOp, SortOrder, SortTarget,
-        TxnRequest,
-    },
+use solder_base::types::{Bytes, KeyRange, limits::KEY_BYTES_MAX};
+use solder_base::{input, system};
+use solder_client::client::{Client, ClientError, equal};
+use solder_client::rpc::{
+    Compare, CompareOperand, CompareTarget, KeyValue, RangeRequest, RequestOp, SortOrder, SortTarget,
+    TxnRequest,
 };
 
-use crate::store::{self, delete, put, written_at};
+use crate::store::{self, delete, mod_revision_is, put};
 
 pub(super) const QUEUES: &str = "queues/";
 
 /// The failure reason for an attempt that recorded none.
-pub(super) const TAKER_LOST: &str = "its worker died or lost the connection";
+pub(super) const WORKER_LOST: &str = "its worker died or lost the connection";
 
 /// The value of a `taken` key without a lease, which keeps workers away from a failed job that is too large for its
 /// `failed` key.
 pub(super) const UNMOVABLE: &str = "failed";
 
-/// Limits a failure reason, because other clients can write `tries` keys and the reason is copied into transactions.
+/// Limits a failure reason, because other clients can write `attempts` keys and the reason is copied into transactions.
 const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
-pub(crate) struct Name(pub(super) String);
+pub(crate) struct QueueName(pub(super) String);
 
-impl FromStr for Name {
+impl FromStr for QueueName {
     type Err = &'static str;
 
-    fn from_str(name: &str) -> Result<Name, &'static str> {
+    fn from_str(name: &str) -> Result<QueueName, &'static str> {
         match name.trim_end_matches('/') {
             name if name.is_empty() || name.contains('/') => {
                 Err("the name of a queue is a word without a slash, such as photos")
             }
-            name => Ok(Name(name.to_owned())),
+            name => Ok(QueueName(name.to_owned())),
         }
     }
 }
 
 #[derive(Default)]
-pub(super) struct Tries {
+pub(super) struct Attempts {
     pub(super) count: u32,
-    pub(super) why: String,
+    pub(super) reason: String,
 }
 
-impl Tries {
-    pub(super) fn read(value: &[u8]) -> Tries {
+impl Attempts {
+    pub(super) fn parse(value: &[u8]) -> Attempts {
         let text = String::from_utf8_lossy(value);
-        let (count, why) = text.split_once(' ').unwrap_or((&text, ""));
-        Tries { count: count.trim().parse().unwrap_or(0), why: why.chars().take(REASON_CHARS_MAX).collect() }
+        let (count, reason) = text.split_once(' ').unwrap_or((&text, ""));
+        Attempts {
+            count: count.trim().parse().unwrap_or(0),
+            reason: reason.chars().take(REASON_CHARS_MAX).collect(),
+        }
     }
 }
 
@@ -70,8 +69,8 @@ pub(super) struct Job {
     pub(super) id: Bytes,
     pub(super) stored: KeyValue,
     /// Once the job is taken, the count includes the current attempt.
-    pub(super) tries: Tries,
-    tries_revision: i64,
+    pub(super) attempts: Attempts,
+    attempts_revision: i64,
 }
 
 pub(super) struct Queue<'a> {
@@ -79,14 +78,14 @@ pub(super) struct Queue<'a> {
     pub(super) name: String,
 }
 
-type Done<T = ()> = Result<T, ClientError>;
+type ClientResult<T = ()> = Result<T, ClientError>;
 
 impl Queue<'_> {
     pub(super) fn key(&self, kind: &str, id: &[u8]) -> Bytes {
         [format!("{QUEUES}{}/{kind}/", self.name).as_bytes(), id].concat().into()
     }
 
-    pub(super) fn all(&self, kind: &str) -> KeyRange {
+    pub(super) fn range(&self, kind: &str) -> KeyRange {
         KeyRange::prefix(&self.key(kind, b""))
     }
 
@@ -94,11 +93,11 @@ impl Queue<'_> {
         key.get(self.key(kind, b"").len()..).unwrap_or_default().into()
     }
 
-    async fn only_if(&self, compare: Vec<Compare>, success: Vec<RequestOp>) -> Done<bool> {
+    async fn txn(&self, compare: Vec<Compare>, success: Vec<RequestOp>) -> ClientResult<bool> {
         Ok(self.client.txn(&TxnRequest { compare, success, failure: Vec::new() }).await?.succeeded)
     }
 
-    async fn job(&self, id: Bytes, revision: i64) -> Done<Option<Job>> {
+    async fn job(&self, id: Bytes, revision: i64) -> ClientResult<Option<Job>> {
         let Some(stored) = store::get(self.client, &self.key("jobs", &id), revision).await? else {
             return Ok(None);
         };
@@ -106,16 +105,21 @@ impl Queue<'_> {
             true => store::get(self.client, &self.key("tries", &id), revision).await?.unwrap_or_default(),
             false => KeyValue::default(),
         };
-        // A `tries` key that is older than the job belongs to an earlier job with the same ID.
+        // A `attempts` key that is older than the job belongs to an earlier job with the same ID.
         let counted = if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
-        Ok(Some(Job { id, stored, tries: Tries::read(counted), tries_revision: tries.mod_revision }))
+        Ok(Some(Job {
+            id,
+            stored,
+            attempts: Attempts::parse(counted),
+            attempts_revision: tries.mod_revision,
+        }))
     }
 
     /// Returns the job that `lease` already holds (with true), or else the oldest free job (with false). Waits for a
     /// job if there is none.
-    pub(super) async fn next(&self, lease: i64) -> Done<(Job, bool)> {
+    pub(super) async fn next(&self, lease: i64) -> ClientResult<(Job, bool)> {
         loop {
-            let request = RangeRequest { keys_only: true, ..store::at(self.all("taken"), 0) };
+            let request = RangeRequest { keys_only: true, ..store::range_at(self.range("taken"), 0) };
             let taken = self.client.range(&request).await?;
             let revision = store::revision_of(&taken.header);
             if let Some(own) = taken.kvs.iter().find(|kv| kv.lease == lease)
@@ -128,7 +132,7 @@ impl Queue<'_> {
                 limit: taken.count.saturating_add(1),
                 sort_order: SortOrder::Ascend,
                 sort_target: SortTarget::Create,
-                ..store::at(self.all("jobs"), revision)
+                ..store::range_at(self.range("jobs"), revision)
             };
             let mut ids =
                 self.client.range(&oldest).await?.kvs.into_iter().map(|kv| self.id("jobs", &kv.key));
@@ -139,36 +143,36 @@ impl Queue<'_> {
             {
                 return Ok((job, false));
             }
-            let ranges = [self.all("jobs"), self.all("taken")];
-            store::Changes::after(self.client, &ranges, revision).await?.next().await?;
+            let ranges = [self.range("jobs"), self.range("taken")];
+            store::ChangeStream::after(self.client, &ranges, revision).await?.next().await?;
         }
     }
 
-    fn is_still_free(&self, job: &Job) -> Vec<Compare> {
-        let mut compare = vec![written_at(&job.stored.key, job.stored.mod_revision)];
+    fn if_free(&self, job: &Job) -> Vec<Compare> {
+        let mut compare = vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)];
         if self.can_take(&job.id) {
-            compare.push(written_at(&self.key("taken", &job.id), 0));
-            compare.push(written_at(&self.key("tries", &job.id), job.tries_revision));
+            compare.push(mod_revision_is(&self.key("taken", &job.id), 0));
+            compare.push(mod_revision_is(&self.key("tries", &job.id), job.attempts_revision));
         }
         compare
     }
 
-    fn is_still_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
+    fn if_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
         let is_own = equal(&self.key("taken", &job.id), CompareTarget::Lease, CompareOperand::Lease(lease));
-        vec![written_at(&job.stored.key, job.stored.mod_revision), is_own]
+        vec![mod_revision_is(&job.stored.key, job.stored.mod_revision), is_own]
     }
 
-    fn note(&self, job: &Job, count: u32, why: &str) -> RequestOp {
-        put(self.key("tries", &job.id), format!("{count} {why}").trim_end(), 0)
+    fn put_attempts(&self, job: &Job, count: u32, reason: &str) -> RequestOp {
+        put(self.key("tries", &job.id), format!("{count} {reason}").trim_end(), 0)
     }
 
-    /// Tells whether a job's ID is short enough for its `taken` and `tries` keys.
+    /// Tells whether a job's ID is short enough for its `taken` and `attempts` keys.
     pub(super) fn can_take(&self, id: &[u8]) -> bool {
         self.key("taken", id).len() <= KEY_BYTES_MAX
     }
 
     /// `compare` starts with the condition that the job is unchanged.
-    async fn move_to_failed(&self, job: &Job, why: &str, compare: Vec<Compare>) -> Done<bool> {
+    async fn move_to_failed(&self, job: &Job, reason: &str, compare: Vec<Compare>) -> ClientResult<bool> {
         let (mut id, space) = (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key("failed", b"").len()));
         let mut rest = vec![delete(job.stored.key.clone())];
         if id.len() > space {
@@ -176,12 +180,12 @@ impl Queue<'_> {
             id = [&id[..space.saturating_sub(suffix.len())], suffix.as_bytes()].concat().into();
             rest.extend(self.can_take(&job.id).then(|| delete(self.key("tries", &job.id))));
         }
-        rest.push(put(self.key("tries", &id), &*format!("{} {why}", job.tries.count), 0));
+        rest.push(put(self.key("tries", &id), &*format!("{} {reason}", job.attempts.count), 0));
         match self.move_value(compare.clone(), self.key("failed", &id), &job.stored.value, rest).await {
             // The name `failed` is two bytes longer than `jobs`, so a job of the largest size does not fit.
             Err(error) if is_invalid(&error) && self.can_take(&job.id) => {
                 let marker = put(self.key("taken", &job.id), UNMOVABLE, 0);
-                self.only_if(compare, vec![marker, self.note(job, job.tries.count, why)]).await
+                self.txn(compare, vec![marker, self.put_attempts(job, job.attempts.count, reason)]).await
             }
             moved => moved,
         }
@@ -195,76 +199,84 @@ impl Queue<'_> {
         key: Bytes,
         value: &Bytes,
         rest: Vec<RequestOp>,
-    ) -> Done<bool> {
-        match self.only_if(compare.clone(), [&[put(key.clone(), value.clone(), 0)], &rest[..]].concat()).await
-        {
+    ) -> ClientResult<bool> {
+        match self.txn(compare.clone(), [&[put(key.clone(), value.clone(), 0)], &rest[..]].concat()).await {
             Err(error) if is_invalid(&error) => {}
             done => return done,
         }
-        if !self.only_if(compare.clone(), Vec::new()).await? {
+        if !self.txn(compare.clone(), Vec::new()).await? {
             return Ok(false);
         }
         self.client.put(&store::put_request(key, value.clone())).await?;
         compare.truncate(1);
-        self.only_if(compare, rest).await
+        self.txn(compare, rest).await
     }
 
     /// Takes a free job and leaves the queue of waiting workers. The attempt is counted now, because the job may crash
     /// the worker.
-    pub(super) async fn take(&self, job: &mut Job, turn: &KeyValue) -> Done<bool> {
-        job.tries.count += 1;
-        let taker = format!("{}:{}", system::host_name(), std::process::id());
-        let taken = put(self.key("taken", &job.id), &*taker, turn.lease);
-        let changes = vec![taken, self.note(job, job.tries.count, ""), delete(turn.key.clone())];
-        self.only_if(self.is_still_free(job), changes).await
+    pub(super) async fn take(&self, job: &mut Job, waiter: &KeyValue) -> ClientResult<bool> {
+        job.attempts.count += 1;
+        let worker = format!("{}:{}", system::host_name(), std::process::id());
+        let taken = put(self.key("taken", &job.id), &*worker, waiter.lease);
+        let changes = vec![taken, self.put_attempts(job, job.attempts.count, ""), delete(waiter.key.clone())];
+        self.txn(self.if_free(job), changes).await
     }
 
     /// Moves a free job to the failed jobs, for example because it has used all its attempts.
-    pub(super) async fn give_up(&self, job: &Job, why: &str) -> Done<bool> {
-        self.move_to_failed(job, why, self.is_still_free(job)).await
+    pub(super) async fn dead_letter(&self, job: &Job, reason: &str) -> ClientResult<bool> {
+        self.move_to_failed(job, reason, self.if_free(job)).await
     }
 
     /// Deletes a completed job, even if the worker's lease has just expired.
-    pub(super) async fn finish(&self, job: &Job) -> Done<bool> {
-        let gone = ["jobs", "tries", "taken"].map(|kind| delete(self.key(kind, &job.id)));
-        self.only_if(vec![written_at(&job.stored.key, job.stored.mod_revision)], gone.into()).await
+    pub(super) async fn finish(&self, job: &Job) -> ClientResult<bool> {
+        let deletes = ["jobs", "tries", "taken"].map(|kind| delete(self.key(kind, &job.id)));
+        self.txn(vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)], deletes.into()).await
     }
 
-    /// Records a failed attempt. The job becomes available again after `pause`. If `pause` is `None`, this was the last
+    /// Records a failed attempt. The job becomes available again after `delay`. If `delay` is `None`, this was the last
     /// attempt and the job moves to the failed jobs.
-    pub(super) async fn fail(&self, job: &Job, lease: i64, why: &str, pause: Option<Duration>) -> Done<bool> {
-        let (taken, noted) = (self.key("taken", &job.id), self.note(job, job.tries.count, why));
-        let changes = match pause {
-            None => return self.move_to_failed(job, why, self.is_still_held(job, lease)).await,
-            Some(Duration::ZERO) => vec![noted, delete(taken)],
-            Some(pause) => {
-                vec![noted, put(taken, "", store::grant(self.client, input::whole_seconds(pause)).await?)]
+    pub(super) async fn fail(
+        &self,
+        job: &Job,
+        lease: i64,
+        reason: &str,
+        delay: Option<Duration>,
+    ) -> ClientResult<bool> {
+        let (taken, record) =
+            (self.key("taken", &job.id), self.put_attempts(job, job.attempts.count, reason));
+        let changes = match delay {
+            None => return self.move_to_failed(job, reason, self.if_held(job, lease)).await,
+            Some(Duration::ZERO) => vec![record, delete(taken)],
+            Some(delay) => {
+                vec![record, put(taken, "", store::grant(self.client, input::ceil_seconds(delay)).await?)]
             }
         };
-        self.only_if(self.is_still_held(job, lease), changes).await
+        self.txn(self.if_held(job, lease), changes).await
     }
 
     /// Releases a job that was interrupted through no fault of its own. The attempt is not counted.
-    pub(super) async fn give_back(&self, job: &Job, lease: i64) -> Done<bool> {
-        let noted = self.note(job, job.tries.count.saturating_sub(1), &job.tries.why);
-        self.only_if(self.is_still_held(job, lease), vec![noted, delete(self.key("taken", &job.id))]).await
+    pub(super) async fn release(&self, job: &Job, lease: i64) -> ClientResult<bool> {
+        let record = self.put_attempts(job, job.attempts.count.saturating_sub(1), &job.attempts.reason);
+        self.txn(self.if_held(job, lease), vec![record, delete(self.key("taken", &job.id))]).await
     }
 
     /// Puts a failed job back into the queue as a new job.
-    pub(super) async fn retry(&self, failed: KeyValue) -> Done<bool> {
+    pub(super) async fn retry(&self, failed: KeyValue) -> ClientResult<bool> {
         let id = self.id("failed", &failed.key);
-        let compare =
-            vec![written_at(&failed.key, failed.mod_revision), written_at(&self.key("jobs", &id), 0)];
+        let compare = vec![
+            mod_revision_is(&failed.key, failed.mod_revision),
+            mod_revision_is(&self.key("jobs", &id), 0),
+        ];
         let rest = vec![delete(failed.key), delete(self.key("tries", &id))];
         self.move_value(compare, self.key("jobs", &id), &failed.value, rest).await
     }
 
     /// Releases a failed job that was marked `UNMOVABLE`.
-    pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> Done<bool> {
+    pub(super) async fn retry_unmovable(&self, taken: KeyValue) -> ClientResult<bool> {
         let changes =
             vec![delete(taken.key.clone()), delete(self.key("tries", &self.id("taken", &taken.key)))];
         Ok(*taken.value == *UNMOVABLE.as_bytes()
-            && self.only_if(vec![written_at(&taken.key, taken.mod_revision)], changes).await?)
+            && self.txn(vec![mod_revision_is(&taken.key, taken.mod_revision)], changes).await?)
     }
 }
 

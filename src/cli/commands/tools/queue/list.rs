@@ -6,16 +6,16 @@ use serde_json::{Value, json};
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::RangeRequest;
 
-use super::keys::{QUEUES, Queue, TAKER_LOST, Tries, UNMOVABLE};
-use crate::{Failure, Format, Output, Session, store};
+use super::keys::{Attempts, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
+use crate::{CliError, Format, Output, Session, store};
 
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
-const SHOWN_LETTERS: usize = 60;
+const PREVIEW_CHARS: usize = 60;
 
-pub(super) async fn queues(session: &Session) -> Result<(), Failure> {
-    let all = RangeRequest { keys_only: true, ..store::at(KeyRange::prefix(QUEUES.as_bytes()), 0) };
+pub(super) async fn queues(session: &Session) -> Result<(), CliError> {
+    let all = RangeRequest { keys_only: true, ..store::range_at(KeyRange::prefix(QUEUES.as_bytes()), 0) };
     let (mut keys, mut counts) =
-        (store::Cursor::new(&session.client, all), BTreeMap::<String, [u64; 4]>::new());
+        (store::RangeCursor::new(&session.client, all), BTreeMap::<String, [u64; 4]>::new());
     while let Some(kv) = keys.next().await? {
         if let [_, name, kind, _] = String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
             && let Some(column) =
@@ -24,26 +24,31 @@ pub(super) async fn queues(session: &Session) -> Result<(), Failure> {
             counts.entry(name.to_owned()).or_default()[column] += 1;
         }
     }
-    let row = |(name, [jobs, taken, failed, takers]): (String, [u64; 4])| {
-        [json!(name), json!(jobs.saturating_sub(taken)), json!(taken), json!(failed), json!(takers)]
+    let row = |(name, [jobs, taken, failed, workers]): (String, [u64; 4])| {
+        [json!(name), json!(jobs.saturating_sub(taken)), json!(taken), json!(failed), json!(workers)]
     };
     print(["queue", "waiting", "taken", "failed", "idle_takers"], counts.into_iter().map(row), session);
     Ok(())
 }
 
-pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), Failure> {
+pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), CliError> {
     let (mut revision, mut rows) = (0, Vec::new());
-    let (mut takers, mut tries) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
+    let (mut workers, mut attempts) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
     for kind in ["taken", "tries", "jobs", "failed"] {
-        let mut keys = store::Cursor::new(queue.client, store::at(queue.all(kind), revision));
+        let mut keys = store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision));
         while let Some(kv) = keys.next().await? {
             let (id, text) = (queue.id(kind, &kv.key), String::from_utf8_lossy(&kv.value));
             match kind {
-                "taken" => drop(takers.insert(id, text.into_owned())),
-                "tries" => drop(tries.insert(id, Tries::read(&kv.value))),
+                "taken" => drop(workers.insert(id, text.into_owned())),
+                "tries" => drop(attempts.insert(id, Attempts::parse(&kv.value))),
                 _ => {
-                    let row =
-                        job(kind, &id, &text, takers.remove(&id), tries.remove(&id).unwrap_or_default());
+                    let row = job_row(
+                        kind,
+                        &id,
+                        &text,
+                        workers.remove(&id),
+                        attempts.remove(&id).unwrap_or_default(),
+                    );
                     rows.push(((kind == "failed", kv.create_revision), row));
                 }
             }
@@ -55,20 +60,23 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), Fai
     Ok(())
 }
 
-fn job(kind: &str, id: &[u8], value: &str, taker: Option<String>, tries: Tries) -> [Value; 6] {
-    let state = match taker.as_deref() {
+fn job_row(kind: &str, id: &[u8], value: &str, worker: Option<String>, attempts: Attempts) -> [Value; 6] {
+    let state = match worker.as_deref() {
         _ if kind == "failed" => "failed",
         Some(UNMOVABLE) => "failed",
         Some("") => "paused",
         Some(_) => "taken",
         None => "waiting",
     };
-    let why =
-        if tries.count > 0 && tries.why.is_empty() && state != "taken" { TAKER_LOST } else { &tries.why };
-    let end = value.char_indices().nth(SHOWN_LETTERS);
-    let shown = end.map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));
-    let (id, taker) = (String::from_utf8_lossy(id), taker.unwrap_or_default());
-    [json!(id), json!(state), json!(tries.count), json!(taker), json!(shown), json!(why)]
+    let reason = if attempts.count > 0 && attempts.reason.is_empty() && state != "taken" {
+        WORKER_LOST
+    } else {
+        &attempts.reason
+    };
+    let end = value.char_indices().nth(PREVIEW_CHARS);
+    let preview = end.map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));
+    let (id, worker) = (String::from_utf8_lossy(id), worker.unwrap_or_default());
+    [json!(id), json!(state), json!(attempts.count), json!(worker), json!(preview), json!(reason)]
 }
 
 fn print<const N: usize>(names: [&str; N], rows: impl Iterator<Item = [Value; N]>, session: &Session) {

@@ -1,44 +1,33 @@
 //! `queue take`: the worker. It waits for its turn, takes a job, runs it, and stores the outcome.
 
-use std::{
-    cell::Cell,
-    ffi::{OsStr, OsString},
-    fs::File,
-    future::pending,
-    io,
-    os::unix::{ffi::OsStrExt as _, fs::FileExt as _},
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::ffi::{OsStr, OsString};
+use std::os::unix::{ffi::OsStrExt as _, fs::FileExt as _};
+use std::time::{Duration, Instant};
+use std::{cell::Cell, fs::File, future::pending, io, process::Command};
 
 use async_io::Timer;
 use async_signal::Signals;
 use clap::Args;
-use futures_lite::{
-    StreamExt as _,
-    future::{or, poll_once},
-};
+use futures_lite::StreamExt as _;
+use futures_lite::future::{or, poll_once};
 use rustix::fs::{MemfdFlags, memfd_create};
-use solder_base::{
-    input,
-    signal::{Signal, moment},
-    types::Bytes,
-};
+use solder_base::signal::{Signal, sleep_until};
+use solder_base::{input, types::Bytes};
 use solder_client::client::{ClientError, Turn};
 
-use super::keys::{Job, Name, QUEUES, Queue, TAKER_LOST};
-use crate::{Failure, Output, Session, child, go, store, support::backoff::RECONNECT, values};
+use super::keys::{Job, QUEUES, Queue, QueueName, WORKER_LOST};
+use crate::{CliError, Output, Session, child, go, store, support::backoff::RECONNECT, values};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
 
 /// The longest retry delay, unless `--pause` itself is longer.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct TakeArgs {
     /// The name of the queue.
-    pub(super) name: Name,
+    pub(super) name: QueueName,
     /// Take one job after the other, also after failures and lost connections, until this is stopped.
     #[arg(long)]
     forever: bool,
@@ -61,44 +50,47 @@ pub(crate) struct Arguments {
 }
 
 /// Why the worker did not complete a job.
-enum Undone {
+enum WorkerError {
     Stopped,
     /// This job was not completed, but the next job may succeed.
     Job(String),
     Cluster(ClientError),
     /// A permanent error that would affect every job.
-    Lasting(Failure),
+    Fatal(CliError),
 }
 
-impl From<ClientError> for Undone {
-    fn from(error: ClientError) -> Undone {
+impl From<ClientError> for WorkerError {
+    fn from(error: ClientError) -> WorkerError {
         // A lease that is not found has expired.
         let codes = [ClientError::NOT_FOUND, store::RESOURCE_EXHAUSTED];
-        let may_pass = store::may_pass(&error) || codes.iter().any(|code| store::has_code(&error, *code));
-        if may_pass { Undone::Cluster(error) } else { Undone::Lasting(error.into()) }
+        let is_transient =
+            store::is_retryable(&error) || codes.iter().any(|code| store::has_code(&error, *code));
+        if is_transient { WorkerError::Cluster(error) } else { WorkerError::Fatal(error.into()) }
     }
 }
 
-struct Taker<'a> {
+struct Worker<'a> {
     queue: &'a Queue<'a>,
-    arguments: &'a Arguments,
+    args: &'a TakeArgs,
     session: &'a Session,
     signals: Signals,
 }
 
-pub(super) async fn run(queue: &Queue<'_>, arguments: &Arguments, session: &Session) -> Result<(), Failure> {
-    let taker = Taker { queue, arguments, session, signals: child::stop_signals()? };
+pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> Result<(), CliError> {
+    let worker = Worker { queue, args, session, signals: child::stop_signals()? };
     let mut backoff = None;
     loop {
-        match (taker.one().await, arguments.forever) {
-            (Ok(()), false) | (Err(Undone::Stopped), true) => return Ok(()),
-            (Err(Undone::Stopped), false) => return Err(Failure::error("stopped before a job was done")),
-            (Err(Undone::Lasting(failure)), _) => return Err(failure),
-            (Err(Undone::Job(why)), false) => return Err(why.into()),
-            (Err(Undone::Cluster(error)), false) => return Err(error.into()),
+        match (worker.process_one().await, args.forever) {
+            (Ok(()), false) | (Err(WorkerError::Stopped), true) => return Ok(()),
+            (Err(WorkerError::Stopped), false) => {
+                return Err(CliError::other("stopped before a job was done"));
+            }
+            (Err(WorkerError::Fatal(failure)), _) => return Err(failure),
+            (Err(WorkerError::Job(reason)), false) => return Err(reason.into()),
+            (Err(WorkerError::Cluster(error)), false) => return Err(error.into()),
             (Ok(()), true) => backoff = None,
-            (Err(Undone::Job(why)), true) => errln!("Error: {why}"),
-            (Err(Undone::Cluster(error)), true) => {
+            (Err(WorkerError::Job(reason)), true) => errln!("Error: {reason}"),
+            (Err(WorkerError::Cluster(error)), true) => {
                 if backoff.is_none() {
                     errln!("{error}: trying again until it works");
                 }
@@ -109,34 +101,34 @@ pub(super) async fn run(queue: &Queue<'_>, arguments: &Arguments, session: &Sess
 }
 
 /// Retries `step` while it fails with a transient error. The caller stops the retries when the worker's lease is lost.
-async fn insist<T>(mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+async fn retry_transient<T>(mut step: impl AsyncFnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
     let mut backoff = RECONNECT;
     loop {
         match step().await {
-            Err(error) if store::may_pass(&error) => Timer::after(backoff.next_pause()).await,
+            Err(error) if store::is_retryable(&error) => Timer::after(backoff.next_pause()).await,
             done => return done,
         };
     }
 }
 
-impl Taker<'_> {
-    async fn stopped<T>(&self) -> Result<T, Undone> {
+impl Worker<'_> {
+    async fn stopped<T>(&self) -> Result<T, WorkerError> {
         (&self.signals).next().await;
-        Err(Undone::Stopped)
+        Err(WorkerError::Stopped)
     }
 
-    async fn one(&self) -> Result<(), Undone> {
-        let line = format!("{QUEUES}{}/takers", self.queue.name);
-        let ttl_s = input::whole_seconds(self.arguments.ttl).max(1);
-        let turn = self.queue.client.turn(line.as_bytes(), Bytes::new(), ttl_s);
+    async fn process_one(&self) -> Result<(), WorkerError> {
+        let waiters = format!("{QUEUES}{}/takers", self.queue.name);
+        let ttl_s = input::ceil_seconds(self.args.ttl).max(1);
+        let turn = self.queue.client.turn(waiters.as_bytes(), Bytes::new(), ttl_s);
         let turn = or(self.stopped(), async { Ok(turn.await?) }).await?;
-        let lease = Lease { is_lost: Cell::new(false), changed: Signal::new() };
+        let lease = LeaseState { is_lost: Cell::new(false), changed: Signal::new() };
         let work = async {
             let lost = async { Err(lease.lost().await.into()) };
             let (job, id) = or(self.claim(&turn), lost).await?;
             self.work(&job, id, &lease).await
         };
-        let done = or(lease.keep(&turn), work).await;
+        let done = or(lease.keep_alive(&turn), work).await;
         if !lease.is_lost.get()
             && let Err(error) = turn.end().await
         {
@@ -147,80 +139,86 @@ impl Taker<'_> {
 
     /// Waits for a job and takes it. Returns the job and the lease that holds it. A stop signal or `--wait` interrupts
     /// only the waiting, because a job that was taken must be run or released.
-    async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), Undone> {
-        let Taker { queue, arguments, .. } = self;
-        let ends = arguments.wait.and_then(|wait| Instant::now().checked_add(wait));
-        let in_vain = async || {
-            let late = async {
-                moment(ends).await;
-                let time = go::duration(arguments.wait.unwrap_or_default());
-                Err::<(), _>(Undone::Job(format!("got no job of {} within {time}", queue.name)))
+    async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), WorkerError> {
+        let Worker { queue, args, .. } = self;
+        let deadline = args.wait.and_then(|wait| Instant::now().checked_add(wait));
+        let aborted = async || {
+            let timed_out = async {
+                sleep_until(deadline).await;
+                let time = go::duration(args.wait.unwrap_or_default());
+                Err::<(), _>(WorkerError::Job(format!("got no job of {} within {time}", queue.name)))
             };
-            or(self.stopped(), late).await.expect_err("both are errors")
+            or(self.stopped(), timed_out).await.expect_err("both are errors")
         };
-        let mut found = or(async { Ok(turn.wait().await?) }, async { Err(in_vain().await) }).await?;
-        let place = found.kvs.pop().unwrap_or_default();
+        let mut found = or(async { Ok(turn.wait().await?) }, async { Err(aborted().await) }).await?;
+        let waiter = found.kvs.pop().unwrap_or_default();
         loop {
-            let next = async { Ok(insist(async || queue.next(place.lease).await).await.map(Some)?) };
+            let next =
+                async { Ok(retry_transient(async || queue.next(waiter.lease).await).await.map(Some)?) };
             // Restart the watch if lease renewal moves to another member, because the watched member may be hanging.
-            let moved = async { Ok(turn.elsewhere().await.map(|()| None)?) };
-            let Some((mut job, is_own)) = or(or(next, moved), async { Err(in_vain().await) }).await? else {
+            let failed_over = async { Ok(turn.elsewhere().await.map(|()| None)?) };
+            let Some((mut job, is_own)) = or(or(next, failed_over), async { Err(aborted().await) }).await?
+            else {
                 continue;
             };
             if is_own {
-                return Ok((job, place.lease));
+                return Ok((job, waiter.lease));
             }
-            if job.tries.count >= arguments.tries || !queue.can_take(&job.id) {
-                let why = match job.tries.why.as_str() {
+            if job.attempts.count >= args.tries || !queue.can_take(&job.id) {
+                let reason = match job.attempts.reason.as_str() {
                     _ if !queue.can_take(&job.id) => "its ID is too long",
-                    "" => TAKER_LOST,
-                    why => why,
+                    "" => WORKER_LOST,
+                    reason => reason,
                 };
-                if insist(async || queue.give_up(&job, why).await).await? {
-                    errln!("{}", self.failure(&job, why, None));
+                if retry_transient(async || queue.dead_letter(&job, reason).await).await? {
+                    errln!("{}", self.failure_message(&job, reason, None));
                 }
                 continue;
             }
-            match queue.take(&mut job, &place).await {
-                Ok(true) => return Ok((job, place.lease)),
-                Err(error) if !store::may_pass(&error) => return Err(error.into()),
+            match queue.take(&mut job, &waiter).await {
+                Ok(true) => return Ok((job, waiter.lease)),
+                Err(error) if !store::is_retryable(&error) => return Err(error.into()),
                 // The next read tells whether it was taken.
                 _ => {}
             }
         }
     }
 
-    async fn work(&self, job: &Job, id: i64, lease: &Lease) -> Result<(), Undone> {
-        let Taker { queue, arguments, .. } = self;
+    async fn work(&self, job: &Job, id: i64, lease: &LeaseState) -> Result<(), WorkerError> {
+        let Worker { queue, args, .. } = self;
         let done = self.execute(job, lease).await;
-        let doubled = arguments.pause.saturating_mul(2u32.saturating_pow(job.tries.count.saturating_sub(1)));
-        let pause = (job.tries.count < arguments.tries).then(|| doubled.min(PAUSE_MAX).max(arguments.pause));
-        let stored = insist(async || match &done {
+        let doubled = args.pause.saturating_mul(2u32.saturating_pow(job.attempts.count.saturating_sub(1)));
+        let pause = (job.attempts.count < args.tries).then(|| doubled.min(RETRY_DELAY_MAX).max(args.pause));
+        let stored = retry_transient(async || match &done {
             Ok(()) => queue.finish(job).await,
-            Err(Undone::Job(why)) => queue.fail(job, id, why, pause).await,
-            Err(_) => queue.give_back(job, id).await,
+            Err(WorkerError::Job(reason)) => queue.fail(job, id, reason, pause).await,
+            Err(_) => queue.release(job, id).await,
         });
         let stored = match done {
-            Err(Undone::Cluster(ref error)) => Err(error.clone()),
+            Err(WorkerError::Cluster(ref error)) => Err(error.clone()),
             _ => or(stored, async { Err(lease.lost().await) }).await,
         };
         let name = job.id.escape_ascii();
         match (&done, stored) {
             (Ok(()), Ok(_)) => Ok(()),
-            (Ok(()), Err(error)) => Err(Undone::Job(format!(
+            (Ok(()), Err(error)) => Err(WorkerError::Job(format!(
                 "job {name} was done, but may come back, because that could not be stored: {error}"
             ))),
-            (Err(Undone::Job(why)), Ok(true)) => Err(Undone::Job(self.failure(job, why, pause))),
-            (Err(Undone::Job(why)), _) => Err(Undone::Job(format!("job {name} failed ({why})"))),
-            (Err(Undone::Cluster(error)), _) => Err(Undone::Job(format!(
+            (Err(WorkerError::Job(reason)), Ok(true)) => {
+                Err(WorkerError::Job(self.failure_message(job, reason, pause)))
+            }
+            (Err(WorkerError::Job(reason)), _) => {
+                Err(WorkerError::Job(format!("job {name} failed ({reason})")))
+            }
+            (Err(WorkerError::Cluster(error)), _) => Err(WorkerError::Job(format!(
                 "job {name} is left to other takers, and its command was told to end: {error}"
             ))),
-            (Err(Undone::Stopped), _) => Err(Undone::Stopped),
-            (Err(Undone::Lasting(failure)), _) => Err(Undone::Lasting(failure.clone())),
+            (Err(WorkerError::Stopped), _) => Err(WorkerError::Stopped),
+            (Err(WorkerError::Fatal(failure)), _) => Err(WorkerError::Fatal(failure.clone())),
         }
     }
 
-    fn failure(&self, job: &Job, why: &str, pause: Option<Duration>) -> String {
+    fn failure_message(&self, job: &Job, reason: &str, pause: Option<Duration>) -> String {
         let next = match pause {
             Some(pause) => format!("it comes back in {}", go::duration(pause)),
             None => format!(
@@ -228,63 +226,64 @@ impl Taker<'_> {
                 self.queue.name
             ),
         };
-        format!("job {} failed in try {} ({why}): {next}", job.id.escape_ascii(), job.tries.count)
+        format!("job {} failed in try {} ({reason}): {next}", job.id.escape_ascii(), job.attempts.count)
     }
 
-    async fn execute(&self, job: &Job, lease: &Lease) -> Result<(), Undone> {
-        if self.arguments.command.is_empty() {
-            Output::new().bytes(&self.session.text(&job.stored.value));
+    async fn execute(&self, job: &Job, lease: &LeaseState) -> Result<(), WorkerError> {
+        if self.args.command.is_empty() {
+            Output::new().bytes(&self.session.format_line(&job.stored.value));
             return Ok(());
         }
-        let unusable = |error: io::Error| Undone::Lasting(format!("cannot run the command: {error}").into());
-        let mut signals = child::stop_signals().map_err(Undone::Lasting)?;
-        let mut command = command(&self.arguments.command, job).map_err(unusable)?;
-        let (process, ended) = child::start(&mut command, &mut signals).map_err(Undone::Lasting)?;
-        let ending = async {
+        let unusable =
+            |error: io::Error| WorkerError::Fatal(format!("cannot run the command: {error}").into());
+        let mut signals = child::stop_signals().map_err(WorkerError::Fatal)?;
+        let mut command = command(&self.args.command, job).map_err(unusable)?;
+        let (process, exit) = child::spawn(&mut command, &mut signals).map_err(WorkerError::Fatal)?;
+        let terminate = async {
             lease.lost().await;
-            child::end(process);
+            child::terminate(process);
             pending().await
         };
-        match or(ended, ending).await.map_err(unusable)? {
-            _ if lease.is_lost.get() => Err(Undone::Cluster(lease.lost().await)),
+        match or(exit, terminate).await.map_err(unusable)? {
+            _ if lease.is_lost.get() => Err(WorkerError::Cluster(lease.lost().await)),
             // A command that was sent a stop signal may exit with status 0 without finishing its work.
-            _ if poll_once(self.stopped::<()>()).await.is_some() => Err(Undone::Stopped),
+            _ if poll_once(self.stopped::<()>()).await.is_some() => Err(WorkerError::Stopped),
             status if status.success() => Ok(()),
-            status => Err(Undone::Job(go::exit(status))),
+            status => Err(WorkerError::Job(go::exit_status(status))),
         }
     }
 }
 
 /// Lets the concurrent steps of a worker check whether its lease is lost, or wait for that.
-struct Lease {
+struct LeaseState {
     is_lost: Cell<bool>,
     changed: Signal,
 }
 
-impl Lease {
+impl LeaseState {
     /// Renews the lease, and signals when it is lost. Never returns.
-    async fn keep<T>(&self, turn: &Turn<'_>) -> T {
+    async fn keep_alive<T>(&self, turn: &Turn<'_>) -> T {
         turn.lost().await;
         self.is_lost.set(true);
-        self.changed.raise();
+        self.changed.notify();
         pending().await
     }
 
     async fn lost(&self) -> ClientError {
         if !self.is_lost.get() {
-            self.changed.raised().await;
+            self.changed.notified().await;
         }
         let message = "the lease of this taker has ended or could not be renewed".to_owned();
         ClientError::Refused { code: ClientError::NOT_FOUND, message }
     }
 }
 
-fn command(words: &[OsString], job: &Job) -> io::Result<Command> {
+fn command(argv: &[OsString], job: &Job) -> io::Result<Command> {
     // Use a file rather than a pipe, so that nothing blocks if the command does not read its input.
     let input = File::from(memfd_create("job", MemfdFlags::CLOEXEC)?);
     input.write_all_at(&job.stored.value, 0)?;
-    let mut command = Command::new(&words[0]);
-    command.args(&words[1..]).stdin(input).env("SOLDER_JOB_TRY", job.tries.count.to_string());
+    let mut command = Command::new(&argv[0]);
+    command.args(&argv[1..]).stdin(input).env("SOLDER_JOB_TRY", job.attempts.count.to_string());
     for (name, value) in [("SOLDER_JOB_ID", &job.id), ("SOLDER_JOB_VALUE", &job.stored.value)] {
         if value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0) {
             command.env(name, OsStr::from_bytes(value));
@@ -294,6 +293,6 @@ fn command(words: &[OsString], job: &Job) -> io::Result<Command> {
             command.env_remove(name);
         }
     }
-    child::dies_with_parent(&mut command);
+    child::kill_with_parent(&mut command);
     Ok(command)
 }

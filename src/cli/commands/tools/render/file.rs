@@ -15,21 +15,18 @@
 //! A mount point cannot be replaced, and a container keeps the inode that it has mounted. Such a file is overwritten
 //! instead. It may be incomplete for a moment, or after a power failure until the old file is restored.
 
-use std::{
-    cell::Cell,
-    ffi::OsString,
-    fs::{self, File, OpenOptions},
-    io::{self, ErrorKind, Write as _},
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
-    path::{Path, PathBuf},
-    time::{Duration, Instant},
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{cell::Cell, ffi::OsString};
 
 use async_io::Timer;
 use rustix::fs::{FlockOperation, flock};
 use solder_base::system;
 
-use super::{Commands, quote, shell};
+use super::{ReloadArgs, quote, shell};
 use crate::go;
 
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -38,17 +35,17 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// The output file, with its check and reload commands.
-pub(super) struct Target {
+pub(super) struct OutputFile {
     pub(super) path: PathBuf,
-    commands: Commands,
+    commands: ReloadArgs,
     in_place: bool,
     next_reload_at: Cell<Instant>,
 }
 
-impl Target {
-    pub(super) fn new(path: PathBuf, commands: Commands, in_place: bool) -> Target {
+impl OutputFile {
+    pub(super) fn new(path: PathBuf, commands: ReloadArgs, in_place: bool) -> OutputFile {
         let path = std::path::absolute(&path).unwrap_or(path);
-        Target { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
+        OutputFile { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
     }
 
     pub(super) fn next_reload_at(&self) -> Instant {
@@ -56,7 +53,7 @@ impl Target {
     }
 
     /// The message to print after `install` has succeeded.
-    pub(super) fn done(&self, is_written: bool, revision: i64) -> String {
+    pub(super) fn success_message(&self, is_written: bool, revision: i64) -> String {
         let what = match (is_written, &self.commands.reload) {
             (false, _) => "is up to date",
             (true, None) => "was written",
@@ -71,60 +68,67 @@ impl Target {
         self.open(RECOVERY_WAIT.min(self.commands.time_limit)).await.map(drop)
     }
 
-    async fn open(&self, longest_wait: Duration) -> Result<Place, String> {
-        let begun = Instant::now();
-        let place = loop {
-            match Place::lock(self.path.clone(), self.in_place) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() < longest_wait => {
+    async fn open(&self, max_wait: Duration) -> Result<LockedFile, String> {
+        let started = Instant::now();
+        let locked = loop {
+            match LockedFile::lock(self.path.clone(), self.in_place) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock && started.elapsed() < max_wait => {
                     Timer::after(LOCK_POLL).await
                 }
-                locked => break locked.map_err(|error| self.unwritable(&error))?,
+                result => break result.map_err(|error| self.write_error(&error))?,
             };
         };
-        if place.undo().map_err(|error| self.unwritable(&error))? {
+        if locked.undo().map_err(|error| self.write_error(&error))? {
             errln!("{} is as it was before a change that was interrupted", self.path.display());
         }
-        Ok(place)
+        Ok(locked)
     }
 
     /// Writes `text`, if given, and ensures that the program has reloaded the file. Returns true if the content
     /// changed.
     pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
-        let (place, path) = (self.open(self.commands.time_limit).await?, self.path.display());
-        let Some(text) = text.filter(|text| !fs::read(&place.file).is_ok_and(|old| old == *text)) else {
-            self.settle(&place).await.map_err(|why| format!("{path} is not reloaded: {why}"))?;
+        let (locked, path) = (self.open(self.commands.time_limit).await?, self.path.display());
+        let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text)) else {
+            self.finish_reload(&locked)
+                .await
+                .map_err(|reason| format!("{path} is not reloaded: {reason}"))?;
             return Ok(false);
         };
-        let mut needs_reload = place.reload.exists();
-        let Err(why) = self.replace(&place, text, &mut needs_reload).await else { return Ok(true) };
-        let undone = place.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&place.reload) });
+        let mut needs_reload = locked.reload.exists();
+        let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else { return Ok(true) };
+        let undone =
+            locked.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&locked.reload) });
         undone.map_err(|error| {
-            format!("{why}, and the old {path} cannot be put back: {}", go::reason(&error))
+            format!("{reason}, and the old {path} cannot be put back: {}", go::reason(&error))
         })?;
-        let also =
-            if self.settle(&place).await.is_ok() { "" } else { ". The reload fails with the old file, too" };
-        Err(format!("{path} stays as it was: {why}{also}"))
+        let also = if self.finish_reload(&locked).await.is_ok() {
+            ""
+        } else {
+            ". The reload fails with the old file, too"
+        };
+        Err(format!("{path} stays as it was: {reason}{also}"))
     }
 
     /// `needs_reload` is set once the program may have read the new text.
-    async fn replace(&self, place: &Place, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
-        let unwritable = |error: io::Error| self.unwritable(&error);
+    async fn replace(&self, locked: &LockedFile, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
+        let unwritable = |error: io::Error| self.write_error(&error);
         let check = self.commands.check.as_deref();
-        let early = check.filter(|check| check.contains("{}")).map(|check| with_path(check, &place.new));
-        place.prepare(text).map_err(unwritable)?;
-        self.run(early.as_deref()).await?;
-        place.swap().map_err(unwritable)?;
-        self.run(check.filter(|_| early.is_none())).await?;
+        let early_check =
+            check.filter(|check| check.contains("{}")).map(|check| with_path(check, &locked.new));
+        locked.prepare(text).map_err(unwritable)?;
+        self.run(early_check.as_deref()).await?;
+        locked.swap().map_err(unwritable)?;
+        self.run(check.filter(|_| early_check.is_none())).await?;
         *needs_reload = true;
         self.reload().await?;
-        place.accept().map_err(unwritable)
+        locked.commit().map_err(unwritable)
     }
 
     /// Runs the reload command if the reload marker exists.
-    async fn settle(&self, place: &Place) -> Result<(), String> {
-        if place.reload.exists() {
+    async fn finish_reload(&self, locked: &LockedFile) -> Result<(), String> {
+        if locked.reload.exists() {
             self.reload().await?;
-            remove(&place.reload).map_err(|error| self.unwritable(&error))?;
+            remove(&locked.reload).map_err(|error| self.write_error(&error))?;
         }
         Ok(())
     }
@@ -132,7 +136,7 @@ impl Target {
     /// Reloads without waiting for `--min-interval`, because the reload after a rollback is urgent. Each reload
     /// postpones the next change instead.
     async fn reload(&self) -> Result<(), String> {
-        let Commands { reload: Some(line), min_interval, .. } = &self.commands else { return Ok(()) };
+        let ReloadArgs { reload: Some(line), min_interval, .. } = &self.commands else { return Ok(()) };
         let result = self.run(Some(line)).await;
         let start = self.next_reload_at.get().max(Instant::now());
         self.next_reload_at.set(start.checked_add(*min_interval).unwrap_or(start));
@@ -144,7 +148,7 @@ impl Target {
         shell::run(line, self.commands.time_limit).await
     }
 
-    fn unwritable(&self, error: &io::Error) -> String {
+    fn write_error(&self, error: &io::Error) -> String {
         let advice = match error.kind() {
             ErrorKind::PermissionDenied => ": run this as root, or as the owner of the file and its folder",
             ErrorKind::WouldBlock => {
@@ -163,8 +167,8 @@ fn with_path(check: &str, path: &Path) -> String {
 
 /// The paths of the output file and its hidden files. Holds a lock on their directory, so that a check never sees a
 /// file that another `render` has not yet accepted.
-struct Place {
-    folder: File,
+struct LockedFile {
+    dir: File,
     file: PathBuf,
     new: PathBuf,
     old: PathBuf,
@@ -173,8 +177,8 @@ struct Place {
     in_place: bool,
 }
 
-impl Place {
-    fn lock(mut file: PathBuf, in_place: bool) -> io::Result<Place> {
+impl LockedFile {
+    fn lock(mut file: PathBuf, in_place: bool) -> io::Result<LockedFile> {
         // Resolve symlinks, even dangling ones, so that the target is replaced and not the link. The limit is the
         // kernel's.
         const LINKS_MAX: usize = 40;
@@ -187,50 +191,50 @@ impl Place {
         let (Some(parent), Some(name), false) = (file.parent(), file.file_name(), is_special) else {
             return Err(io::Error::other("it is not a regular file. Use - to print the text"));
         };
-        let folder = File::open(parent)?;
-        flock(&folder, FlockOperation::NonBlockingLockExclusive)?;
+        let dir = File::open(parent)?;
+        flock(&dir, FlockOperation::NonBlockingLockExclusive)?;
         let [new, old, none, reload] = ["new", "old", "none", "reload"].map(|kind| {
             parent.join(OsString::from_iter([".".as_ref(), name, ".solder-".as_ref(), kind.as_ref()]))
         });
-        Ok(Place { folder, file, new, old, none, reload, in_place })
+        Ok(LockedFile { dir, file, new, old, none, reload, in_place })
     }
 
     /// Backs up the old file, and writes the new text to a hidden file.
     fn prepare(&self, text: &[u8]) -> io::Result<()> {
         if !self.file.try_exists()? {
-            mark(&self.none)?;
+            create_marker(&self.none)?;
         } else if self.in_place || fs::hard_link(&self.file, &self.old).is_err() {
             // Links do not work across mounts or on FAT, as in /boot.
             self.write_new(&fs::read(&self.file)?)?;
-            system::rename(&self.new, &self.old)?;
+            system::rename_durably(&self.new, &self.old)?;
         }
         self.write_new(text)
     }
 
     fn write_new(&self, text: &[u8]) -> io::Result<()> {
-        let before = fs::metadata(&self.file).ok();
-        let mode = if before.is_some() { 0o600 } else { 0o644 };
+        let metadata = fs::metadata(&self.file).ok();
+        let mode = if metadata.is_some() { 0o600 } else { 0o644 };
         let mut new = OpenOptions::new().write(true).create_new(true).mode(mode).open(&self.new)?;
         new.write_all(text)?;
-        if let Some(before) = before {
+        if let Some(metadata) = metadata {
             // A file that is overwritten keeps its owner anyway.
-            fchown(&new, Some(before.uid()), Some(before.gid()))
+            fchown(&new, Some(metadata.uid()), Some(metadata.gid()))
                 .or_else(|error| if self.in_place { Ok(()) } else { Err(error) })?;
-            new.set_permissions(before.permissions())?;
+            new.set_permissions(metadata.permissions())?;
         }
         new.sync_all()
     }
 
     fn swap(&self) -> io::Result<()> {
-        mark(&self.reload)?;
-        self.folder.sync_all()?;
-        self.take_content_of(&self.new)
+        create_marker(&self.reload)?;
+        self.dir.sync_all()?;
+        self.move_into_place(&self.new)
     }
 
     /// Moves `source` onto the file. If the file cannot or must not be replaced, it is overwritten.
-    fn take_content_of(&self, source: &Path) -> io::Result<()> {
+    fn move_into_place(&self, source: &Path) -> io::Result<()> {
         if !self.in_place || !self.file.exists() {
-            match system::rename(source, &self.file) {
+            match system::rename_durably(source, &self.file) {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {}
                 // If both paths are hard links to one file, rename leaves both in place.
                 renamed => return renamed.and_then(|()| remove(source).map(drop)),
@@ -247,10 +251,10 @@ impl Place {
         remove(source).map(drop)
     }
 
-    fn accept(&self) -> io::Result<()> {
+    fn commit(&self) -> io::Result<()> {
         remove(&self.old)?;
         remove(&self.none)?;
-        self.folder.sync_all()?;
+        self.dir.sync_all()?;
         remove(&self.reload).map(drop)
     }
 
@@ -258,20 +262,20 @@ impl Place {
     fn undo(&self) -> io::Result<bool> {
         remove(&self.new)?;
         if self.old.exists() {
-            self.take_content_of(&self.old)?;
+            self.move_into_place(&self.old)?;
         } else if self.none.exists() {
             remove(&self.file)?;
-            self.folder.sync_all()?;
+            self.dir.sync_all()?;
             remove(&self.none)?;
         } else {
             return Ok(false);
         }
-        self.folder.sync_all().map(|()| true)
+        self.dir.sync_all().map(|()| true)
     }
 }
 
 /// Creates an empty marker file. Never follows a symlink, which another user of the directory could have planted.
-fn mark(path: &Path) -> io::Result<()> {
+fn create_marker(path: &Path) -> io::Result<()> {
     match File::create_new(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
@@ -296,15 +300,15 @@ mod tests {
         for (old, in_place, steps) in
             cases.flat_map(|(old, in_place)| (1..=3).map(move |steps| (old, in_place, steps)))
         {
-            let folder = tempfile::tempdir().expect("a directory");
-            let place = Place::lock(folder.path().join("site.conf"), in_place).expect("a lock");
-            old.into_iter().for_each(|old| fs::write(&place.file, old).expect("room"));
-            let all = [|place: &Place| place.prepare(b"new"), Place::swap, Place::accept];
-            all[..steps].iter().for_each(|step| step(&place).expect("room"));
-            assert_eq!(place.undo().expect("room"), steps < 3);
+            let dir = tempfile::tempdir().expect("a directory");
+            let locked = LockedFile::lock(dir.path().join("site.conf"), in_place).expect("a lock");
+            old.into_iter().for_each(|old| fs::write(&locked.file, old).expect("room"));
+            let all = [|locked: &LockedFile| locked.prepare(b"new"), LockedFile::swap, LockedFile::commit];
+            all[..steps].iter().for_each(|step| step(&locked).expect("room"));
+            assert_eq!(locked.undo().expect("room"), steps < 3);
             let wanted = if steps == 3 { Some("new") } else { old };
-            assert_eq!(fs::read_to_string(&place.file).ok().as_deref(), wanted, "{steps} steps");
-            let left = [&place.new, &place.old, &place.none, &place.reload].map(|path| path.exists());
+            assert_eq!(fs::read_to_string(&locked.file).ok().as_deref(), wanted, "{steps} steps");
+            let left = [&locked.new, &locked.old, &locked.none, &locked.reload].map(|path| path.exists());
             assert_eq!(left, [false, false, false, steps == 2], "{steps} steps");
         }
     }

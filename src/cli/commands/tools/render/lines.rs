@@ -12,15 +12,11 @@
 //! The second pass never changes the result. If it differs in more than its marks, it proves nothing, and the result is
 //! rejected too.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use minijinja::{
-    Environment, Error, Value,
-    value::{Rest, ValueKind, ValueOrKwargs},
-};
+use minijinja::value::{Rest, ValueKind, ValueOrKwargs};
+use minijinja::{Environment, Error, Value};
 
 const BREAKS: [char; 3] = ['\n', '\r', '\0'];
 
@@ -29,10 +25,10 @@ const FIRST_MARK: u32 = 0x4_0000;
 const STRINGS_MAX: usize = 0xa_0000 / 3;
 
 /// The filters whose output may contain stored line breaks ("allowing filters").
-const ALLOWING: [&str; 8] = ["raw", "indent", "shell", "json", "to_json", "tojson", "yaml", "pprint"];
+const ALLOWING_FILTERS: [&str; 8] = ["raw", "indent", "shell", "json", "to_json", "tojson", "yaml", "pprint"];
 
 /// The filters that would treat a mark differently from a line break.
-const INSPECTING: [&str; 16] = [
+const INSPECTING_FILTERS: [&str; 16] = [
     "trim",
     "split",
     "lines",
@@ -60,30 +56,30 @@ pub(super) enum Violation {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Tracker(Arc<Mutex<Tracked>>);
+pub(super) struct LineTracker(Arc<Mutex<TrackerState>>);
 
 #[derive(Default)]
-struct Tracked {
+struct TrackerState {
     is_second_pass: bool,
     /// The stored strings that contain line breaks. A mark encodes an index into this list.
     strings: Vec<Value>,
     indexes: HashMap<Value, usize>,
     /// The strings that consist of nothing but stored data, with and without marks, in the form that `normalize`
     /// returns.
-    whole: HashSet<String>,
+    stored_lines: HashSet<String>,
     /// The last output of an allowing filter.
     allowed: Option<Value>,
     has_printed_break: bool,
     violation: Option<Violation>,
 }
 
-impl Tracker {
-    fn state(&self) -> MutexGuard<'_, Tracked> {
+impl LineTracker {
+    fn state(&self) -> MutexGuard<'_, TrackerState> {
         self.0.lock().expect("one thread uses it")
     }
 
     /// Every value that a template gets from the store must pass through here.
-    pub(super) fn stored(&self, value: Value) -> Value {
+    pub(super) fn track(&self, value: Value) -> Value {
         let mut state = self.state();
         let marked = map_strings(&value, has_break, &mut |string| {
             let next = state.strings.len();
@@ -92,21 +88,21 @@ impl Tracker {
                 state.strings.push(string.clone());
             }
             let marked = mark(string.as_str().unwrap_or_default(), index);
-            state.whole.extend([normalize(&marked), normalize(&string.to_string())]);
+            state.stored_lines.extend([normalize(&marked), normalize(&string.to_string())]);
             marked
         });
         if state.is_second_pass { marked } else { value }
     }
 
     /// Returns the value as the first pass sees it.
-    pub(super) fn plain(&self, value: &Value) -> Value {
+    pub(super) fn unmarked(&self, value: &Value) -> Value {
         if self.state().is_second_pass { unmark_value(value) } else { value.clone() }
     }
 
     /// Records the value of an expression, and returns what to print for it.
     pub(super) fn print(&self, value: &Value) -> Value {
         // Lists and mappings are printed with escapes.
-        let Some(text) = value.as_str() else { return self.plain(value) };
+        let Some(text) = value.as_str() else { return self.unmarked(value) };
         let mut state = self.state();
         state.has_printed_break |= state.allowed.take().as_ref() != Some(value) && has_break(text);
         value.clone()
@@ -115,15 +111,15 @@ impl Tracker {
     /// Wraps the filters and methods that deal with line breaks. Call it after all filters are added.
     pub(super) fn install(&self, jinja: &mut Environment<'static>) {
         let original = Arc::new(jinja.clone());
-        for name in ALLOWING.into_iter().chain(INSPECTING) {
+        for name in ALLOWING_FILTERS.into_iter().chain(INSPECTING_FILTERS) {
             let (tracker, original) = (self.clone(), original.clone());
-            jinja.add_filter(name, move |arguments: Rest<ValueOrKwargs>| {
-                let arguments = arguments.into_values();
-                let call = |arguments: &[Value]| original.empty_state().apply_filter(name, arguments);
-                if ALLOWING.contains(&name) {
-                    tracker.allow(name, &arguments, call)
+            jinja.add_filter(name, move |args: Rest<ValueOrKwargs>| {
+                let args = args.into_values();
+                let call = |args: &[Value]| original.empty_state().apply_filter(name, args);
+                if ALLOWING_FILTERS.contains(&name) {
+                    tracker.allow(name, &args, call)
                 } else {
-                    tracker.inspect(&arguments, call)
+                    tracker.inspect(&args, call)
                 }
             });
         }
@@ -140,13 +136,13 @@ impl Tracker {
     fn allow(
         &self,
         name: &str,
-        arguments: &[Value],
+        args: &[Value],
         call: impl Fn(&[Value]) -> Result<Value, Error>,
     ) -> Result<Value, Error> {
         // Indenting a block of the template does not make the values within its lines safe.
         let block =
-            arguments.first().and_then(Value::as_str).filter(|text| name == "indent" && text.contains('\n'));
-        let mut plain = Vec::from_iter(arguments.iter().map(|argument| self.plain(argument)));
+            args.first().and_then(Value::as_str).filter(|text| name == "indent" && text.contains('\n'));
+        let mut plain = Vec::from_iter(args.iter().map(|argument| self.unmarked(argument)));
         let mut output = call(&plain)?;
         if name == "indent" {
             plain[0] = "a\nb".into();
@@ -155,7 +151,7 @@ impl Tracker {
             output = indent_rare_breaks(&output.to_string(), indentation).into();
         }
         let mut state = self.state();
-        state.has_printed_break |= block.is_some_and(|block| !state.whole.contains(&normalize(block)));
+        state.has_printed_break |= block.is_some_and(|block| !state.stored_lines.contains(&normalize(block)));
         state.violation = state.violation.take().or_else(|| state.find_violation(block?, false));
         state.allowed = Some(output.clone());
         Ok(output)
@@ -164,30 +160,28 @@ impl Tracker {
     /// Calls a function as the first pass does, and restores the marks in its result.
     fn inspect(
         &self,
-        arguments: &[Value],
+        args: &[Value],
         mut call: impl FnMut(&[Value]) -> Result<Value, Error>,
     ) -> Result<Value, Error> {
-        let first_mark =
-            arguments.iter().filter_map(Value::as_str).find_map(|text| text.chars().find_map(decode));
+        let first_mark = args.iter().filter_map(Value::as_str).find_map(|text| text.chars().find_map(decode));
         let Some((index, _)) = first_mark.filter(|_| self.state().is_second_pass) else {
-            return call(arguments);
+            return call(args);
         };
-        let plain = call(&Vec::from_iter(arguments.iter().map(unmark_value)))?;
+        let plain = call(&Vec::from_iter(args.iter().map(unmark_value)))?;
         // The first argument after the subject may be a pattern, as in `replace('\n', '\n# ')`.
-        let mut with_pattern = arguments.to_vec();
+        let mut with_pattern = args.to_vec();
         if let Some(pattern) = with_pattern.get_mut(1) {
             *pattern = map_strings(pattern, has_break, &mut |text| mark(&text.to_string(), index));
         }
-        let mut candidates =
-            [arguments, &with_pattern].into_iter().filter_map(|arguments| call(arguments).ok());
-        let subject = arguments[0].as_str().unwrap_or_default();
+        let mut candidates = [args, &with_pattern].into_iter().filter_map(|args| call(args).ok());
+        let subject = args[0].as_str().unwrap_or_default();
         let result = candidates.find(|marked| unmark_value(marked) == plain).unwrap_or_else(|| {
             map_strings(&plain, has_break, &mut |part| restore_marks(&part.to_string(), subject, index))
         });
         let mut state = self.state();
-        if state.whole.contains(&normalize(subject)) {
+        if state.stored_lines.contains(&normalize(subject)) {
             map_strings(&result, has_mark, &mut |part| {
-                state.whole.insert(normalize(&part.to_string()));
+                state.stored_lines.insert(normalize(&part.to_string()));
                 String::new()
             });
         }
@@ -215,12 +209,12 @@ impl Tracker {
     }
 }
 
-impl Tracked {
+impl TrackerState {
     fn find_violation(&self, marked: &str, is_strict: bool) -> Option<Violation> {
         marked.split('\n').filter(|_| self.is_second_pass).find_map(|line| {
             let (index, _) = line.trim_end_matches(is_line_end).chars().find_map(decode)?;
             let string = self.strings.get(index).cloned().unwrap_or_default();
-            match self.whole.contains(&normalize(line)) {
+            match self.stored_lines.contains(&normalize(line)) {
                 true => is_strict.then_some(Violation::WholeLines(string)),
                 false => Some(Violation::WithinLine(string)),
             }

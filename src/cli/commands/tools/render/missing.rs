@@ -4,19 +4,12 @@
 //! placeholder instead. The placeholder counts as a problem until it reaches `default` or `is defined`. Each other use
 //! of it counts as another problem.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::{collections::BTreeMap, fmt};
 
-use minijinja::{
-    Environment, Value,
-    value::{Object, ObjectRepr},
-};
+use minijinja::value::{Object, ObjectRepr};
+use minijinja::{Environment, Value};
 
 /// The number of problems for each missing key. The reader limits the number of keys.
 #[derive(Clone, Debug, Default)]
@@ -76,7 +69,7 @@ pub(super) fn is_used_missing(value: &Value) -> bool {
 }
 
 /// Tells whether the value is undefined or a missing key, which now counts as handled.
-fn handle(value: &Value) -> bool {
+fn mark_handled(value: &Value) -> bool {
     let Some(missing) = value.downcast_object_ref::<Missing>() else { return value.is_undefined() };
     if !missing.is_handled.swap(true, Ordering::Relaxed) {
         missing.count(-1);
@@ -87,10 +80,11 @@ fn handle(value: &Value) -> bool {
 pub(super) fn add_defaults(jinja: &mut Environment<'_>) {
     for name in ["default", "d"] {
         jinja.add_filter(name, |value: &Value, rest: &[Value]| {
-            let is_replaced = handle(value) || rest.get(1).is_some_and(Value::is_true) && !value.is_true();
+            let is_replaced =
+                mark_handled(value) || rest.get(1).is_some_and(Value::is_true) && !value.is_true();
             if is_replaced { rest.first().cloned().unwrap_or_else(|| "".into()) } else { value.clone() }
         });
     }
-    jinja.add_test("undefined", handle);
-    jinja.add_test("defined", |value: &Value| !handle(value));
+    jinja.add_test("undefined", mark_handled);
+    jinja.add_test("defined", |value: &Value| !mark_handled(value));
 }

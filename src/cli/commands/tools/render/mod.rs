@@ -20,33 +20,24 @@ mod reader;
 mod shell;
 mod template;
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    future::pending,
-    path::{Path, PathBuf},
-    time::{Duration, Instant, SystemTime},
-};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+use std::{collections::BTreeSet, fs, future::pending};
 
 use async_io::Timer;
 use clap::Args;
 use futures_lite::{StreamExt as _, future::or};
-use solder_base::signal::{moment, returning};
+use solder_base::signal::{returning, sleep_until};
 use solder_client::client::Client;
 
-use self::{file::Target, reader::Reads, template::Rendered};
-use crate::{
-    Failure, Output, Session, child, store,
-    support::{
-        backoff::{Backoff, RECONNECT, RERUN, chance},
-        trouble::Trouble,
-    },
-    values,
-};
+use self::{file::OutputFile, reader::ReadSet, template::Rendered};
+use crate::support::backoff::{Backoff, RECONNECT, RERUN, jitter};
+use crate::support::problem::ProblemReporter;
+use crate::{CliError, Output, Session, child, store, values};
 
-/// Debounce time. Changes that are closer together than this are combined, for at most `COLLECTED_MAX`.
-const QUIET: Duration = Duration::from_millis(200);
-const COLLECTED_MAX: Duration = Duration::from_secs(2);
+/// Debounce time. Changes that are closer together than this are combined, for at most `DEBOUNCE_MAX`.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+const DEBOUNCE_MAX: Duration = Duration::from_secs(2);
 
 /// Limits the wait for the boot to finish, so that a unit that never becomes ready cannot block the file forever.
 const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -54,16 +45,16 @@ const BOOT_WAIT_MAX: Duration = Duration::from_secs(120);
 const TEMPLATE_POLL: Duration = Duration::from_secs(2);
 
 /// Render at least this often. No watch event reports a new address of the board, an edited file or a hanging server.
-const RENDER_EVERY: Duration = Duration::from_secs(60);
+const RENDER_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
-pub(crate) struct Arguments {
+pub(crate) struct RenderArgs {
     /// A Jinja template with get('key'), keys('prefix/'), services('name') and self.
     template: PathBuf,
     /// The file to write. With - the text is printed once.
     file: PathBuf,
     #[command(flatten)]
-    commands: Commands,
+    commands: ReloadArgs,
     /// Reject line breaks from stored data even in a value that stands alone on its line, unless it has a filter such as `raw`.
     #[arg(long)]
     strict: bool,
@@ -79,7 +70,7 @@ pub(crate) struct Arguments {
 }
 
 #[derive(Args)]
-struct Commands {
+struct ReloadArgs {
     /// A shell command that must accept the new file. With {} for its path, it runs before the old file is replaced.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
@@ -94,36 +85,36 @@ struct Commands {
     time_limit: Duration,
 }
 
-pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), Failure> {
-    let Arguments { template, file, commands, strict, in_place, once, splay } = arguments;
+pub(crate) async fn run(args: RenderArgs, session: &Session) -> Result<(), CliError> {
+    let RenderArgs { template, file, commands, strict, in_place, once, splay } = args;
     let client = &session.client;
     if ["-", "/dev/stdout"].map(Path::new).contains(&&*file) {
         let rendered = template::render(&template, strict, client).await;
-        warn(&rendered.reads, &BTreeSet::new());
+        print_warnings(&rendered.reads, &BTreeSet::new());
         let text = rendered.into_text()?;
         Output::new().bytes(&text);
         return Ok(());
     }
     let resolve = |path| fs::canonicalize(path).ok();
     if resolve(&file).is_some_and(|file| resolve(&template) == Some(file)) {
-        return Err(Failure::bad_arguments("the file would replace its own template: name another one"));
+        return Err(CliError::usage("the file would replace its own template: name another one"));
     }
     let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
-    let target = Target::new(file, commands, in_place);
+    let target = OutputFile::new(file, commands, in_place);
     // Ignore errors here. Each attempt starts with the same recovery and reports them.
     let _ = target.recover().await;
     // At boot, programs that read the file wait for this notification. Without systemd, it does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
     if once {
-        Timer::after(chance(splay)).await;
+        Timer::after(jitter(splay)).await;
         let rendered = template::render(&template, strict, client).await;
-        warn(&rendered.reads, &BTreeSet::new());
+        print_warnings(&rendered.reads, &BTreeSet::new());
         // A signal must not leave a file that was not checked.
         let _signals = child::stop_signals()?;
         let (revision, text) = (rendered.reads.revision, rendered.into_text());
         let installed = target.install(text.as_deref().ok()).await;
         text?;
-        errln!("{}", target.done(installed?, revision));
+        errln!("{}", target.success_message(installed?, revision));
         return Ok(());
     }
     if is_checked_in_place && std::env::var_os("NOTIFY_SOCKET").is_some() {
@@ -131,60 +122,60 @@ pub(crate) async fn run(arguments: Arguments, session: &Session) -> Result<(), F
         // down. The outcome of the boot does not matter.
         let _ = shell::run("systemctl is-system-running --wait", BOOT_WAIT_MAX).await;
     }
-    let trouble = Trouble::new(&format!("render {}", target.path.display()));
-    let mut keeper = Keeper { target, trouble: &trouble, failed: None, is_first: true };
-    or(keeper.run(&template, strict, splay, client), trouble.publish(client)).await
+    let problem = ProblemReporter::new(&format!("render {}", target.path.display()));
+    let mut render_loop = RenderLoop { target, problem: &problem, failed: None, is_first: true };
+    or(render_loop.run(&template, strict, splay, client), problem.publish(client)).await
 }
 
-fn warn(reads: &Reads, already_printed: &BTreeSet<String>) {
+fn print_warnings(reads: &ReadSet, already_printed: &BTreeSet<String>) {
     reads.warnings.difference(already_printed).for_each(|warning| errln!("Warning: {warning}"));
 }
 
 /// The long-running loop that keeps the file up to date.
-struct Keeper<'a> {
-    target: Target,
-    trouble: &'a Trouble,
-    failed: Option<Failed>,
+struct RenderLoop<'a> {
+    target: OutputFile,
+    problem: &'a ProblemReporter,
+    failed: Option<FailedInstall>,
     is_first: bool,
 }
 
 /// A failed install. It is retried until it succeeds or the rendered text changes.
-struct Failed {
+struct FailedInstall {
     text: Option<Vec<u8>>,
     retry_at: Instant,
     backoff: Backoff,
 }
 
-impl Keeper<'_> {
+impl RenderLoop<'_> {
     async fn run(
         &mut self,
         template: &Path,
         is_strict: bool,
         splay: Option<Duration>,
         client: &Client,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let mut signals = child::stop_signals()?;
         let (mut backoff, mut warnings) = (RECONNECT, BTreeSet::new());
         loop {
-            let saved = saved_at(template);
+            let modified = modified_at(template);
             let Rendered { text, reads } = template::render(template, is_strict, client).await;
-            warn(&reads, &warnings);
+            print_warnings(&reads, &warnings);
             warnings.clone_from(&reads.warnings);
             self.attempt(text, reads.revision).await;
-            let pause = match &reads.error {
-                Some(error) if store::may_pass(error) => backoff.next_pause(),
-                Some(_) => RENDER_EVERY / 6,
+            let delay = match &reads.error {
+                Some(error) if store::is_retryable(error) => backoff.next_pause(),
+                Some(_) => RENDER_INTERVAL / 6,
                 None => {
                     backoff = RECONNECT;
-                    RENDER_EVERY
+                    RENDER_INTERVAL
                 }
             };
             let retry_at = self.failed.as_ref().map(|failed| failed.retry_at);
-            let timers = or(moment(Some(Instant::now() + pause)), moment(retry_at));
+            let timers = or(sleep_until(Some(Instant::now() + delay)), sleep_until(retry_at));
             let is_stopped = async {
-                let unchanged = returning(or(timers, edited(template, saved)), false);
+                let unchanged = returning(or(timers, wait_for_edit(template, modified)), false);
                 if or(keys_changed(client, &reads), unchanged).await {
-                    Timer::after(chance(splay)).await;
+                    Timer::after(jitter(splay)).await;
                 }
                 // Waiting before the next render lets one reload cover all changes until then.
                 Timer::at(self.target.next_reload_at()).await;
@@ -198,7 +189,7 @@ impl Keeper<'_> {
 
     async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
         let path = self.target.path.display();
-        let text = text.map_err(|why| self.trouble.set(format!("{path} is not updated: {why}"))).ok();
+        let text = text.map_err(|reason| self.problem.set(format!("{path} is not updated: {reason}"))).ok();
         self.failed.take_if(|failed| failed.text != text);
         if self.failed.as_ref().is_some_and(|failed| Instant::now() < failed.retry_at) {
             return;
@@ -207,13 +198,14 @@ impl Keeper<'_> {
         match self.target.install(text.as_deref()).await {
             Ok(_) if text.is_none() => {}
             Ok(is_written) => {
-                if self.trouble.end() | std::mem::take(&mut self.is_first) | is_written {
-                    errln!("{}", self.target.done(is_written, revision));
+                if self.problem.clear() | std::mem::take(&mut self.is_first) | is_written {
+                    errln!("{}", self.target.success_message(is_written, revision));
                 }
             }
-            Err(why) => {
-                self.trouble.set(format!("{why}. Retrying"));
-                self.failed = Some(Failed { text, retry_at: Instant::now() + backoff.next_pause(), backoff });
+            Err(reason) => {
+                self.problem.set(format!("{reason}. Retrying"));
+                self.failed =
+                    Some(FailedInstall { text, retry_at: Instant::now() + backoff.next_pause(), backoff });
             }
         }
     }
@@ -221,15 +213,15 @@ impl Keeper<'_> {
 
 /// Waits until the keys must be read again. Returns true if they changed or their history was compacted, and false if
 /// the watch failed.
-async fn keys_changed(client: &Client, reads: &Reads) -> bool {
+async fn keys_changed(client: &Client, reads: &ReadSet) -> bool {
     if reads.ranges.is_empty() {
         return pending().await;
     }
-    if let Ok(mut changes) = store::Changes::after(client, &reads.ranges, reads.revision).await
+    if let Ok(mut changes) = store::ChangeStream::after(client, &reads.ranges, reads.revision).await
         && changes.next().await.is_ok()
     {
-        let last = Instant::now() + COLLECTED_MAX;
-        let quiet = || returning(Timer::at(last.min(Instant::now() + QUIET)), Ok(None));
+        let last = Instant::now() + DEBOUNCE_MAX;
+        let quiet = || returning(Timer::at(last.min(Instant::now() + DEBOUNCE)), Ok(None));
         while let Ok(Some(_)) = or(quiet(), changes.next()).await {}
         return true;
     }
@@ -238,14 +230,14 @@ async fn keys_changed(client: &Client, reads: &Reads) -> bool {
     false
 }
 
-fn saved_at(template: &Path) -> Option<SystemTime> {
+fn modified_at(template: &Path) -> Option<SystemTime> {
     fs::metadata(template).and_then(|found| found.modified()).ok()
 }
 
-async fn edited(template: &Path, before: Option<SystemTime>) {
-    while saved_at(template) == before {
+async fn wait_for_edit(template: &Path, before: Option<SystemTime>) {
+    while modified_at(template) == before {
         Timer::after(TEMPLATE_POLL).await;
     }
     // The editor may still be writing.
-    Timer::after(QUIET).await;
+    Timer::after(DEBOUNCE).await;
 }

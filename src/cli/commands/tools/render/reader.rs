@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use async_io::block_on;
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::{
-    client::{Client, ClientError},
-    rpc::MemberListRequest,
-};
+use solder_client::client::{Client, ClientError};
+use solder_client::rpc::MemberListRequest;
 
 use crate::{go, store};
 
@@ -23,7 +21,7 @@ const RANGES_MAX: usize = 2000;
 
 /// What one render has read, with any errors and warnings.
 #[derive(Default)]
-pub(super) struct Reads {
+pub(super) struct ReadSet {
     pub(super) ranges: Vec<KeyRange>,
     /// The revision of all reads, or 0 if nothing was read.
     pub(super) revision: i64,
@@ -32,37 +30,37 @@ pub(super) struct Reads {
     pub(super) warnings: BTreeSet<String>,
 }
 
-pub(super) struct Reader {
+pub(super) struct KeyReader {
     client: Client,
     values: BTreeMap<Bytes, Bytes>,
     bytes: usize,
-    own: Option<serde_json::Value>,
+    self_info: Option<serde_json::Value>,
     members: Option<Vec<String>>,
-    pub(super) reads: Reads,
+    pub(super) reads: ReadSet,
 }
 
-impl Reader {
-    pub(super) fn new(client: Client) -> Reader {
-        let reads = Reads::default();
-        Reader { client, values: BTreeMap::new(), bytes: 0, own: None, members: None, reads }
+impl KeyReader {
+    pub(super) fn new(client: Client) -> KeyReader {
+        let reads = ReadSet::default();
+        KeyReader { client, values: BTreeMap::new(), bytes: 0, self_info: None, members: None, reads }
     }
 
     pub(super) fn get(&mut self, key: &str) -> Result<Option<String>, String> {
         if !self.reads.ranges.iter().any(|range| range.contains(key.as_bytes())) {
             self.read(KeyRange::single(key))?;
         }
-        self.values.get(&Bytes::from(key)).map(|value| text(key.as_bytes(), value)).transpose()
+        self.values.get(&Bytes::from(key)).map(|value| utf8(key.as_bytes(), value)).transpose()
     }
 
     /// The names and values of the keys under a prefix. The names do not include the prefix.
-    pub(super) fn texts_below(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
-        let pairs = self.below(prefix)?;
-        pairs.iter().map(|(key, value)| Ok((text(key, &key[prefix.len()..])?, text(key, value)?))).collect()
+    pub(super) fn read_strings(&mut self, prefix: &str) -> Result<Vec<(String, String)>, String> {
+        let pairs = self.read_prefix(prefix)?;
+        pairs.iter().map(|(key, value)| Ok((utf8(key, &key[prefix.len()..])?, utf8(key, value)?))).collect()
     }
 
-    pub(super) fn below(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
+    pub(super) fn read_prefix(&mut self, prefix: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
         let range = KeyRange::prefix(prefix.as_bytes());
-        if !self.reads.ranges.iter().any(|read| read.overlap(&range).as_ref() == Some(&range)) {
+        if !self.reads.ranges.iter().any(|read| read.intersection(&range).as_ref() == Some(&range)) {
             self.read(range)?;
         }
         let from_prefix = self.values.range(Bytes::from(prefix)..);
@@ -86,7 +84,7 @@ impl Reader {
                 .is_ok_and(|json| json.to_string().contains(&quoted))
         };
         let bytes = string.as_bytes();
-        let contains = |text: &[u8]| memchr::memmem::find(text, bytes).is_some();
+        let contains = |haystack: &[u8]| memchr::memmem::find(haystack, bytes).is_some();
         let ranked = self.values.iter().filter_map(|(key, value)| match () {
             () if **value == *bytes || !bytes.is_empty() && key.ends_with(bytes) => Some((0, key)),
             () if is_in_json(value) => Some((1, key)),
@@ -99,18 +97,18 @@ impl Reader {
     }
 
     /// Fetches and caches `/self` from the first endpoint.
-    pub(super) fn own(&mut self) -> Result<&serde_json::Value, String> {
-        let own = match self.own.take() {
-            Some(own) => own,
+    pub(super) fn self_info(&mut self) -> Result<&serde_json::Value, String> {
+        let info = match self.self_info.take() {
+            Some(info) => info,
             None => {
                 // Do not fail over: another endpoint would describe a different board.
                 let first = self.client.of(&self.client.options().endpoints[0]);
-                let page =
-                    block_on(first.page("GET", "/self")).map_err(|error| self.reads.failed("self", error))?;
-                serde_json::from_str(&page).map_err(|error| format!("self is not understood: {error}"))?
+                let body = block_on(first.page("GET", "/self"))
+                    .map_err(|error| self.reads.record_error("self", error))?;
+                serde_json::from_str(&body).map_err(|error| format!("self is not understood: {error}"))?
             }
         };
-        Ok(self.own.insert(own))
+        Ok(self.self_info.insert(info))
     }
 
     fn read(&mut self, range: KeyRange) -> Result<(), String> {
@@ -120,8 +118,9 @@ impl Reader {
             ));
         }
         let name = go::quote(&range.key);
-        let mut cursor = store::Cursor::new(&self.client, store::at(range.clone(), self.reads.revision));
-        while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.failed(&name, error))? {
+        let mut cursor =
+            store::RangeCursor::new(&self.client, store::range_at(range.clone(), self.reads.revision));
+        while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.record_error(&name, error))? {
             self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
             if self.bytes > BYTES_MAX {
                 let mib = BYTES_MAX >> 20;
@@ -137,12 +136,12 @@ impl Reader {
     }
 }
 
-impl Reads {
-    fn failed(&mut self, what: &str, error: ClientError) -> String {
+impl ReadSet {
+    fn record_error(&mut self, what: &str, error: ClientError) -> String {
         format!("cannot read {what}: {}", self.error.insert(error))
     }
 }
 
-fn text(key: &[u8], bytes: &[u8]) -> Result<String, String> {
+fn utf8(key: &[u8], bytes: &[u8]) -> Result<String, String> {
     String::from_utf8(bytes.to_vec()).map_err(|_| format!("the key {} is not valid UTF-8", go::quote(key)))
 }

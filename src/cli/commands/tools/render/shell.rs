@@ -1,17 +1,11 @@
 //! Runs a check or reload command in a shell, with a time limit, and captures its output for error messages.
 
-use std::{
-    fs::File,
-    io,
-    os::unix::{fs::FileExt as _, process::CommandExt as _},
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::os::unix::{fs::FileExt as _, process::CommandExt as _};
+use std::process::{Command, Stdio};
+use std::{fs::File, io, time::Duration};
 
-use rustix::{
-    fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create},
-    process::{Pid, Signal, kill_process_group},
-};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+use rustix::process::{Pid, Signal, kill_process_group};
 use solder_base::{input::write_duration, signal::within};
 
 use crate::go;
@@ -21,14 +15,14 @@ const REASON_BYTES_MAX: u64 = 800;
 
 /// Runs `line`. An error includes the command, its exit status and the end of its output.
 pub(super) async fn run(line: &str, time_limit: Duration) -> Result<(), String> {
-    match failure(line, time_limit).await {
+    match try_run(line, time_limit).await {
         Ok(None) => Ok(()),
-        Ok(Some(why)) => Err(format!("`{line}` {why}")),
+        Ok(Some(reason)) => Err(format!("`{line}` {reason}")),
         Err(error) => Err(format!("`{line}` cannot be run: {}", go::reason(&error))),
     }
 }
 
-async fn failure(line: &str, time_limit: Duration) -> io::Result<Option<String>> {
+async fn try_run(line: &str, time_limit: Duration) -> io::Result<Option<String>> {
     // Not a pipe: a daemon that the command starts would keep it open, or die when it is closed.
     let output = File::from(memfd_create("output", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?);
     let mut command = Command::new("/bin/sh");
@@ -42,9 +36,9 @@ async fn failure(line: &str, time_limit: Duration) -> io::Result<Option<String>>
     }
     // Keep such a daemon from filling memory through the inherited file.
     fcntl_add_seals(&output, SealFlags::GROW)?;
-    let how = match status {
+    let outcome = match status {
         Some(status) if status.success() => return Ok(None),
-        Some(status) => format!("failed ({})", go::exit(status)),
+        Some(status) => format!("failed ({})", go::exit_status(status)),
         None => format!("was killed after {} (--time-limit)", write_duration(time_limit)),
     };
     let mut end = [0; REASON_BYTES_MAX as usize];
@@ -52,5 +46,5 @@ async fn failure(line: &str, time_limit: Duration) -> io::Result<Option<String>>
     let end = String::from_utf8_lossy(&end[..read]);
     let lines: Vec<&str> = end.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let tail = lines.join("; ");
-    Ok(Some(if tail.is_empty() { how } else { format!("{how}: {}", tail.trim_end_matches('.')) }))
+    Ok(Some(if tail.is_empty() { outcome } else { format!("{outcome}: {}", tail.trim_end_matches('.')) }))
 }

@@ -6,14 +6,10 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, sy
 use solder_base::input;
 use solder_client::client::Client;
 
-use super::{
-    filters::{self, defined},
-    functions::Data,
-    lines::Violation,
-    missing,
-    reader::{Reader, Reads},
-};
-use crate::{Failure, go};
+use super::filters::{self, require_defined};
+use super::reader::{KeyReader, ReadSet};
+use super::{functions::RenderContext, lines::Violation, missing};
+use crate::{CliError, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on the smallest board.
 const FUEL: u64 = 5_000_000;
@@ -26,11 +22,11 @@ const NAMED_KEYS_MAX: usize = 10;
 
 pub(super) struct Rendered {
     pub(super) text: Result<Vec<u8>, String>,
-    pub(super) reads: Reads,
+    pub(super) reads: ReadSet,
 }
 
 impl Rendered {
-    pub(super) fn into_text(self) -> Result<Vec<u8>, Failure> {
+    pub(super) fn into_text(self) -> Result<Vec<u8>, CliError> {
         match self.reads.error {
             Some(error) if error.is_transient() => Err(error.into()),
             _ => Ok(self.text?),
@@ -41,29 +37,33 @@ impl Rendered {
 pub(super) async fn render(path: &Path, is_strict: bool, client: &Client) -> Rendered {
     let (path, options) = (path.to_owned(), client.options().clone());
     smol::unblock(move || {
-        let data = Data::new(Reader::new(Client::new(options).for_bulk_transfers()));
-        let text = source(&path).and_then(|source| run_checked(&source, is_strict, &data));
-        let reads = mem::take(&mut data.reader().reads);
+        let context = RenderContext::new(KeyReader::new(Client::new(options).for_bulk_transfers()));
+        let text = read_source(&path).and_then(|template| render_checked(&template, is_strict, &context));
+        let reads = mem::take(&mut context.reader().reads);
         // A default in the template must not hide that a read has failed.
         let text =
             text.and_then(|text| reads.error.as_ref().map_or(Ok(text), |error| Err(error.to_string())));
-        Rendered { text: text.map_err(|why| format!("{}: {why}", path.display())), reads }
+        Rendered { text: text.map_err(|reason| format!("{}: {reason}", path.display())), reads }
     })
     .await
 }
 
 /// Removes the byte order mark and the CRLF line endings of Windows editors, which most programs would reject.
-fn source(path: &Path) -> Result<String, String> {
+fn read_source(path: &Path) -> Result<String, String> {
     let bytes = fs::read(path).map_err(|error| go::reason(&error))?;
     match str::from_utf8(&bytes) {
         Ok(text) if !text.contains('\0') => Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n")),
-        _ => input::text(&bytes),
+        _ => input::decode_text(&bytes),
     }
 }
 
-fn run_checked(source: &str, is_strict: bool, data: &Data) -> Result<Vec<u8>, String> {
-    let text = run(source, data).map_err(|error| explain(&error, source, &data.missing.unhandled()))?;
-    let (string, problem, filters) = match data.lines.check(&text, is_strict, || run(source, data).ok()) {
+fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> Result<Vec<u8>, String> {
+    let text = render_once(template, context)
+        .map_err(|error| explain(&error, template, &context.missing.unhandled()))?;
+    let (string, problem, filters) = match context
+        .lines
+        .check(&text, is_strict, || render_once(template, context).ok())
+    {
         None => return Ok(text.into_bytes()),
         Some(Violation::WithinLine(string)) => {
             (string, "that would land in the middle of a line", "`trim`, `json` or `raw`")
@@ -73,39 +73,39 @@ fn run_checked(source: &str, is_strict: bool, data: &Data) -> Result<Vec<u8>, St
             (string, "that the template handles in a way that cannot be checked", "`lines` or `raw`")
         }
     };
-    let origin = data.reader().origin_of(&string.to_string()).unwrap_or_else(|| "a JSON value".to_owned());
+    let origin = context.reader().origin_of(&string.to_string()).unwrap_or_else(|| "a JSON value".to_owned());
     Err(format!(
         "{origin} contains a line break or NUL {problem}. Correct the key, or use a filter such as {filters}"
     ))
 }
 
-fn run(source: &str, data: &Data) -> Result<String, Error> {
+fn render_once(template: &str, context: &RenderContext) -> Result<String, Error> {
     let mut jinja = Environment::new();
     // As in Ansible.
     jinja.set_syntax(SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?);
     jinja.set_undefined_behavior(UndefinedBehavior::Strict);
     jinja.set_auto_escape_callback(|_| AutoEscape::None);
-    let lines = data.lines.clone();
+    let lines = context.lines.clone();
     jinja.set_formatter(move |output, state, value| {
         // The only undefined value that gets here is that of an `if` without an `else`.
-        let value = if value.is_undefined() { value } else { defined(value)? };
+        let value = if value.is_undefined() { value } else { require_defined(value)? };
         minijinja::escape_formatter(output, state, &lines.print(value))
     });
     jinja.set_fuel(Some(FUEL));
-    data.add_functions(&mut jinja);
-    filters::add(&mut jinja, data);
+    context.add_functions(&mut jinja);
+    filters::add(&mut jinja, context);
     missing::add_defaults(&mut jinja);
-    data.lines.install(&mut jinja);
-    let mut output = Bounded(Vec::new());
-    jinja.template_from_str(source)?.render_captured_to((), &mut output)?;
-    if !data.missing.unhandled().is_empty() {
+    context.lines.install(&mut jinja);
+    let mut output = BoundedBuffer(Vec::new());
+    jinja.template_from_str(template)?.render_captured_to((), &mut output)?;
+    if !context.missing.unhandled().is_empty() {
         return Err(ErrorKind::UndefinedError.into());
     }
     Ok(String::from_utf8(output.0).expect("the engine writes strings"))
 }
 
-fn explain(error: &Error, source: &str, missing: &[String]) -> String {
-    let why = match (error.kind(), error.detail()) {
+fn explain(error: &Error, template: &str, missing: &[String]) -> String {
+    let reason = match (error.kind(), error.detail()) {
         (ErrorKind::OutOfFuel, _) => "the template takes too many steps. Check its loops".to_owned(),
         (ErrorKind::WriteFailure, _) => format!("the output is larger than {} MiB", OUTPUT_BYTES_MAX >> 20),
         (ErrorKind::CannotUnpack, _) => {
@@ -119,21 +119,21 @@ fn explain(error: &Error, source: &str, missing: &[String]) -> String {
     let advice = if !missing.is_empty() {
         let keys = missing.join(", ");
         format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
-    } else if why.contains("undefined") && source.replace(' ', "").contains("|json") {
+    } else if reason.contains("undefined") && template.replace(' ', "").contains("|json") {
         ": the filter `json` writes JSON. To read a value that is JSON, use `from_json`".to_owned()
     } else {
         String::new()
     };
     let line = error.line().and_then(|number| {
-        let text: String = source.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
+        let text: String = template.lines().nth(number.checked_sub(1)?)?.trim().chars().take(80).collect();
         Some(format!("line {number} (`{text}`): "))
     });
-    format!("{}{why}{advice}", line.unwrap_or_default())
+    format!("{}{reason}{advice}", line.unwrap_or_default())
 }
 
-struct Bounded(Vec<u8>);
+struct BoundedBuffer(Vec<u8>);
 
-impl io::Write for Bounded {
+impl io::Write for BoundedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
             Err(io::ErrorKind::FileTooLarge.into())

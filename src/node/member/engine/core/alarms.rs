@@ -1,7 +1,7 @@
 //! Raises and clears alarms, and explains them to operators.
 //!
 //! ```text
-//!   a needed member has no space to flush  --> Activate     by the leader or the member (`Node::overfilled`)
+//!   a needed member has no space to flush  --> Activate     by the leader or the member (`Node::needed_despite_full`)
 //!   it has free space again                --> Deactivate   by the member, since only it knows
 //!   it is no longer needed, or was removed --> Deactivate   by the leader
 //! ```
@@ -9,105 +9,103 @@
 //! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
 
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
-use solder_client::rpc::{
-    Condition,
-    conditions::{ALARM_CORRUPT, ALARM_NOSPACE},
-};
+use solder_client::rpc::Condition;
+use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 
 use super::Core;
 use crate::member::threads::reports::AppliedReport;
 
 impl Core {
     /// Proposes the next alarm change, if one is due. Further changes wait until that one is applied.
-    pub(super) fn tend_alarms(&mut self) {
-        if self.alarms.is_asked {
+    pub(super) fn maybe_propose_alarm(&mut self) {
+        if self.alarms.is_proposed {
             return;
         }
-        if let Some(change) = self.due_alarm() {
-            self.alarms.is_asked = true;
-            self.propose_own(&Command::Alarm(change));
+        if let Some(change) = self.next_alarm_change() {
+            self.alarms.is_proposed = true;
+            self.propose_internal(&Command::Alarm(change));
         }
     }
 
-    fn due_alarm(&self) -> Option<AlarmRequest> {
+    fn next_alarm_change(&self) -> Option<AlarmRequest> {
         let node = self.replica.node();
         let change = |action, member, kind| AlarmRequest { action, member, kind };
-        if self.alarms.is_for_room && self.storage.quota.has_room() && self.has_own_alarm() {
-            return Some(change(AlarmAction::Deactivate, self.me(), AlarmKind::NoSpace));
+        if self.alarms.is_for_full_disk && self.storage.quota.has_disk_space() && self.has_own_alarm() {
+            return Some(change(AlarmAction::Deactivate, self.id(), AlarmKind::NoSpace));
         }
         let is_raised = |id| self.alarms.active.contains(&(id, AlarmKind::NoSpace));
-        if let Some(id) = node.overfilled().into_iter().find(|id| !is_raised(*id)) {
+        if let Some(id) = node.needed_despite_full().into_iter().find(|id| !is_raised(*id)) {
             return Some(change(AlarmAction::Activate, id, AlarmKind::NoSpace));
         }
         // Until the removal is applied, its entry may still be replaced.
-        let has_gone = |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
-        let is_over = |(id, kind): &&(NodeId, AlarmKind)| {
-            has_gone(*id) || *kind == AlarmKind::NoSpace && node.spares(*id)
+        let is_removed = |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
+        let is_obsolete = |(id, kind): &&(NodeId, AlarmKind)| {
+            is_removed(*id) || *kind == AlarmKind::NoSpace && node.is_peer_paused(*id)
         };
-        let over = self.alarms.active.iter().find(is_over).filter(|_| self.is_leader());
-        over.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
+        let obsolete = self.alarms.active.iter().find(is_obsolete).filter(|_| self.is_leader());
+        obsolete.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
     }
 
     /// Raises the NOSPACE alarm because the store has reached its quota, and logs the fix once.
     pub(crate) fn raise_quota_alarm(&mut self) {
-        if self.alarms.is_asked || self.has_own_alarm() {
+        if self.alarms.is_proposed || self.has_own_alarm() {
             return;
         }
         log::error!(
             "the store has reached its quota of {} bytes, puts are refused (NOSPACE): `solder compaction REVISION`, then \
              `solder defrag`, then `solder alarm disarm`; or raise --quota-backend-bytes",
-            self.figures.quota_bytes
+            self.metrics.quota_bytes
         );
-        (self.alarms.is_asked, self.alarms.is_for_room) = (true, false);
-        self.raise_alarm(self.me(), AlarmKind::NoSpace);
+        (self.alarms.is_proposed, self.alarms.is_for_full_disk) = (true, false);
+        self.raise_alarm(self.id(), AlarmKind::NoSpace);
     }
 
     pub(super) fn raise_alarm(&mut self, member: NodeId, kind: AlarmKind) {
-        self.propose_own(&Command::Alarm(AlarmRequest { action: AlarmAction::Activate, member, kind }));
+        self.propose_internal(&Command::Alarm(AlarmRequest { action: AlarmAction::Activate, member, kind }));
     }
 
     /// Adopts an alarm that was raised before this member restarted. The cause (quota or full disk) is not stored. If
     /// the store is well below its quota, the cause was a full disk, and this member clears the alarm once it has free
     /// space.
-    pub(crate) fn take_over_alarm(&mut self) {
-        self.alarms.is_for_room |= self.has_own_alarm() && !self.storage.quota.is_nearly_used_up();
+    pub(crate) fn adopt_alarm(&mut self) {
+        self.alarms.is_for_full_disk |= self.has_own_alarm() && !self.storage.quota.is_nearly_full();
     }
 
-    pub(super) fn heed_alarms(&mut self, report: &mut AppliedReport) {
+    pub(super) fn apply_alarms(&mut self, report: &mut AppliedReport) {
         if let Some(alarms) = report.alarms.take() {
             let before = std::mem::replace(&mut self.alarms.active, alarms);
-            self.heed_corruption(&before);
-            self.tell_of_alarms(&before);
-            let is_of_before = self.storage.positions.applied < self.storage.positions.replay_until
-                || report.leases_anew.is_some();
-            if is_of_before {
-                self.take_over_alarm();
+            self.apply_corrupt_alarm(&before);
+            self.log_alarm_changes(&before);
+            let is_preexisting = self.storage.progress.applied < self.storage.progress.replay_until
+                || report.all_leases.is_some();
+            if is_preexisting {
+                self.adopt_alarm();
             }
-            self.alarms.is_asked = false;
-            self.tend_alarms();
+            self.alarms.is_proposed = false;
+            self.maybe_propose_alarm();
         }
     }
 
-    fn tell_of_alarms(&self, before: &[(NodeId, AlarmKind)]) {
+    fn log_alarm_changes(&self, before: &[(NodeId, AlarmKind)]) {
         for alarm in self.alarms.active.iter().filter(|alarm| !before.contains(alarm)) {
-            log::warn!("{}", self.explain(*alarm));
+            log::warn!("{}", self.alarm_condition(*alarm));
         }
         for (member, kind) in before.iter().filter(|alarm| !self.alarms.active.contains(alarm)) {
-            log::info!("the alarm {} of {} is lifted", name(*kind), self.who(*member));
+            log::info!("the alarm {} of {} is lifted", name(*kind), self.describe_member(*member));
         }
     }
 
     /// The active alarms, including those that the leader cannot commit because full disks block all writes.
     pub(crate) fn active_alarms(&self) -> Vec<(NodeId, AlarmKind)> {
         let node = self.replica.node();
-        let blocking = node.overfilled().into_iter().filter(|_| node.is_blocked_by_full_disk());
+        let blocking = node.needed_despite_full().into_iter().filter(|_| node.is_blocked_by_full_disk());
         let blocking =
             blocking.map(|id| (id, AlarmKind::NoSpace)).filter(|alarm| !self.alarms.active.contains(alarm));
         self.alarms.active.iter().copied().chain(blocking).collect()
     }
 
-    pub(super) fn explain(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
-        let alarm = format!("alarm {} of {}", name(kind), self.who(member));
+    pub(super) fn alarm_condition(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
+        let alarm = format!("alarm {} of {}", name(kind), self.describe_member(member));
         let condition = match kind {
             AlarmKind::NoSpace => {
                 let rejected = if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
@@ -125,16 +123,16 @@ impl Core {
             }
             AlarmKind::Corrupt => ALARM_CORRUPT.with(
                 format!("{alarm}: its data differs from the other members' data, and writes are refused"),
-                format!("`solder member remove {member}` lifts it; clear that board's whole data directory, and {}", self.way_back()),
+                format!("`solder member remove {member}` lifts it; clear that board's whole data directory, and {}", self.rejoin_advice()),
             ),
         };
-        self.about(member, condition)
+        self.attribute_to(member, condition)
     }
 
-    pub(super) fn who(&self, member: NodeId) -> String {
+    pub(super) fn describe_member(&self, member: NodeId) -> String {
         let name = match self.member_table.row(member) {
             // This member may not have published its name yet.
-            _ if member == self.me() => &self.options.name,
+            _ if member == self.id() => &self.options.name,
             row => row.map_or("", |row| &row.name),
         };
         match name {
@@ -149,7 +147,7 @@ impl Core {
     }
 
     fn has_own_alarm(&self) -> bool {
-        self.alarms.active.contains(&(self.me(), AlarmKind::NoSpace))
+        self.alarms.active.contains(&(self.id(), AlarmKind::NoSpace))
     }
 }
 

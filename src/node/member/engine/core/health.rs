@@ -1,16 +1,13 @@
 //! Decides whether this member's data is up to date, and collects its conditions (problems reported to operators).
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, net::IpAddr};
 
-use solder_base::types::{NodeId, notes::NO_LEADER, scaled};
+use solder_base::types::{NodeId, notes::NO_LEADER, scaled_timeout};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::span;
 
-use super::{Core, is_due, storage::Notices};
+use super::{Core, is_due, notices::Notices};
 
 /// A follower that applies none of the committed entries for this long is stalled. A healthy SD card pauses for a few seconds at most.
 const STALLED_AFTER: Duration = Duration::from_secs(15);
@@ -23,10 +20,10 @@ const SLOW_SYNC: Duration = Duration::from_millis(250);
 const SLOW_SCORE: u32 = 4;
 
 /// An idle board does not sync, so its last measurement expires.
-const SLOW_FOR: Duration = Duration::from_secs(600);
+const SLOW_DISK_TTL: Duration = Duration::from_secs(600);
 
 /// A board of the old cluster tries to connect every two seconds.
-const FORMER_PEER_FOR: Duration = Duration::from_secs(15);
+const FORMER_PEER_TTL: Duration = Duration::from_secs(15);
 const FORMER_PEERS_MAX: usize = 16;
 
 #[derive(Default)]
@@ -35,12 +32,12 @@ pub(crate) struct Health {
     pub(crate) reported: BTreeMap<String, Condition>,
     /// The stall detector: the applied index or the number of records received, and since when the member has been
     /// waiting for that value to advance. `None` unless the member has a leader and is behind or receiving a store.
-    waiting: Option<(u64, Instant)>,
+    last_progress: Option<(u64, Instant)>,
     is_stalled: bool,
     slow_score: u32,
     last_slow_sync: Option<(Instant, Duration)>,
     /// A member that has been recovered into another cluster.
-    pub(super) left: Option<NodeId>,
+    pub(super) departed_member: Option<NodeId>,
     /// Boards of the cluster that this one was recovered from: when each last connected, and whether it had a leader.
     former_peers: BTreeMap<IpAddr, (Instant, bool)>,
     pub(super) notices: Notices,
@@ -56,15 +53,16 @@ impl Health {
         }
     }
 
-    fn slow_disk(&self) -> Option<Condition> {
-        let (_, took) =
-            self.last_slow_sync.filter(|(at, _)| self.slow_score >= SLOW_SCORE && at.elapsed() < SLOW_FOR)?;
+    fn slow_disk_condition(&self) -> Option<Condition> {
+        let (_, took) = self
+            .last_slow_sync
+            .filter(|(at, _)| self.slow_score >= SLOW_SCORE && at.elapsed() < SLOW_DISK_TTL)?;
         let details = format!("the disk is slow, and a sync takes {} ms", took.as_millis());
         let fix = "stop other programs that write to it, or replace the SD card";
         Some(conditions::DISK_SLOW.with(details, fix))
     }
 
-    fn former_peer(&self) -> Option<Condition> {
+    fn former_peer_condition(&self) -> Option<Condition> {
         let (address, (_, has_leader)) =
             self.former_peers.iter().max_by_key(|(_, (_, has_leader))| *has_leader)?;
         let fix =
@@ -85,27 +83,29 @@ impl Core {
     /// reach a member that gets no entries. Everything that must not act on stale data uses this definition.
     pub(crate) fn is_current(&self) -> bool {
         let node = self.replica.node();
-        let is_stale = !self.storage.quota.has_room()
+        let is_stale = !self.storage.quota.has_disk_space()
             || self.health.is_stalled
             || node.is_catching_up()
-            || node.is_old();
+            || node.is_rolled_back();
         self.is_leader() || self.leader().is_some() && !is_stale
     }
 
     /// Called at each tick.
     pub(super) fn check_health(&mut self, now: Instant) {
-        let (applied, node, health) = (self.storage.positions.applied, self.replica.node(), &mut self.health);
-        let behind = (applied < node.heard_commit() && !node.is_catching_up()).then_some(applied.0);
+        let (applied, node, health) = (self.storage.progress.applied, self.replica.node(), &mut self.health);
+        let behind = (applied < node.leader_commit() && !node.is_catching_up()).then_some(applied.0);
         let at = self.storage.transfers.received().or(behind).filter(|_| node.leader().is_some());
-        health.waiting = at.map(|at| health.waiting.filter(|(last, _)| *last == at).unwrap_or((at, now)));
-        health.is_stalled =
-            health.waiting.is_some_and(|(_, since)| is_due(Some(since), scaled(STALLED_AFTER), now));
-        health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_FOR, now));
+        health.last_progress =
+            at.map(|at| health.last_progress.filter(|(last, _)| *last == at).unwrap_or((at, now)));
+        health.is_stalled = health
+            .last_progress
+            .is_some_and(|(_, since)| is_due(Some(since), scaled_timeout(STALLED_AFTER), now));
+        health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_TTL, now));
     }
 
-    pub(super) fn record_left(&mut self, id: NodeId) {
-        if self.health.left.replace(id).is_none() {
-            self.departure().iter().for_each(|condition| log::error!("{condition}"));
+    pub(super) fn record_departure(&mut self, id: NodeId) {
+        if self.health.departed_member.replace(id).is_none() {
+            self.departure_condition().iter().for_each(|condition| log::error!("{condition}"));
         }
     }
 
@@ -116,14 +116,15 @@ impl Core {
         }
         let before = peers.insert(address, (Instant::now(), has_leader));
         if before.is_none_or(|(_, had_leader)| has_leader && !had_leader) {
-            self.health.former_peer().iter().for_each(|condition| log::error!("{condition}"));
+            self.health.former_peer_condition().iter().for_each(|condition| log::error!("{condition}"));
         }
     }
 
     /// Reports that a member of this cluster was recovered into a new one.
-    pub(crate) fn departure(&self) -> Option<Condition> {
-        let name = self.name_of(self.health.left.filter(|id| self.membership().contains(*id))?);
-        let rejoin = if self.member_table.goes_by_keys() {
+    pub(crate) fn departure_condition(&self) -> Option<Condition> {
+        let name =
+            self.display_name(self.health.departed_member.filter(|id| self.membership().contains(*id))?);
+        let rejoin = if self.member_table.uses_board_keys() {
             format!(
                 "run `solder invite` on {name}, then `sudo solder join --fresh` on each board of this cluster"
             )
@@ -148,29 +149,36 @@ impl Core {
         })
     }
 
-    pub(crate) fn stall(&self) -> Option<Condition> {
-        let (_, since) =
-            self.health.waiting.filter(|_| self.health.is_stalled && self.storage.quota.has_room())?;
+    pub(crate) fn stall_condition(&self) -> Option<Condition> {
+        let (_, since) = self
+            .health
+            .last_progress
+            .filter(|_| self.health.is_stalled && self.storage.quota.has_disk_space())?;
         let details =
             format!("this board has not applied the cluster's changes for {}", span(since.elapsed()));
         Some(conditions::BOARD_STALLED.with(details, "check its disk and its log: `journalctl -u solder`"))
     }
 
-    pub(crate) fn about(&self, id: NodeId, condition: Condition) -> Condition {
-        condition.about_board(id, self.name_of(id))
+    pub(crate) fn attribute_to(&self, id: NodeId, condition: Condition) -> Condition {
+        condition.about_board(id, self.display_name(id))
     }
 
     /// All conditions that do not depend on the connections to the voters.
     pub(crate) fn conditions(&self) -> Vec<Condition> {
-        let own =
-            [self.own_lack(), self.stall(), self.health.slow_disk(), self.starting(), self.old_storage()];
+        let own = [
+            self.disk_full_condition(),
+            self.stall_condition(),
+            self.health.slow_disk_condition(),
+            self.replay_condition(),
+            self.rollback_condition(),
+        ];
         let own = own.into_iter().flatten().chain(self.health.reported.values().cloned());
         let mut all: Vec<Condition> =
-            self.active_alarms().into_iter().map(|alarm| self.explain(alarm)).collect();
-        all.extend(self.storage.spared.iter().map(|id| self.without(*id)));
-        all.extend(own.map(|condition| self.about(self.me(), condition)));
-        all.extend(self.departure().filter(|_| self.leader().is_some()));
-        all.extend(self.health.former_peer().into_iter().chain(self.founding_advice()));
+            self.active_alarms().into_iter().map(|alarm| self.alarm_condition(alarm)).collect();
+        all.extend(self.storage.paused_members.iter().map(|id| self.paused_condition(*id)));
+        all.extend(own.map(|condition| self.attribute_to(self.id(), condition)));
+        all.extend(self.departure_condition().filter(|_| self.leader().is_some()));
+        all.extend(self.health.former_peer_condition().into_iter().chain(self.formation_condition()));
         all.extend(self.link_conditions().into_iter().chain(self.transfer_conditions()));
         if self.is_leader() && self.has_others() {
             all.extend(self.peers.advice.suggest(self.options.heartbeat, self.options.election));

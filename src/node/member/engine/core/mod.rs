@@ -6,82 +6,62 @@
 mod admission;
 mod alarms;
 pub(crate) mod autopilot;
-mod cluster;
+mod background;
+mod connectivity;
 mod corruption;
+mod disk_space;
 mod health;
+mod notices;
 mod peers;
 mod progress;
-mod reach;
-mod room;
-mod storage;
+mod publish;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
-use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
-    mem,
-    rc::Rc,
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::time::{Duration, Instant};
+use std::{mem, rc::Rc};
 
-use solder_base::{
-    logging::{LeftOut, RateLimit},
-    types::{
-        AlarmKind, AuthState, ClusterId, Command, Error, Index, MemberRow, Membership, NodeId, Outcome, ROOT,
-        Revision, Term,
-    },
+use solder_base::logging::{RateLimit, Suppressed};
+use solder_base::types::{
+    AlarmKind, AuthState, ClusterId, Command, Error, Index, MemberRow, Membership, NodeId, Outcome, ROOT,
+    Revision, Term,
 };
-use solder_core::{
-    autopilot::Step,
-    raft::Role,
-    replica::{Answer, Append, DigestOf, Effect, Event, PeerMessage, Replica, RequestId},
-    store::Store,
+use solder_core::replica::{
+    Append, DigestScope, Effect, Event, PeerMessage, Replica, RequestId, RequestResult,
 };
+use solder_core::{autopilot::MembershipStep, raft::Role, store::Store};
 
-use self::{
-    autopilot::Pilot,
-    progress::Transfers,
-    reach::{ConnectionTest, ReachReports},
-};
-use super::{
-    accesses::Accesses,
-    checksums::Digests,
-    compactor::Compactor,
-    event_loop::{Ask, Failure, Proposer},
-    handle::Applied,
-    leases::Leases,
-    member_table::MemberTable,
-    metrics::Figures,
-    quota::Quota,
-    revision_times::RevisionTimes,
-    timeout_advice::Advice,
-    watches::Watches,
-};
-use crate::{
-    member::{
-        board::{data_dir::Identity, options::Options},
-        threads::{
-            access_feed::StoredAccess,
-            pins::Pin,
-            reply::{Query, ResultSlot},
-            reports::{AppliedReport, Report},
-            store_thread::{StoreJob, names_places},
-            wal_thread::LogJob,
-        },
-    },
-    peer::PeerEvent,
-};
+use self::connectivity::{ConnectionTest, LinkReports};
+use self::{autopilot::AutopilotState, progress::Transfers};
+use super::checksums::Checksums;
+use super::compactor::Compactor;
+use super::event_loop::{EngineRequest, FatalError, Proposer};
+use super::handle::Applied;
+use super::leases::Leases;
+use super::member_table::MemberTable;
+use super::metrics::MemberMetrics;
+use super::quota::Quota;
+use super::revision_times::RevisionTimes;
+use super::timeout_advice::TimeoutAdvisor;
+use super::token_cache::TokenCache;
+use super::watches::Watches;
+use crate::member::board::{data_dir::Identity, options::Options};
+use crate::member::threads::oneshot::{Query, ResultSlot};
+use crate::member::threads::reports::{AppliedReport, ThreadReport};
+use crate::member::threads::store_thread::{StoreJob, revision_to_pin};
+use crate::member::threads::{pins::HistoryPin, token_feed::TokenRow, wal_thread::WalJob};
+use crate::peer::PeerEvent;
 
 /// The recipient of the replica's result for a request.
-enum Waiter {
+enum RequestWaiter {
     Proposal(Proposer),
     Read(Box<dyn Query>),
     Lease(Command, Option<ResultSlot<()>>),
     /// The read that confirms leadership before the lessor is promoted.
-    Lead,
+    LeaseBarrier,
     /// A membership change that autopilot has proposed, and its reason.
-    Autopilot(Step, String),
+    Autopilot(MembershipStep, String),
     Done(ResultSlot<()>),
 }
 
@@ -92,37 +72,37 @@ pub(crate) struct Core {
     /// The options, updated with the current name, client URLs and timeouts.
     pub(crate) options: Options,
     pub(crate) member_table: MemberTable,
-    pub(crate) accesses: Accesses,
+    pub(crate) tokens: TokenCache,
     pub(crate) watches: Watches,
     pub(crate) leases: Leases,
     requests: Requests,
     pub(crate) storage: StorageState,
     peers: PeerState,
-    autopilot: Pilot,
+    autopilot: AutopilotState,
     pub(crate) alarms: AlarmState,
     pub(crate) health: health::Health,
-    pub(crate) figures: Figures,
-    pub(crate) inbox: Received,
+    pub(crate) metrics: MemberMetrics,
+    pub(crate) inbox: EngineInput,
     pub(crate) outbox: Outbox,
 }
 
 /// The engine's view of the WAL and the store, which other threads own.
 pub(crate) struct StorageState {
-    pub(crate) positions: Positions,
+    pub(crate) progress: LogProgress,
     pub(crate) quota: Quota,
     /// The store can accept more pending changes.
-    store_room: bool,
+    store_has_space: bool,
     /// When the WAL reported low disk space, while a flush may still free some.
-    log_lacks_since: Option<Instant>,
+    wal_low_since: Option<Instant>,
     /// On the leader: the members that are sent no entries because their disks are nearly full.
-    spared: BTreeSet<NodeId>,
+    paused_members: BTreeSet<NodeId>,
     compactor: Option<Compactor>,
     revision_times: RevisionTimes,
     transfers: Transfers,
     /// This board's storage had been rolled back and has now caught up, so the list of starts on disk must be reset.
-    pub(super) is_whole_again: bool,
+    pub(super) rollback_repaired: bool,
     /// When the WAL and store threads were last pinged.
-    last_beat: Instant,
+    last_ping: Instant,
 }
 
 /// What this member knows about the other members and its connections to them.
@@ -131,62 +111,62 @@ struct PeerState {
     members: Membership,
     known_leader: Option<NodeId>,
     /// Members whose process has exited and that have not reconnected since.
-    gone: BTreeSet<NodeId>,
+    exited: BTreeSet<NodeId>,
     /// The `peer` module's member table needs an update.
-    peer_table_is_old: bool,
-    published: Published,
+    table_dirty: bool,
+    published: PublishState,
     connection_test: ConnectionTest,
-    reach_reports: ReachReports,
-    advice: Advice,
+    link_reports: LinkReports,
+    advice: TimeoutAdvisor,
     /// Set if this member was removed: when it found out, and the error that it will exit with.
-    leaving: Option<(Instant, Failure)>,
+    removal: Option<(Instant, FatalError)>,
     /// The origin of the times at which autopilot observes the members.
     started_at: Instant,
 }
 
 /// This member's progress through the Raft log.
-pub(crate) struct Positions {
+pub(crate) struct LogProgress {
     /// The end of the log at the start.
     pub(crate) replay_until: Index,
     /// The last entry that was known to be committed before the start: reads wait until it is applied.
     pub(super) serves_from: Index,
     pub(crate) applied: Index,
     pub(crate) flushed: Index,
-    pub(super) durable_told: Index,
+    pub(super) durable_sent: Index,
 }
 
 /// Requests that are in progress or held back.
 #[derive(Default)]
 struct Requests {
-    waiting: HashMap<RequestId, Waiter>,
-    last: u64,
+    waiting: HashMap<RequestId, RequestWaiter>,
+    last_id: u64,
     /// Proposals that are waiting until the store can accept more pending changes.
-    held_back: VecDeque<Ask>,
+    deferred: VecDeque<EngineRequest>,
     /// Pins the history that the `AppliedReport` being processed refers to.
-    pin: Option<Rc<Pin>>,
-    timings: Timings,
+    pin: Option<Rc<HistoryPin>>,
+    timings: RequestTimings,
 }
 
 /// Input that has arrived since the previous turn.
 #[derive(Default)]
-pub(crate) struct Received {
-    pub(crate) reports: Vec<Report>,
+pub(crate) struct EngineInput {
+    pub(crate) reports: Vec<ThreadReport>,
     pub(super) peer_events: Vec<PeerEvent>,
 }
 
 /// Jobs and messages to dispatch at the end of the turn.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    pub(super) to_log: Vec<LogJob>,
+    pub(super) to_wal: Vec<WalJob>,
     pub(super) to_store: Vec<StoreJob>,
     pub(super) to_peers: Vec<PeerMessage>,
 }
 
 /// Tracks the proposals that publish this member's row and the cluster settings.
 #[derive(Default)]
-struct Published {
+struct PublishState {
     /// When this member last proposed a change of its row or of the cluster's settings.
-    asked_at: Option<Instant>,
+    proposed_at: Option<Instant>,
     /// The level that was last logged.
     level_logged: u32,
     #[cfg(feature = "testing")]
@@ -198,38 +178,38 @@ struct Published {
 pub(crate) struct AlarmState {
     active: Vec<(NodeId, AlarmKind)>,
     /// A change of an alarm has been proposed and is not applied yet.
-    is_asked: bool,
+    is_proposed: bool,
     /// This member's alarm was caused by a full disk, not by its quota.
-    is_for_room: bool,
-    digests: Digests,
+    is_for_full_disk: bool,
+    checksums: Checksums,
     /// This member's data differs from the majority's, so it refuses all requests.
     pub(crate) is_corrupt: bool,
     /// The revision at which the members' keys are to be compared, after a compaction.
-    pub(super) keys_to_check: Option<Revision>,
+    pub(super) checksum_revision: Option<Revision>,
 }
 
 /// The durations of the phases of a request, for the slow request warning.
 #[derive(Default)]
-struct Timings {
+struct RequestTimings {
     /// When the latest batch was handed to the store, and how long applying it took.
     applied: Option<(Instant, Duration)>,
     last_sync: Duration,
-    log: RateLimit,
+    log_limit: RateLimit,
 }
 
 /// How long to wait for a flush to free WAL space before rejecting proposals.
-const FLUSH_HELPS: Duration = Duration::from_secs(2);
+const FLUSH_GRACE: Duration = Duration::from_secs(2);
 
 /// How often an idle thread is pinged, so that the watchdog can tell that it is alive.
-pub const PULSE_EVERY: Duration = Duration::from_secs(5);
+pub const PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A cluster with one voter need not wait for an election timeout: no other member can be elected.
 pub(super) fn begin_first_election(replica: &mut Replica, options: &Options) -> Vec<Effect> {
     let mut effects = Vec::new();
     let voters = &replica.node().membership().voters;
     if voters.len() == 1 && voters.contains(&replica.node().id()) {
-        let patience_max = 2 * options.ticks(options.election);
-        for _ in 0..patience_max {
+        let ticks_max = 2 * options.ticks(options.election);
+        for _ in 0..ticks_max {
             if replica.node().role() != Role::Follower {
                 break;
             }
@@ -239,9 +219,9 @@ pub(super) fn begin_first_election(replica: &mut Replica, options: &Options) -> 
     effects
 }
 
-/// Returns whether `every` has elapsed since `last`, or there is no `last`.
-fn is_due(last: Option<Instant>, every: Duration, now: Instant) -> bool {
-    last.is_none_or(|at| now.saturating_duration_since(at) >= every)
+/// Returns whether `interval` has elapsed since `last_id`, or there is no `last_id`.
+fn is_due(last: Option<Instant>, interval: Duration, now: Instant) -> bool {
+    last.is_none_or(|at| now.saturating_duration_since(at) >= interval)
 }
 
 impl Core {
@@ -255,76 +235,76 @@ impl Core {
     ) -> Core {
         let usage = store.usage();
         let now = Instant::now();
-        let figures = Figures {
+        let metrics = MemberMetrics {
             revision: store.revision(),
             compacted: store.compacted(),
             db_file_bytes: usage.file_bytes,
             db_used_bytes: usage.used_bytes,
             quota_bytes: options.quota_bytes,
-            ..Figures::default()
+            ..MemberMetrics::default()
         };
         let node = replica.node();
         let storage = StorageState {
-            positions: Positions {
+            progress: LogProgress {
                 replay_until: node.last().index.next(),
                 serves_from: node.commit(),
                 applied: store.applied().index,
                 flushed: store.flushed().index,
-                durable_told: Index(0),
+                durable_sent: Index(0),
             },
             quota: Quota::new(options.quota_bytes, usage.used_bytes, store.pending_bytes()),
-            store_room: true,
-            log_lacks_since: None,
-            spared: BTreeSet::new(),
+            store_has_space: true,
+            wal_low_since: None,
+            paused_members: BTreeSet::new(),
             compactor: options.auto_compaction.and_then(Compactor::new),
             revision_times: RevisionTimes::default(),
             transfers: Transfers::default(),
-            is_whole_again: false,
-            last_beat: now,
+            rollback_repaired: false,
+            last_ping: now,
         };
         let peers = PeerState {
             members: node.membership().clone(),
             known_leader: None,
-            gone: BTreeSet::new(),
-            peer_table_is_old: true,
-            published: Published::default(),
+            exited: BTreeSet::new(),
+            table_dirty: true,
+            published: PublishState::default(),
             connection_test: ConnectionTest::default(),
-            reach_reports: ReachReports::default(),
-            advice: Advice::new(now),
-            leaving: None,
+            link_reports: LinkReports::default(),
+            advice: TimeoutAdvisor::new(now),
+            removal: None,
             started_at: now,
         };
         Core {
             identity: identity.clone(),
             options: options.clone(),
             member_table,
-            accesses: Accesses::default(),
+            tokens: TokenCache::default(),
             watches: Watches::new(store.revision(), store.compacted()),
             leases,
             requests: Requests::default(),
             storage,
             peers,
-            autopilot: Pilot::new(node.membership().voters.contains(&node.id())),
+            autopilot: AutopilotState::new(node.membership().voters.contains(&node.id())),
             alarms: AlarmState { active: store.alarms().collect(), ..AlarmState::default() },
             health: health::Health::default(),
-            figures,
-            inbox: Received::default(),
+            metrics,
+            inbox: EngineInput::default(),
             outbox: Outbox::default(),
             replica,
         }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.requests.waiting.is_empty() && self.requests.held_back.is_empty()
+        self.requests.waiting.is_empty() && self.requests.deferred.is_empty()
     }
 
     /// The id of this member.
-    pub(crate) fn me(&self) -> NodeId {
+    pub(crate) fn id(&self) -> NodeId {
         self.identity.member
     }
 
     pub(crate) fn own_row(&self) -> Option<&MemberRow> {
-        self.member_table.row(self.me())
+        self.member_table.row(self.id())
     }
 
     /// The membership according to the Raft log, including changes that are not committed yet.
@@ -334,11 +314,11 @@ impl Core {
 
     /// Is this the only member?
     pub(crate) fn is_alone(&self) -> bool {
-        self.membership().members().eq([self.me()])
+        self.membership().members().eq([self.id()])
     }
 
     pub(super) fn has_others(&self) -> bool {
-        self.membership().members().any(|id| id != self.me())
+        self.membership().members().any(|id| id != self.id())
     }
 
     pub(crate) fn is_voter(&self, id: NodeId) -> bool {
@@ -357,21 +337,21 @@ impl Core {
         self.replica.node().role() == Role::Leader
     }
 
-    pub(crate) fn turn(&mut self, ticked: bool, asked: Vec<Ask>) -> Result<(), Failure> {
+    pub(crate) fn turn(&mut self, ticked: bool, requests: Vec<EngineRequest>) -> Result<(), FatalError> {
         if ticked {
             self.tick();
         }
-        self.hear_peers()?;
-        self.leave_in_time()?;
+        self.handle_peer_events()?;
+        self.exit_if_removed()?;
         let mut reports = mem::take(&mut self.inbox.reports);
         for report in reports.drain(..) {
-            self.report(report)?;
+            self.handle_report(report)?;
         }
         self.inbox.reports = reports;
-        asked.into_iter().for_each(|ask| self.ask(ask));
-        self.keep_leases();
-        self.keep_watches();
-        self.tell_durable();
+        requests.into_iter().for_each(|incoming| self.handle_request(incoming));
+        self.drive_leases();
+        self.drive_watches();
+        self.send_durable_index();
         Ok(())
     }
 
@@ -379,10 +359,10 @@ impl Core {
     /// served. Waiting ensures that the member never serves older data than it did before the restart.
     ///
     /// Returns `None` once replay is complete, or while the member is receiving a store, which replaces its data.
-    pub(crate) fn replaying(&self) -> Option<(Index, Index)> {
-        let is_behind = self.storage.positions.applied < self.storage.positions.serves_from
+    pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
+        let is_behind = self.storage.progress.applied < self.storage.progress.serves_from
             && !self.replica.node().is_catching_up();
-        is_behind.then_some((self.storage.positions.applied, self.storage.positions.serves_from))
+        is_behind.then_some((self.storage.progress.applied, self.storage.progress.serves_from))
     }
 
     fn leader_term(&self) -> Option<Term> {
@@ -392,64 +372,77 @@ impl Core {
     /// When the next timer of leases or watches is due.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let (lease, watch) = (self.leases.lessor.deadline(), self.watches.hub.deadline());
-        lease.into_iter().chain(watch).min().map(|moment| self.leases.at(moment))
+        lease.into_iter().chain(watch).min().map(|moment| self.leases.to_instant(moment))
     }
 
     fn tick(&mut self) {
         let now = Instant::now();
-        self.feed(Event::Corrupt(self.alarms.is_corrupt));
-        self.feed(Event::Tick);
-        while let Some(Ask::Propose(.., by) | Ask::ChangeMembers(.., by)) = self.requests.held_back.front()
-            && now.saturating_duration_since(by.asked_at) >= self.options.request_timeout
+        self.step(Event::Corrupt(self.alarms.is_corrupt));
+        self.step(Event::Tick);
+        while let Some(EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer)) =
+            self.requests.deferred.front()
+            && now.saturating_duration_since(proposer.submitted_at) >= self.options.request_timeout
         {
-            refuse(self.requests.held_back.pop_front().expect("there is a front"));
+            reject_overloaded(self.requests.deferred.pop_front().expect("there is a front"));
         }
-        if is_due(Some(self.storage.last_beat), PULSE_EVERY, now) {
-            self.storage.last_beat = now;
+        if is_due(Some(self.storage.last_ping), PING_INTERVAL, now) {
+            self.storage.last_ping = now;
             // A proposal to change an alarm may have been lost: allow another.
-            self.alarms.is_asked = false;
-            self.remind_of_old_storage(now);
-            self.outbox.to_log.push(LogJob::Beat);
-            self.outbox.to_store.push(StoreJob::Beat);
+            self.alarms.is_proposed = false;
+            self.remind_of_rollback(now);
+            self.outbox.to_wal.push(WalJob::Ping);
+            self.outbox.to_store.push(StoreJob::Ping);
         }
-        if self.storage.log_lacks_since.take_if(|since| now - *since >= FLUSH_HELPS).is_some() {
-            self.feed(Event::LogRoom(false));
+        if self.storage.wal_low_since.take_if(|since| now - *since >= FLUSH_GRACE).is_some() {
+            self.step(Event::WalSpace(false));
         }
-        self.tend_alarms();
-        self.tell_of_spared();
+        self.maybe_propose_alarm();
+        self.log_paused_members();
         self.check_health(now);
-        self.compact_by_itself(now);
-        self.date_revisions(now);
+        self.auto_compact(now);
+        self.record_revision_time(now);
         self.run_autopilot(now);
-        self.keep_cluster(now);
+        self.publish_updates(now);
         self.end_connection_test(now);
-        self.note_presence(now);
+        self.record_online(now);
     }
 
-    fn ask(&mut self, ask: Ask) {
-        match ask {
-            Ask::Propose(..) | Ask::ChangeMembers(..) if !self.storage.store_room => self.hold_back(ask),
-            Ask::Propose(data, by) => {
-                self.submit(Waiter::Proposal(by), |request| Event::Propose { request, data });
+    fn handle_request(&mut self, incoming: EngineRequest) {
+        match incoming {
+            EngineRequest::Propose(..) | EngineRequest::ChangeMembers(..)
+                if !self.storage.store_has_space =>
+            {
+                self.defer(incoming)
             }
-            Ask::Read(query) if self.answers_alone() => self.outbox.to_store.push(StoreJob::Query(query)),
-            Ask::Read(query) => self.submit(Waiter::Read(query), |request| Event::Read { request }),
-            Ask::ReadAny(query) => self.outbox.to_store.push(StoreJob::Query(query)),
-            Ask::Barrier(slot) if self.answers_alone() => slot.put(Ok(())),
-            Ask::Barrier(slot) => self.submit(Waiter::Done(slot), |request| Event::Read { request }),
-            Ask::ChangeMembers(change, info, by) => match self.misfit(change, &info) {
-                Some(reason) => by.slot.put(Err(reason.into())),
-                None => {
-                    let event = |request| Event::ChangeMembers { request, change, info };
-                    self.submit(Waiter::Proposal(by), event);
+            EngineRequest::Propose(data, proposer) => {
+                self.submit(RequestWaiter::Proposal(proposer), |request| Event::Propose { request, data });
+            }
+            EngineRequest::Read(query) if self.can_read_locally() => {
+                self.outbox.to_store.push(StoreJob::Query(query))
+            }
+            EngineRequest::Read(query) => {
+                self.submit(RequestWaiter::Read(query), |request| Event::Read { request })
+            }
+            EngineRequest::ReadLocal(query) => self.outbox.to_store.push(StoreJob::Query(query)),
+            EngineRequest::Barrier(slot) if self.can_read_locally() => slot.put(Ok(())),
+            EngineRequest::Barrier(slot) => {
+                self.submit(RequestWaiter::Done(slot), |request| Event::Read { request })
+            }
+            EngineRequest::ChangeMembers(change, info, proposer) => {
+                match self.rejection_reason(change, &info) {
+                    Some(reason) => proposer.slot.put(Err(reason.into())),
+                    None => {
+                        let event = |request| Event::ChangeMembers { request, change, info };
+                        self.submit(RequestWaiter::Proposal(proposer), event);
+                    }
                 }
-            },
-            Ask::TransferLeader(to, slot) => {
-                self.submit(Waiter::Done(slot), |request| Event::TransferLeader { request, to });
             }
-            Ask::Lease(command, slot) => self.propose_lease(command, Some(slot)),
-            Ask::Store(job) => self.outbox.to_store.push(job),
-            Ask::Say(message) => self.outbox.to_peers.push(message),
+            EngineRequest::TransferLeader(to, slot) => {
+                self.submit(RequestWaiter::Done(slot), |request| Event::TransferLeader { request, to });
+            }
+            EngineRequest::Lease(command, slot) => self.propose_lease(command, Some(slot)),
+            EngineRequest::Store(job) => self.outbox.to_store.push(job),
+            EngineRequest::SendToPeer(message) => self.outbox.to_peers.push(message),
         }
     }
 
@@ -460,252 +453,252 @@ impl Core {
     /// one, and once an entry of the current term is applied, so are all entries of earlier terms. A removed member may
     /// have acknowledged writes before its removal, so its row must be gone too, which happens when the removal is
     /// applied.
-    fn answers_alone(&self) -> bool {
+    fn can_read_locally(&self) -> bool {
         let node = self.replica.node();
         self.is_alone()
-            && !self.member_table.knows_others(self.me())
+            && !self.member_table.has_other_rows(self.id())
             && self.is_leader()
             && node.term_at(node.applied_index()) == Some(node.term())
     }
 
     /// Queues a write until a flush has reduced the pending changes.
-    fn hold_back(&mut self, ask: Ask) {
-        if self.requests.held_back.len() >= self.options.requests_max {
-            refuse(ask);
+    fn defer(&mut self, incoming: EngineRequest) {
+        if self.requests.deferred.len() >= self.options.requests_max {
+            reject_overloaded(incoming);
         } else {
-            self.requests.held_back.push_back(ask);
+            self.requests.deferred.push_back(incoming);
         }
     }
 
     /// Submits a request to the replica. The result goes to `waiter`.
-    fn submit(&mut self, waiter: Waiter, event: impl FnOnce(RequestId) -> Event) {
-        self.requests.last += 1;
-        let request = RequestId(self.requests.last);
+    fn submit(&mut self, waiter: RequestWaiter, event: impl FnOnce(RequestId) -> Event) {
+        self.requests.last_id += 1;
+        let request = RequestId(self.requests.last_id);
         self.requests.waiting.insert(request, waiter);
-        self.feed(event(request));
+        self.step(event(request));
     }
 
-    pub(super) fn feed(&mut self, event: Event) {
+    pub(super) fn step(&mut self, event: Event) {
         let effects = self.replica.handle(event);
-        effects.into_iter().for_each(|effect| self.carry_out(effect));
+        effects.into_iter().for_each(|effect| self.execute(effect));
         let leader = self.leader();
         if leader != self.peers.known_leader {
             self.peers.known_leader = leader;
-            self.peers.peer_table_is_old = true;
-            self.figures.leader_changes += u64::from(leader.is_some());
+            self.peers.table_dirty = true;
+            self.metrics.leader_changes += u64::from(leader.is_some());
         }
     }
 
-    fn report(&mut self, report: Report) -> Result<(), Failure> {
+    fn handle_report(&mut self, report: ThreadReport) -> Result<(), FatalError> {
         match report {
-            Report::Persisted { ticket, took } => {
+            ThreadReport::Persisted { ticket, took } => {
                 if let Some(took) = took {
                     self.requests.timings.last_sync = took;
-                    self.peers.advice.sync(took);
+                    self.peers.advice.record_sync(took);
                     self.health.record_sync(took);
-                    self.figures.log_syncs.add(took);
+                    self.metrics.wal_syncs.observe(took);
                 }
-                self.feed(Event::Persisted(ticket));
+                self.step(Event::Persisted(ticket));
             }
-            Report::LogRoom(room) => self.set_log_room(room),
-            Report::StoreRoom(room) => self.set_store_room(room),
-            Report::DatabaseRoom(room) => self.set_database_room(room),
-            Report::Applied(report) => self.applied(*report)?,
-            Report::Scanned(scanned) => self.watches.scanned(scanned),
-            Report::Transfer(done) => {
-                self.storage.transfers.done(&done);
-                self.feed(Event::Transfer(done));
+            ThreadReport::WalSpace(has_space) => self.set_wal_space(has_space),
+            ThreadReport::StoreSpace(has_space) => self.set_store_space(has_space),
+            ThreadReport::DatabaseSpace(has_space) => self.set_database_space(has_space),
+            ThreadReport::Applied(report) => self.on_applied(*report)?,
+            ThreadReport::Scanned(scanned) => self.watches.on_scanned(scanned),
+            ThreadReport::Transfer(done) => {
+                self.storage.transfers.on_done(&done);
+                self.step(Event::Transfer(done));
             }
-            Report::NoRoomForTransfer(what) => self.storage.transfers.stand_still(what),
-            Report::Answered(answered) => answered.iter().for_each(|answered| answered.deliver()),
-            Report::Flushed { index, usage, pending_bytes, took } => {
-                self.storage.positions.flushed = index;
-                took.into_iter().for_each(|took| self.figures.flushes.add(took));
-                self.figures.db_file_bytes = usage.file_bytes;
-                self.figures.db_used_bytes = usage.used_bytes;
-                self.storage.quota.flushed(usage.used_bytes, pending_bytes);
-                self.outbox.to_log.push(LogJob::Release(index));
+            ThreadReport::TransferDiskFull(command) => self.storage.transfers.on_disk_full(command),
+            ThreadReport::QueryResults(answered) => answered.iter().for_each(|answered| answered.deliver()),
+            ThreadReport::Flushed { index, usage, pending_bytes, took } => {
+                self.storage.progress.flushed = index;
+                took.into_iter().for_each(|took| self.metrics.flushes.observe(took));
+                self.metrics.db_file_bytes = usage.file_bytes;
+                self.metrics.db_used_bytes = usage.used_bytes;
+                self.storage.quota.on_flushed(usage.used_bytes, pending_bytes);
+                self.outbox.to_wal.push(WalJob::Release(index));
             }
-            Report::Failed(why) => return Err(Failure { why, is_lasting: false }),
+            ThreadReport::Failed(message) => return Err(FatalError { message, is_permanent: false }),
         }
         Ok(())
     }
 
     /// The WAL reports low space before it has used up its segments. It can reuse a segment once the database has that
     /// segment's entries, and on a full disk this is the only way to make space for deletes. So this starts a flush,
-    /// and proposals are rejected only if the flush does not help within `FLUSH_HELPS`.
-    fn set_log_room(&mut self, room: bool) {
-        if room {
-            self.storage.log_lacks_since = None;
-            self.feed(Event::LogRoom(true));
+    /// and proposals are rejected only if the flush does not help within `FLUSH_GRACE`.
+    fn set_wal_space(&mut self, has_space: bool) {
+        if has_space {
+            self.storage.wal_low_since = None;
+            self.step(Event::WalSpace(true));
         } else {
-            self.storage.log_lacks_since = Some(Instant::now());
+            self.storage.wal_low_since = Some(Instant::now());
             self.outbox.to_store.push(StoreJob::FlushAll);
         }
     }
 
-    fn set_store_room(&mut self, room: bool) {
-        self.storage.store_room = room;
-        self.feed(Event::StoreRoom(room));
-        while self.storage.store_room
-            && let Some(ask) = self.requests.held_back.pop_front()
+    fn set_store_space(&mut self, has_space: bool) {
+        self.storage.store_has_space = has_space;
+        self.step(Event::StoreSpace(has_space));
+        while self.storage.store_has_space
+            && let Some(incoming) = self.requests.deferred.pop_front()
         {
-            self.ask(ask);
+            self.handle_request(incoming);
         }
     }
 
-    fn applied(&mut self, mut report: AppliedReport) -> Result<(), Failure> {
-        let figures = &mut self.figures;
-        (figures.revision, figures.compacted) = (report.revision, report.compacted);
-        figures.proposals_applied += report.entries;
-        figures.slow_applies += u64::from(report.took >= self.options.slow_request);
-        self.storage.quota.applied(report.pending_bytes);
-        let may_have_gone = report.alarms.is_some() || report.members.is_some();
-        self.heed_alarms(&mut report);
+    fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
+        let metrics = &mut self.metrics;
+        (metrics.revision, metrics.compacted) = (report.revision, report.compacted);
+        metrics.proposals_applied += report.entries;
+        metrics.slow_applies += u64::from(report.took >= self.options.slow_request);
+        self.storage.quota.on_applied(report.pending_bytes);
+        let alarms_affected = report.alarms.is_some() || report.members.is_some();
+        self.apply_alarms(&mut report);
         if let Some(members) = report.members {
             let users = self.member_table.users.clone();
             self.member_table.update(&members);
-            tell_of_root(&users, &self.member_table.users);
+            log_root_password_change(&users, &self.member_table.users);
             self.member_table_changed()?;
         }
-        if may_have_gone {
-            self.tend_alarms();
+        if alarms_affected {
+            self.maybe_propose_alarm();
         }
-        if let Some(leases) = report.leases_anew {
+        if let Some(leases) = report.all_leases {
             self.leases.restore(leases);
         }
-        if let Some(accesses) = report.accesses {
-            self.take_accesses(accesses);
+        if let Some(accesses) = report.tokens {
+            self.update_tokens(accesses);
         }
         for (entry, hash, revision) in report.compactions {
-            self.compacted(DigestOf::Applied(entry), hash, revision);
+            self.on_compacted(DigestScope::Applied(entry), hash, revision);
         }
-        self.storage.positions.applied = report.index;
-        self.requests.timings.applied = Some((report.handed_at, report.took));
-        self.watches.applied(report.news, report.revision, report.compacted);
-        self.leases.applied(&report.leases);
+        self.storage.progress.applied = report.index;
+        self.requests.timings.applied = Some((report.queued_at, report.took));
+        self.watches.on_applied(report.watch_events, report.revision, report.compacted);
+        self.leases.on_applied(&report.leases);
         self.requests.pin = report.pin.map(Rc::new);
-        self.feed(Event::Applied { index: report.index, outcomes: report.outcomes });
+        self.step(Event::Applied { index: report.index, outcomes: report.outcomes });
         self.requests.pin = None;
         Ok(())
     }
 
-    pub(crate) fn take_accesses(&mut self, stored: Vec<StoredAccess>) {
-        let ours = [self.identity.cluster, ClusterId(self.member_table.cluster.follows)];
-        self.accesses.update(stored, ours);
+    pub(crate) fn update_tokens(&mut self, stored: Vec<TokenRow>) {
+        let cluster_ids = [self.identity.cluster, ClusterId(self.member_table.cluster.follows)];
+        self.tokens.update(stored, cluster_ids);
     }
 
     /// The final jobs for the WAL thread at shutdown.
-    pub(super) fn end_log(&mut self) -> Vec<LogJob> {
-        let mark = self.replica.end();
-        mark.into_iter().for_each(|effect| self.carry_out(effect));
-        mem::take(&mut self.outbox.to_log)
+    pub(super) fn final_wal_jobs(&mut self) -> Vec<WalJob> {
+        let mark = self.replica.shutdown();
+        mark.into_iter().for_each(|effect| self.execute(effect));
+        mem::take(&mut self.outbox.to_wal)
     }
 
-    pub(super) fn carry_out(&mut self, effect: Effect) {
+    pub(super) fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Send(message) => self.outbox.to_peers.push(message),
             Effect::Append(append) => {
-                self.note_demotion(&append);
+                self.record_demotion(&append);
                 let members = self.replica.node().membership();
                 if *members != self.peers.members {
-                    self.peers.peer_table_is_old = true;
+                    self.peers.table_dirty = true;
                     self.peers.members.clone_from(members);
-                    self.accesses.wake();
-                    self.outbox.to_log.push(LogJob::Members(members.clone()));
+                    self.tokens.wake();
+                    self.outbox.to_wal.push(WalJob::Members(members.clone()));
                 }
-                append.entries.iter().for_each(|entry| self.member_table.appended(entry));
-                self.outbox.to_log.push(LogJob::Append(append));
+                append.entries.iter().for_each(|entry| self.member_table.on_appended(entry));
+                self.outbox.to_wal.push(WalJob::Append(append));
             }
             Effect::Apply(entries) => {
                 let durable = self.replica.node().durable();
-                self.storage.positions.durable_told = durable;
-                self.outbox.to_store.push(StoreJob::Apply { entries, durable, handed_at: Instant::now() });
+                self.storage.progress.durable_sent = durable;
+                self.outbox.to_store.push(StoreJob::Apply { entries, durable, queued_at: Instant::now() });
             }
             Effect::Transfer(job) => {
-                self.storage.transfers.begins(&job, self.figures.revision);
+                self.storage.transfers.on_job(&job, self.metrics.revision);
                 self.outbox.to_store.push(StoreJob::Transfer(job));
             }
-            Effect::Answer { request, answer } => self.answer(request, answer),
-            Effect::Tell(notice) => self.tell(notice),
+            Effect::Respond { request, answer } => self.complete_request(request, answer),
+            Effect::Notify(notice) => self.log_notice(notice),
         }
     }
 
     /// Tells the store thread how far the WAL is durable. The store flushes only entries that this board's WAL has.
-    fn tell_durable(&mut self) {
+    fn send_durable_index(&mut self) {
         let durable = self.replica.node().durable();
-        if durable != self.storage.positions.durable_told {
-            self.storage.positions.durable_told = durable;
+        if durable != self.storage.progress.durable_sent {
+            self.storage.progress.durable_sent = durable;
             self.outbox.to_store.push(StoreJob::Durable(durable));
         }
     }
 
-    fn answer(&mut self, request: RequestId, answer: Answer) {
+    fn complete_request(&mut self, request: RequestId, answer: RequestResult) {
         let waiter = self.requests.waiting.remove(&request);
         match waiter.unwrap_or_else(|| panic!("{request:?} is answered twice, with {answer:?}")) {
-            Waiter::Proposal(by) => {
-                self.name_if_slow(by.what, by.asked_at);
-                let result = self.result_of(answer);
-                self.figures.proposals_failed += u64::from(result.is_err());
-                by.slot.put(result);
+            RequestWaiter::Proposal(proposer) => {
+                self.log_if_slow(proposer.command, proposer.submitted_at);
+                let result = self.to_result(answer);
+                self.metrics.proposals_failed += u64::from(result.is_err());
+                proposer.slot.put(result);
             }
-            Waiter::Read(query) => match answer {
-                Answer::ReadAt(_) => self.outbox.to_store.push(StoreJob::Query(query)),
-                answer => query.refuse(error_of(answer)),
+            RequestWaiter::Read(query) => match answer {
+                RequestResult::ReadAt(_) => self.outbox.to_store.push(StoreJob::Query(query)),
+                answer => query.fail(to_error(answer)),
             },
-            Waiter::Lease(command, slot) => self.answer_lease(&command, slot, answer),
-            Waiter::Lead => {
+            RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, answer),
+            RequestWaiter::LeaseBarrier => {
                 let term = self.leader_term();
-                self.leases.serves(matches!(answer, Answer::ReadAt(_)), term);
+                self.leases.on_barrier_done(matches!(answer, RequestResult::ReadAt(_)), term);
             }
-            Waiter::Autopilot(step, why) => self.answer_step(step, &why, &answer),
-            Waiter::Done(slot) => slot.put(match answer {
-                Answer::ReadAt(_) | Answer::Accepted => Ok(()),
-                answer => Err(error_of(answer)),
+            RequestWaiter::Autopilot(step, why) => self.handle_step_result(step, &why, &answer),
+            RequestWaiter::Done(slot) => slot.put(match answer {
+                RequestResult::ReadAt(_) | RequestResult::Accepted => Ok(()),
+                answer => Err(to_error(answer)),
             }),
         }
     }
 
-    fn result_of(&self, answer: Answer) -> Result<Applied, Error> {
+    fn to_result(&self, answer: RequestResult) -> Result<Applied, Error> {
         match answer {
-            Answer::Applied(Outcome::Refused(error)) => Err(error),
-            Answer::Applied(outcome) => {
-                let pin = names_places(&outcome).and(self.requests.pin.clone());
+            RequestResult::Applied(Outcome::Rejected(error)) => Err(error),
+            RequestResult::Applied(outcome) => {
+                let pin = revision_to_pin(&outcome).and(self.requests.pin.clone());
                 Ok(Applied { outcome, _pin: pin })
             }
-            answer => Err(error_of(answer)),
+            answer => Err(to_error(answer)),
         }
     }
 
     /// Counts the request if it was slow. Returns `Some` if it should be logged, which is subject to a rate limit.
-    pub(crate) fn is_to_be_named(&mut self, took: Duration) -> Option<LeftOut> {
+    pub(crate) fn record_if_slow(&mut self, took: Duration) -> Option<Suppressed> {
         if took < self.options.slow_request {
             return None;
         }
-        self.figures.slow_requests += 1;
-        self.requests.timings.log.may(Instant::now())
+        self.metrics.slow_requests += 1;
+        self.requests.timings.log_limit.try_acquire(Instant::now())
     }
 
-    fn name_if_slow(&mut self, what: &'static str, asked_at: Instant) {
-        let took = asked_at.elapsed();
-        let Some(left_out) = self.is_to_be_named(took) else { return };
-        let Timings { applied, last_sync, .. } = self.requests.timings;
-        let parts = match applied.and_then(|(at, apply)| Some((at.checked_duration_since(asked_at)?, apply)))
-        {
-            None => ", in which nothing was committed".to_owned(),
-            Some((to_commit, apply)) => format!(
-                ": to be committed {} ms (last sync {} ms), to be applied {} ms",
-                to_commit.as_millis(),
-                last_sync.as_millis(),
-                apply.as_millis()
-            ),
-        };
-        log::warn!("slow request: {what} took {} ms{parts}{left_out}", took.as_millis());
+    fn log_if_slow(&mut self, command: &'static str, proposed_at: Instant) {
+        let took = proposed_at.elapsed();
+        let Some(suppressed) = self.record_if_slow(took) else { return };
+        let RequestTimings { applied, last_sync, .. } = self.requests.timings;
+        let parts =
+            match applied.and_then(|(at, apply)| Some((at.checked_duration_since(proposed_at)?, apply))) {
+                None => ", in which nothing was committed".to_owned(),
+                Some((to_commit, apply)) => format!(
+                    ": to be committed {} ms (last sync {} ms), to be applied {} ms",
+                    to_commit.as_millis(),
+                    last_sync.as_millis(),
+                    apply.as_millis()
+                ),
+            };
+        log::warn!("slow request: {command} took {} ms{parts}{suppressed}", took.as_millis());
     }
 
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn metrics(&self) -> MemberMetrics {
         let (node, hub) = (self.replica.node(), &self.watches.hub);
-        Figures {
+        MemberMetrics {
             watchers: hub.watchers() as u64,
             slow_watchers: hub.slow_watchers() as u64,
             watch_streams: hub.streams() as u64,
@@ -713,36 +706,36 @@ impl Core {
             has_leader: node.leader().is_some(),
             is_leader: self.is_leader(),
             proposals_committed: node.commit().0,
-            proposals_pending: (self.requests.waiting.len() + self.requests.held_back.len()) as u64,
+            proposals_pending: (self.requests.waiting.len() + self.requests.deferred.len()) as u64,
             pending_bytes: self.storage.quota.pending_bytes(),
-            ..self.figures.clone()
+            ..self.metrics.clone()
         }
     }
 }
 
-fn refuse(ask: Ask) {
-    if let Ask::Propose(.., by) | Ask::ChangeMembers(.., by) = ask {
-        by.slot.put(Err(Error::TooManyRequests));
+fn reject_overloaded(incoming: EngineRequest) {
+    if let EngineRequest::Propose(.., proposer) | EngineRequest::ChangeMembers(.., proposer) = incoming {
+        proposer.slot.put(Err(Error::TooManyRequests));
     }
 }
 
 /// Logs a change of root's password. Every board logs it, so that it cannot go unnoticed.
-fn tell_of_root(before: &AuthState, now: &AuthState) {
+fn log_root_password_change(before: &AuthState, now: &AuthState) {
     let password = |state: &AuthState| state.users.get(ROOT).map(|user| user.password.clone());
     if password(before).is_some_and(|old| password(now).is_some_and(|new| new != old)) {
         log::warn!("the password of the user root was changed");
     }
 }
 
-fn error_of(answer: Answer) -> Error {
+fn to_error(answer: RequestResult) -> Error {
     match answer {
-        Answer::Refused(error) | Answer::Unknown(error) => error,
+        RequestResult::Refused(error) | RequestResult::Unknown(error) => error,
         answer => unreachable!("not an answer to this request: {answer:?}"),
     }
 }
 
 /// The name of a command in log messages.
-pub(crate) fn what_is(command: &Command) -> &'static str {
+pub(crate) fn command_name(command: &Command) -> &'static str {
     match command {
         Command::Put(_) => "put",
         Command::DeleteRange(_) => "delete",

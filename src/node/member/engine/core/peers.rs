@@ -1,56 +1,58 @@
 //! Handles events from peer connections, and builds the member table for the `peer` module.
 
-use std::{
-    mem,
-    time::{Duration, Instant},
-};
+use std::mem;
+use std::time::{Duration, Instant};
 
 use solder_base::types::{NodeId, Revision};
-use solder_core::replica::{Event, PeerMessage, Reply};
+use solder_core::replica::{Event, PeerMessage, PeerResponse};
 
 use super::Core;
-use crate::{
-    member::engine::event_loop::Failure,
-    peer::{MemberList, PeerEvent, PeerTable, PeerUrl, Refusal},
-};
+use crate::member::engine::event_loop::FatalError;
+use crate::peer::{MemberList, PeerEvent, PeerRejection, PeerTable, PeerUrl};
 
 /// How long a removed member waits before it exits. etcd waits equally long: ten heartbeats of 100 ms.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const EXIT_DELAY: Duration = Duration::from_secs(1);
 
 impl Core {
-    pub(super) fn hear_peers(&mut self) -> Result<(), Failure> {
+    pub(super) fn handle_peer_events(&mut self) -> Result<(), FatalError> {
         let mut events = mem::take(&mut self.inbox.peer_events);
         for event in events.drain(..) {
             match event {
                 PeerEvent::Received(PeerMessage::Digest { from, of, hash, .. }) => {
-                    self.hear_digest(of, from, hash);
+                    self.receive_checksum(of, from, hash);
                 }
-                // Responses to requests have already gone to their tasks. Only `UNASKED` replies arrive here.
-                PeerEvent::Received(PeerMessage::Reply { from, reply, .. }) => {
-                    if let Reply::Roles(cuts) = reply {
-                        self.hear_unasked(from, cuts);
+                // Responses to requests have already gone to their tasks. Only `UNSOLICITED` replies arrive here.
+                PeerEvent::Received(PeerMessage::Response { from, response, .. }) => {
+                    if let PeerResponse::Roles(cuts) = response {
+                        self.receive_link_message(from, cuts);
                     }
                 }
-                PeerEvent::Received(message) => match self.turned_away(&message) {
+                PeerEvent::Received(message) => match self.reject_forwarded_change(&message) {
                     Some(answer) => self.outbox.to_peers.push(answer),
-                    None => self.feed(Event::Received(message)),
+                    None => self.step(Event::Received(message)),
                 },
-                PeerEvent::Greeted { by, memory } => self.feed(Event::Greeted { by, memory }),
-                PeerEvent::Met(id) => {
-                    self.peers.gone.remove(&id);
-                    self.health.left.take_if(|left| *left == id);
-                    self.feed(Event::PeerMet(id));
+                PeerEvent::MemoryReport { by: peer, memory } => {
+                    self.step(Event::Handshake { by: peer, memory })
                 }
-                PeerEvent::Lost(id) => {
-                    self.peers.gone.insert(id);
-                    self.feed(Event::PeerLost(id));
+                PeerEvent::Connected(id) => {
+                    self.peers.exited.remove(&id);
+                    self.health.departed_member.take_if(|left| *left == id);
+                    self.step(Event::PeerConnected(id));
                 }
-                PeerEvent::Refused { by, reason: Refusal::Removed } => self.is_removed_by(by),
-                PeerEvent::Refused { by, reason: Refusal::WipedDisk } => return Err(self.is_another(by)),
+                PeerEvent::Disconnected(id) => {
+                    self.peers.exited.insert(id);
+                    self.step(Event::PeerLost(id));
+                }
+                PeerEvent::Rejected { by: peer, reason: PeerRejection::Removed } => self.on_removed(peer),
+                PeerEvent::Rejected { by: peer, reason: PeerRejection::WipedDisk } => {
+                    return Err(self.lost_data_error(peer));
+                }
                 // The other refusals are temporary.
-                PeerEvent::Refused { .. } => {}
-                PeerEvent::Disowned { by, is_led } => self.disowned_by(by, is_led)?,
-                PeerEvent::Left(id) => self.record_left(id),
+                PeerEvent::Rejected { .. } => {}
+                PeerEvent::IncarnationMismatch { by: peer, has_leader: is_led } => {
+                    self.on_identity_dispute(peer, is_led)?
+                }
+                PeerEvent::LeftCluster(id) => self.record_departure(id),
                 PeerEvent::FormerPeer { address, has_leader } => self.record_former_peer(address, has_leader),
             }
         }
@@ -59,14 +61,14 @@ impl Core {
     }
 
     /// Called when a member's table lists this one as removed.
-    pub(crate) fn is_removed_by(&mut self, by: NodeId) {
-        let me = self.me();
+    pub(crate) fn on_removed(&mut self, peer: NodeId) {
+        let me = self.id();
         let why = format!(
-            "member {me} was removed from the cluster, as member {by} says: to bring this board back, clear its whole data \
+            "member {me} was removed from the cluster, as member {peer} says: to bring this board back, clear its whole data \
              directory, tls/ in it too, and {}",
-            self.way_back()
+            self.rejoin_advice()
         );
-        self.peers.leaving.get_or_insert_with(|| (Instant::now(), Failure::lasting(why)));
+        self.peers.removal.get_or_insert_with(|| (Instant::now(), FatalError::permanent(why)));
     }
 
     /// Handles a peer's claim that this board is not the member that it knows under this id.
@@ -86,34 +88,34 @@ impl Core {
     /// A member of a larger cluster trusts only its own peers, which reject it when it connects. The claim gives an
     /// attacker nothing new: without TLS, an attacker can already pose as the leader, and with TLS, the sender needs a
     /// certificate from the cluster's CA.
-    fn disowned_by(&mut self, by: NodeId, is_led: bool) -> Result<(), Failure> {
-        let is_blank = self.figures.revision <= Revision(1);
-        if !self.has_others() && (is_led || is_blank) {
-            return Err(self.is_another(by));
+    fn on_identity_dispute(&mut self, peer: NodeId, has_leader: bool) -> Result<(), FatalError> {
+        let is_empty = self.metrics.revision <= Revision(1);
+        if !self.has_others() && (has_leader || is_empty) {
+            return Err(self.lost_data_error(peer));
         }
         log::warn!(
-            "ignoring member {by}: it knows this board's id with other data than this board has. Check that its peer URL for \
+            "ignoring member {peer}: it knows this board's id with other data than this board has. Check that its peer URL for \
              member {} is right, and whether this board was meant to replace that member",
-            self.me()
+            self.id()
         );
         Ok(())
     }
 
-    fn is_another(&self, by: NodeId) -> Failure {
-        let me = self.me();
-        Failure::lasting(format!(
-            "member {me} has already been bootstrapped, with other data than this board has, as member {by} says: what it voted \
+    fn lost_data_error(&self, peer: NodeId) -> FatalError {
+        let me = self.id();
+        FatalError::permanent(format!(
+            "member {me} has already been bootstrapped, with other data than this board has, as member {peer} says: what it voted \
              for is lost with its disk, so it must not come back under its old id; remove it with `solder member remove {me}`, \
              clear its whole data directory, tls/ in it too, and {}",
-            self.way_back()
+            self.rejoin_advice()
         ))
     }
 
     /// Advice on how a board without data can rejoin, for error messages.
-    pub(super) fn way_back(&self) -> &'static str {
+    pub(super) fn rejoin_advice(&self) -> &'static str {
         // A board that was admitted but never reached the others does not know how they authenticate each other.
-        let is_new = !self.member_table.knows_others(self.me()) && self.options.goes_by_keys;
-        if is_new || self.member_table.goes_by_keys() {
+        let is_new = !self.member_table.has_other_rows(self.id()) && self.options.uses_board_keys;
+        if is_new || self.member_table.uses_board_keys() {
             "start it with a URL that `solder invite` prints (where it is a service, `sudo solder join --fresh` does both)"
         } else {
             "add it with `solder member add` and start it with --initial-cluster-state existing"
@@ -121,36 +123,37 @@ impl Core {
     }
 
     /// Stops a removed member after a delay, so that the client that requested the removal receives its response.
-    pub(super) fn leave_in_time(&self) -> Result<(), Failure> {
-        match &self.peers.leaving {
-            Some((since, why)) if since.elapsed() >= LAST_WORDS => Err(why.clone()),
+    pub(super) fn exit_if_removed(&self) -> Result<(), FatalError> {
+        match &self.peers.removal {
+            Some((since, why)) if since.elapsed() >= EXIT_DELAY => Err(why.clone()),
             _ => Ok(()),
         }
     }
 
     /// Records that a member was found at a URL other than the one in its row. Returns false if nothing changed.
-    pub(crate) fn heard_of(&mut self, id: NodeId, url: PeerUrl) -> bool {
-        let is_news = self.member_table.heard_of(id, url);
-        self.peers.peer_table_is_old |= is_news;
-        is_news
+    pub(crate) fn add_url_hint(&mut self, id: NodeId, url: PeerUrl) -> bool {
+        let changed = self.member_table.add_url_hint(id, url);
+        self.peers.table_dirty |= changed;
+        changed
     }
 
     /// Records the member list on a board that knows no members yet. Returns false if nothing changed.
-    pub(crate) fn heard_of_all(&mut self, told: MemberList, url: PeerUrl) -> bool {
-        let is_news = self.member_table.heard_of_all(told, url);
-        self.peers.peer_table_is_old |= is_news;
-        is_news
+    pub(crate) fn set_initial_members(&mut self, list: MemberList, url: PeerUrl) -> bool {
+        let changed = self.member_table.set_initial_members(list, url);
+        self.peers.table_dirty |= changed;
+        changed
     }
 
     /// The table of members for peers, if it has changed since the last call.
-    pub(crate) fn peer_table(&mut self) -> Option<PeerTable> {
-        mem::take(&mut self.peers.peer_table_is_old).then(|| {
-            let mut peer_table = self.member_table.peer_table(self.membership(), self.me(), self.leader());
-            for member in &mut peer_table.members {
-                member.votes |= self.keyless().contains(&member.id);
-                member.is_kept |= self.is_tried(member.id);
+    pub(crate) fn take_peer_table(&mut self) -> Option<PeerTable> {
+        mem::take(&mut self.peers.table_dirty).then(|| {
+            let mut take_peer_table =
+                self.member_table.peer_table(self.membership(), self.id(), self.leader());
+            for member in &mut take_peer_table.members {
+                member.is_voter |= self.awaiting_key().contains(&member.id);
+                member.keep_alive |= self.is_under_test(member.id);
             }
-            peer_table
+            take_peer_table
         })
     }
 }

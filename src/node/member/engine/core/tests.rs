@@ -3,16 +3,12 @@
 use std::collections::VecDeque;
 
 use solder_base::types::{Entry, MemberRow};
-use solder_core::{
-    raft::{Envelope, Message},
-    replica::{Reply, UNASKED},
-};
+use solder_core::raft::{Envelope, Message};
+use solder_core::replica::{PeerResponse, UNSOLICITED};
 
 use super::*;
-use crate::{
-    member::{board::options::Start, engine::opened::Opened, startup::open::open},
-    peer::PeerReach,
-};
+use crate::member::{board::options::Bootstrap, engine::opened::OpenedMember, startup::open::open};
+use crate::peer::PeerReachability;
 
 /// Runs the first election, completing the replica's effects synchronously.
 fn lead(replica: &mut Replica, options: &Options) {
@@ -34,7 +30,7 @@ fn lead(replica: &mut Replica, options: &Options) {
 #[test]
 fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
     let dir = tempfile::tempdir().unwrap();
-    let Opened { options, identity, mut replica, store, leases, .. } =
+    let OpenedMember { options, identity, mut replica, store, leases, .. } =
         open(Options::new(dir.path())).unwrap();
     lead(&mut replica, &options);
     assert!(replica.node().membership().members().eq([identity.member]), "the log knows nobody else");
@@ -42,9 +38,9 @@ fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
     let both = [row(identity.member), row(NodeId(1))];
     let mut core = Core::new(replica, &store, MemberTable::new(&both), leases, &identity, &options);
     assert!(core.is_leader());
-    assert!(!core.answers_alone(), "the removal is not applied");
+    assert!(!core.can_read_locally(), "the removal is not applied");
     core.member_table.update(&both[..1]);
-    assert!(core.answers_alone());
+    assert!(core.can_read_locally());
 }
 
 /// The core of one of three voters, and the ids of the other two.
@@ -54,96 +50,97 @@ fn one_of_three(dir: &std::path::Path) -> (Core, [NodeId; 2]) {
     let options = Options {
         name: "a".into(),
         peer_urls: url("a"),
-        start: Start::Together(members.into()),
+        start: Bootstrap::Static(members.into()),
         ..Options::new(dir)
     };
-    let Opened { options, identity, replica, store, member_table, leases, .. } = open(options).unwrap();
+    let OpenedMember { options, identity, replica, store, member_table, leases, .. } = open(options).unwrap();
     let core = Core::new(replica, &store, member_table, leases, &identity, &options);
     let others = core.voters().into_iter().filter(|id| *id != identity.member).collect::<Vec<_>>();
     (core, others.try_into().expect("two others"))
 }
 
-fn hears(core: &mut Core, from: NodeId, term: Term, message: Message) {
-    let to = core.me();
-    core.feed(Event::Received(PeerMessage::Raft(Envelope { from, to, term, message })));
+fn receive(core: &mut Core, from: NodeId, term: Term, message: Message) {
+    let to = core.id();
+    core.step(Event::Received(PeerMessage::Raft(Envelope { from, to, term, message })));
 }
 
 /// The others vote for this member and answer its heartbeats.
 fn elect(core: &mut Core) {
     while !core.is_leader() {
-        core.feed(Event::Tick);
+        core.step(Event::Tick);
         for message in mem::take(&mut core.outbox.to_peers) {
             if let PeerMessage::Raft(Envelope {
                 to, term, message: Message::VoteRequest { pre, .. }, ..
             }) = message
             {
-                hears(core, to, term, Message::VoteResponse { pre, granted: true });
+                receive(core, to, term, Message::VoteResponse { pre, granted: true });
             }
         }
-        for job in mem::take(&mut core.outbox.to_log) {
-            if let LogJob::Append(append) = job {
-                core.feed(Event::Persisted(append.ticket));
+        for job in mem::take(&mut core.outbox.to_wal) {
+            if let WalJob::Append(append) = job {
+                core.step(Event::Persisted(append.ticket));
             }
         }
     }
 }
 
 /// The connectivity reports and test requests that the core has sent.
-fn told(core: &mut Core) -> Vec<(NodeId, Vec<NodeId>)> {
-    let told = mem::take(&mut core.outbox.to_peers).into_iter().filter_map(|message| match message {
-        PeerMessage::Reply { to, number: UNASKED, reply: Reply::Roles(cuts), .. } => {
-            Some((to, cuts.into_iter().map(|(id, _)| id).collect()))
-        }
-        _ => None,
-    });
-    told.collect()
+fn sent_link_messages(core: &mut Core) -> Vec<(NodeId, Vec<NodeId>)> {
+    let sent_link_messages =
+        mem::take(&mut core.outbox.to_peers).into_iter().filter_map(|message| match message {
+            PeerMessage::Response {
+                to, number: UNSOLICITED, response: PeerResponse::Roles(cuts), ..
+            } => Some((to, cuts.into_iter().map(|(id, _)| id).collect())),
+            _ => None,
+        });
+    sent_link_messages.collect()
 }
 
-fn reach(id: NodeId, tried_s: Option<u64>) -> PeerReach {
+fn reach(id: NodeId, tried_s: Option<u64>) -> PeerReachability {
     let tried_for = tried_s.map(Duration::from_secs);
-    PeerReach { id, unreached_for: tried_for, tried_for, attempts: Vec::new() }
+    PeerReachability { id, disconnected_for: tried_for, tried_for, attempts: Vec::new() }
 }
 
 #[test]
 fn a_voter_tells_the_leader_whom_it_cannot_reach() {
     let dir = tempfile::tempdir().unwrap();
     let (mut core, [leader, other]) = one_of_three(dir.path());
-    core.tell_reach(&[reach(leader, None), reach(other, Some(60))]);
-    assert_eq!(told(&mut core), [], "nobody leads");
-    hears(&mut core, leader, Term(1), Message::Heartbeat { commit: Index(0), round: 1 });
-    core.tell_reach(&[reach(leader, None), reach(other, None)]);
-    core.tell_reach(&[reach(leader, None), reach(other, Some(1))]);
-    assert_eq!(told(&mut core), [], "all is well, or may be in a moment");
-    core.tell_reach(&[reach(leader, None), reach(other, Some(60))]);
-    core.tell_reach(&[reach(leader, None), reach(other, Some(61))]);
-    assert_eq!(told(&mut core), [(leader, vec![other])], "once");
-    core.tell_reach(&[reach(leader, None), reach(other, None)]);
-    assert_eq!(told(&mut core), [(leader, vec![])], "it is reached again");
+    core.report_links(&[reach(leader, None), reach(other, Some(60))]);
+    assert_eq!(sent_link_messages(&mut core), [], "nobody leads");
+    receive(&mut core, leader, Term(1), Message::Heartbeat { commit: Index(0), round: 1 });
+    core.report_links(&[reach(leader, None), reach(other, None)]);
+    core.report_links(&[reach(leader, None), reach(other, Some(1))]);
+    assert_eq!(sent_link_messages(&mut core), [], "all is well, or may be in a moment");
+    core.report_links(&[reach(leader, None), reach(other, Some(60))]);
+    core.report_links(&[reach(leader, None), reach(other, Some(61))]);
+    assert_eq!(sent_link_messages(&mut core), [(leader, vec![other])], "once");
+    core.report_links(&[reach(leader, None), reach(other, None)]);
+    assert_eq!(sent_link_messages(&mut core), [(leader, vec![])], "it is reached again");
     // The member tries what the leader asks for, and reports the result in any case.
     let learner = NodeId(77);
-    core.hear_unasked(other, vec![(learner, String::new())]);
-    assert!(!core.is_tried(learner), "only the leader may want it");
-    core.hear_unasked(leader, vec![(learner, String::new())]);
-    assert!(core.is_tried(learner));
-    core.tell_reach(&[reach(leader, None), reach(other, None), reach(learner, Some(1))]);
-    assert_eq!(told(&mut core), []);
-    core.tell_reach(&[reach(leader, None), reach(other, None), reach(learner, None)]);
-    assert_eq!(told(&mut core), [(leader, vec![])]);
+    core.receive_link_message(other, vec![(learner, String::new())]);
+    assert!(!core.is_under_test(learner), "only the leader may want it");
+    core.receive_link_message(leader, vec![(learner, String::new())]);
+    assert!(core.is_under_test(learner));
+    core.report_links(&[reach(leader, None), reach(other, None), reach(learner, Some(1))]);
+    assert_eq!(sent_link_messages(&mut core), []);
+    core.report_links(&[reach(leader, None), reach(other, None), reach(learner, None)]);
+    assert_eq!(sent_link_messages(&mut core), [(leader, vec![])]);
 }
 
 #[test]
 fn the_log_says_once_that_nobody_leads() {
     let dir = tempfile::tempdir().unwrap();
     let (mut core, [leader, _]) = one_of_three(dir.path());
-    let names = core.voters().into_iter().map(|id| core.name_of(id)).collect::<BTreeSet<_>>();
+    let names = core.voters().into_iter().map(|id| core.display_name(id)).collect::<BTreeSet<_>>();
     assert!(names.iter().eq(["a", "b", "c"]), "members have names before they serve: {names:?}");
     let begun = Instant::now();
-    let after = |core: &mut Core, seconds| core.lacks_leader(begun + Duration::from_secs(seconds));
+    let after = |core: &mut Core, seconds| core.is_leader_warning_due(begun + Duration::from_secs(seconds));
     assert_eq!(
         [0, 19, 20, 21, 3600].map(|seconds| after(&mut core, seconds)),
         [false, false, true, false, false]
     );
-    hears(&mut core, leader, Term(1), Message::Heartbeat { commit: Index(0), round: 1 });
+    receive(&mut core, leader, Term(1), Message::Heartbeat { commit: Index(0), round: 1 });
     assert!(!after(&mut core, 3601), "it leads");
 }
 
@@ -154,19 +151,19 @@ fn a_leader_says_which_voters_do_not_reach_each_other() {
     elect(&mut core);
     let term = core.replica.node().term();
     assert_eq!(core.link_conditions(), []);
-    core.hear_unasked(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
-    assert_eq!(core.cut_from(other), [], "a leader that hears neither has nothing to say of them");
+    core.receive_link_message(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
+    assert_eq!(core.disconnected_from(other), [], "a leader that hears neither has nothing to say of them");
     for id in [one, other] {
-        hears(&mut core, id, term, Message::HeartbeatAck { round: 1, has_room: true });
+        receive(&mut core, id, term, Message::HeartbeatAck { round: 1, has_room: true });
     }
-    assert_eq!((core.cut_from(one), core.cut_from(other)), (vec![other], vec![one]));
-    core.note_presence(Instant::now());
+    assert_eq!((core.disconnected_from(one), core.disconnected_from(other)), (vec![other], vec![one]));
+    core.record_online(Instant::now());
     assert_eq!(core.link_conditions(), [], "it is just back, and the report is from before");
-    core.forget_reach_reports();
-    core.note_presence(Instant::now() - Duration::from_secs(60));
-    core.hear_unasked(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
+    core.clear_link_reports();
+    core.record_online(Instant::now() - Duration::from_secs(60));
+    core.receive_link_message(one, vec![(other, "c:2380, timed out, for 60 s".into())]);
     let notes = format!("{:?}", core.link_conditions());
     assert!(notes.contains("(c:2380, timed out, for 60 s)") && notes.contains("cannot reach"), "{notes}");
-    core.hear_unasked(one, Vec::new());
-    assert_eq!((core.cut_from(one), core.link_conditions().len()), (vec![], 0));
+    core.receive_link_message(one, Vec::new());
+    assert_eq!((core.disconnected_from(one), core.link_conditions().len()), (vec![], 0));
 }

@@ -20,25 +20,25 @@
 //!   slots reserved for joins, so that it does not evict other pending connections.
 //! - Every step has a size limit and a timeout (`limits`).
 //!
-//! Tokens, IDs and the member table are handled behind the `Reception` trait.
+//! Tokens, IDs and the member table are handled behind the `JoinHandler` trait.
 
-mod member;
-mod newcomer;
+mod client;
+mod server;
 
 use solder_base::types::Bytes;
 
-pub(crate) use self::member::Joining;
-pub use self::newcomer::{Joiner, Reached};
+pub use self::client::{JoinClient, JoinConnection};
+pub(crate) use self::server::JoinSession;
 
 /// The credentials in a join URL.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("Pass({token})")]
-pub struct Pass {
+pub struct JoinCredentials {
     /// Tells members which secret is meant. The token itself is not secret.
     pub token: String,
     pub secret: [u8; 16],
     /// SHA-256 of the CA certificate. `None`: the URL was made before the CA existed.
-    pub pin: Option<Bytes>,
+    pub ca_fingerprint: Option<Bytes>,
 }
 
 /// Why a join attempt got no authenticated response. Each text is one line that gives the problem and the fix.
@@ -48,9 +48,9 @@ pub enum JoinError {
     /// There was no response, or it was not a join response. A retry may help.
     Unreachable(String),
     /// The other board does not belong to the URL's cluster.
-    WrongPin(String),
+    WrongCa(String),
     /// One side does not know the secret.
-    NotProven(String),
+    BadProof(String),
     /// Joining this way will not work.
     Refused(String),
 }

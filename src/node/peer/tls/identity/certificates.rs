@@ -7,26 +7,23 @@ use rcgen::{
     SerialNumber, SignatureAlgorithm, date_time_ymd,
 };
 use ring::rand::{SecureRandom, SystemRandom};
-use rustls::{
-    client::verify_server_name,
-    pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName},
-    server::ParsedCertificate,
-};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
+use rustls::{client::verify_server_name, server::ParsedCertificate};
 use solder_base::{tls::subject_key_id, types::NodeId};
 
 use super::{KeyHash, key_hash};
 use crate::peer::tls::verifier;
 
 /// The name in every certificate. Boards differ by their keys.
-pub(crate) const NAME: &str = "member.solder.internal";
+pub(crate) const MEMBER_NAME: &str = "member.solder.internal";
 
 const CA_NAME: &str = "solder cluster authority";
 
 /// The DER prefix of a P-256 key (RFC 5480), before the 65 bytes of the point.
-const P256: &[u8] = b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
+const P256_PREFIX: &[u8] = b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
 
 /// The DER prefix of an Ed25519 key (RFC 8410), before its 32 bytes.
-const ED25519: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
+const ED25519_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 
 /// A public key that may be certified.
 struct PublicKey<'a> {
@@ -37,8 +34,8 @@ struct PublicKey<'a> {
 impl<'a> PublicKey<'a> {
     /// Parses a SubjectPublicKeyInfo, which has one form for each kind of key.
     fn parse(der: &'a [u8]) -> Option<PublicKey<'a>> {
-        let p256 = || der.strip_prefix(P256).filter(|bytes| bytes.len() == 65 && bytes[0] == 4);
-        let ed25519 = || der.strip_prefix(ED25519).filter(|bytes| bytes.len() == 32);
+        let p256 = || der.strip_prefix(P256_PREFIX).filter(|bytes| bytes.len() == 65 && bytes[0] == 4);
+        let ed25519 = || der.strip_prefix(ED25519_PREFIX).filter(|bytes| bytes.len() == 32);
         match (p256(), ed25519()) {
             (Some(bytes), _) => Some(PublicKey { bytes, algorithm: &PKCS_ECDSA_P256_SHA256 }),
             (_, Some(bytes)) => Some(PublicKey { bytes, algorithm: &PKCS_ED25519 }),
@@ -57,22 +54,26 @@ impl PublicKeyData for PublicKey<'_> {
     }
 }
 
-pub(super) struct Signer<'a> {
+pub(super) struct CaSigner<'a> {
     pub(super) ca: &'a CertificateDer<'static>,
     pub(super) key: &'a KeyPair,
 }
 
-impl Signer<'_> {
+impl CaSigner<'_> {
     /// Signs a certificate for this public key, and checks it as other boards will.
-    pub(super) fn sign(&self, public_key: &[u8], member: Option<NodeId>) -> Result<Vec<u8>, String> {
-        let mut params = params(NAME)?;
+    pub(super) fn issue_for_member(
+        &self,
+        public_key: &[u8],
+        member: Option<NodeId>,
+    ) -> Result<Vec<u8>, String> {
+        let mut params = params(MEMBER_NAME)?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it holds the CA key.
-        let id = member.map_or_else(|| format!("*.{NAME}"), name_of);
-        let certificate = self.issue(params, vec![NAME.to_owned(), id], public_key)?;
-        check(self.ca, certificate.der(), public_key)
-            .map_err(|wrong| format!("a certificate that was just made {wrong}"))?;
+        let id = member.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
+        let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), id], public_key)?;
+        verify(self.ca, certificate.der(), public_key)
+            .map_err(|problem| format!("a certificate that was just made {problem}"))?;
         Ok(certificate.der().to_vec())
     }
 
@@ -90,16 +91,16 @@ impl Signer<'_> {
         if let Some(id) = subject_key_id(self.ca) {
             ca.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
         }
-        params.subject_alt_names = CertificateParams::new(names).map_err(text)?.subject_alt_names;
+        params.subject_alt_names = CertificateParams::new(names).map_err(error_text)?.subject_alt_names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        params.signed_by(&key, &Issuer::from_params(&ca, self.key)).map_err(text)
+        params.signed_by(&key, &Issuer::from_params(&ca, self.key)).map_err(error_text)
     }
 }
 
-pub(super) fn ca_of(key: &KeyPair) -> Result<CertificateDer<'static>, String> {
-    Ok(ca_params()?.self_signed(key).map_err(text)?.into())
+pub(super) fn self_signed_ca(key: &KeyPair) -> Result<CertificateDer<'static>, String> {
+    Ok(ca_params()?.self_signed(key).map_err(error_text)?.into())
 }
 
 fn ca_params() -> Result<CertificateParams, String> {
@@ -124,12 +125,12 @@ pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
 
 /// Checks that `ca` signed the certificate for `public_key`. The error completes a sentence that begins with "the
 /// certificate".
-pub(super) fn check(
+pub(super) fn verify(
     ca: &CertificateDer<'static>,
     certificate: &CertificateDer<'_>,
     public_key: &[u8],
 ) -> Result<(), String> {
-    let key = shown_key(certificate).map_err(|error| format!("cannot be read: {error}"))?;
+    let key = subject_key_hash(certificate).map_err(|error| format!("cannot be read: {error}"))?;
     if key != key_hash(public_key) {
         return Err("is for another key".into());
     }
@@ -137,22 +138,22 @@ pub(super) fn check(
 }
 
 /// The hash of the key that a certificate is for.
-pub(crate) fn shown_key(certificate: &CertificateDer<'_>) -> Result<KeyHash, rustls::Error> {
+pub(crate) fn subject_key_hash(certificate: &CertificateDer<'_>) -> Result<KeyHash, rustls::Error> {
     Ok(key_hash(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
 }
 
 /// Tells whether a certificate is for this key.
-pub(super) fn is_for(certificate: &CertificateDer<'_>, key: &KeyPair) -> bool {
-    shown_key(certificate).is_ok_and(|shown| shown == key_hash(&public_key(key)))
+pub(super) fn matches_key(certificate: &CertificateDer<'_>, key: &KeyPair) -> bool {
+    subject_key_hash(certificate).is_ok_and(|hash| hash == key_hash(&public_key(key)))
 }
 
-fn name_of(member: NodeId) -> String {
-    format!("{member}.{NAME}")
+fn member_name(member: NodeId) -> String {
+    format!("{member}.{MEMBER_NAME}")
 }
 
 /// Tells whether the certificate was made for this member.
-pub(crate) fn is_of(certificate: &CertificateDer<'_>, member: NodeId) -> bool {
-    has_name(certificate, &name_of(member))
+pub(crate) fn is_for_member(certificate: &CertificateDer<'_>, member: NodeId) -> bool {
+    has_name(certificate, &member_name(member))
 }
 
 /// Tells whether the certificate is valid for this DNS name or IP address.
@@ -161,20 +162,20 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
     ServerName::try_from(name).is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
 }
 
-pub(super) fn new_key() -> Result<KeyPair, String> {
+pub(super) fn generate_key() -> Result<KeyPair, String> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| format!("no key could be made: {error}"))
 }
 
 /// Reads a key in PKCS #8, DER.
 pub(super) fn read_key(der: &[u8]) -> Result<KeyPair, String> {
     let key = PrivatePkcs8KeyDer::from(der);
-    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map_err(text)
+    KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ECDSA_P256_SHA256).map_err(error_text)
 }
 
 pub(super) fn public_key(key: &KeyPair) -> Vec<u8> {
     key.subject_public_key_info()
 }
 
-pub(super) fn text(error: rcgen::Error) -> String {
+pub(super) fn error_text(error: rcgen::Error) -> String {
     error.to_string()
 }

@@ -1,22 +1,16 @@
 //! Reads and writes the PEM files in a board's key directory. Writes are atomic, so a power cut leaves either the old
 //! file or the new one.
 
-use std::{
-    fs::{self, DirBuilder},
-    io,
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
-    path::{Path, PathBuf},
-};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 
 use rcgen::KeyPair;
-use rustls::pki_types::{
-    CertificateDer, PrivatePkcs8KeyDer,
-    pem::{self, PemObject},
-};
-use solder_base::{
-    system::{rename, sync_directory, write_whole},
-    tls::pem,
-};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use solder_base::system::{rename_durably, sync_directory, write_atomic};
+use solder_base::tls::pem;
 
 use super::certificates;
 
@@ -24,25 +18,25 @@ use super::certificates;
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// The directory that holds a board's keys and certificates.
-pub(super) struct Folder(PathBuf);
+pub(super) struct KeyDir(PathBuf);
 
-impl Folder {
-    pub(super) fn new(path: &Path) -> Folder {
-        Folder(path.to_owned())
+impl KeyDir {
+    pub(super) fn new(path: &Path) -> KeyDir {
+        KeyDir(path.to_owned())
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(super) fn exists(&self, name: &str) -> bool {
         self.path(name).exists()
     }
 
     /// Adds the directory's path and recovery advice to an error.
-    pub(super) fn advise(&self, wrong: String) -> String {
+    pub(super) fn with_advice(&self, problem: String) -> String {
         format!(
-            "{} cannot be used: {wrong}: put back a copy of the folder, or, to have this board join anew, remove the whole \
+            "{} cannot be used: {problem}: put back a copy of the folder, or, to have this board join anew, remove the whole \
              data directory",
             self.0.display()
         )
@@ -50,32 +44,36 @@ impl Folder {
 
     /// Creates the folder, readable for this user alone.
     pub(super) fn create(&self) -> Result<(), String> {
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
-        made.and_then(|()| fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)))
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        created
+            .and_then(|()| fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)))
             .and_then(|()| sync_directory(self.0.parent().unwrap_or(Path::new("/"))))
             .map_err(|error| format!("{} cannot be made: {error}", self.0.display()))
     }
 
-    pub(super) fn certificate(&self, name: &str) -> Result<Option<CertificateDer<'static>>, String> {
-        Ok(self.certificates(name)?.and_then(|all| all.into_iter().next()))
+    pub(super) fn read_certificate(&self, name: &str) -> Result<Option<CertificateDer<'static>>, String> {
+        Ok(self.read_certificates(name)?.and_then(|all| all.into_iter().next()))
     }
 
     /// The certificates of a file, at least one.
-    pub(super) fn certificates(&self, name: &str) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+    pub(super) fn read_certificates(
+        &self,
+        name: &str,
+    ) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-        let trouble = match read {
+        let problem = match read {
             Ok(all) if all.is_empty() => "there is none".to_owned(),
             Ok(all) => return Ok(Some(all)),
             Err(error) => error.to_string(),
         };
-        Err(self.advise(format!("no certificate can be read from {name}: {trouble}")))
+        Err(self.with_advice(format!("no certificate can be read from {name}: {problem}")))
     }
 
-    pub(super) fn key(&self, name: &str) -> Result<Option<KeyPair>, String> {
+    pub(super) fn read_key(&self, name: &str) -> Result<Option<KeyPair>, String> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem));
-        key.map(Some).map_err(|error| self.advise(format!("no key can be read from {name}: {error}")))
+        key.map(Some).map_err(|error| self.with_advice(format!("no key can be read from {name}: {error}")))
     }
 
     /// `None`: there is no such file.
@@ -86,40 +84,40 @@ impl Folder {
             metadata => metadata.map_err(|error| format!("{} cannot be read: {error}", path.display()))?,
         };
         if metadata.len() > FILE_BYTES_MAX {
-            return Err(self.advise(format!("{name} has {} bytes: it is another file", metadata.len())));
+            return Err(self.with_advice(format!("{name} has {} bytes: it is another file", metadata.len())));
         }
         fs::read(&path).map(Some).map_err(|error| format!("{} cannot be read: {error}", path.display()))
     }
 
-    pub(super) fn keep_certificate(&self, name: &str, der: &[u8]) -> Result<(), String> {
-        self.keep_certificates(name, &[der])
+    pub(super) fn write_certificate(&self, name: &str, der: &[u8]) -> Result<(), String> {
+        self.write_certificates(name, &[der])
     }
 
-    pub(super) fn keep_certificates(&self, name: &str, ders: &[&[u8]]) -> Result<(), String> {
+    pub(super) fn write_certificates(&self, name: &str, ders: &[&[u8]]) -> Result<(), String> {
         let pem: String = ders.iter().map(|der| pem("CERTIFICATE", der)).collect();
-        self.keep(name, &pem)
+        self.write(name, &pem)
     }
 
-    pub(super) fn keep_key(&self, name: &str, key: &KeyPair) -> Result<(), String> {
-        self.keep(name, &pem("PRIVATE KEY", key.serialized_der()))
+    pub(super) fn write_key(&self, name: &str, key: &KeyPair) -> Result<(), String> {
+        self.write(name, &pem("PRIVATE KEY", key.serialized_der()))
     }
 
     /// Generates a key and stores it in the file `name`.
     pub(super) fn generate_key(&self, name: &str) -> Result<KeyPair, String> {
-        let key = certificates::new_key()?;
-        self.keep_key(name, &key)?;
+        let key = certificates::generate_key()?;
+        self.write_key(name, &key)?;
         Ok(key)
     }
 
-    fn keep(&self, name: &str, pem: &str) -> Result<(), String> {
+    fn write(&self, name: &str, pem: &str) -> Result<(), String> {
         let path = self.path(name);
-        write_whole(&path, pem).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+        write_atomic(&path, pem).map_err(|error| format!("{} cannot be written: {error}", path.display()))
     }
 
     /// Replaces the file `to`.
     pub(super) fn rename(&self, name: &str, to: &str) -> Result<(), String> {
         let (path, new) = (self.path(to), self.path(name));
-        rename(&new, &path)
+        rename_durably(&new, &path)
             .map_err(|error| format!("{} cannot become {}: {error}", new.display(), path.display()))
     }
 

@@ -20,10 +20,8 @@ use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
 use solder_base::types::hex;
 
-use super::{
-    KeyHash,
-    certificates::{params, shown_key, text},
-};
+use super::KeyHash;
+use super::certificates::{error_text, params, subject_key_hash};
 use crate::peer::tls::verifier;
 
 /// The most handovers in a chain. A peer that has missed more renewals cannot verify the member until it learns the
@@ -35,42 +33,43 @@ const SUBJECT: &str = "solder handover";
 
 /// The key that the other side of a connection has proven to hold, then its predecessors, the newest first.
 #[derive(Clone, Debug)]
-pub(crate) struct Shown(Arc<[KeyHash]>);
+pub(crate) struct PresentedKeys(Arc<[KeyHash]>);
 
-impl Shown {
+impl PresentedKeys {
     /// Reads the certificates as received. The first is known to be signed by the CA; the rest are not checked yet.
-    pub(crate) fn of(chain: &[CertificateDer<'_>]) -> Result<Option<Shown>, rustls::Error> {
+    pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Option<PresentedKeys>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
-        let mut keys = vec![shown_key(first)?];
+        let mut keys = vec![subject_key_hash(first)?];
         // Allow one extra certificate: the CA's. Files from an administrator may add several.
         for certificate in rest.iter().take(HANDOVERS_MAX + 1) {
-            keys.extend(older(certificate, &keys[keys.len() - 1]));
+            keys.extend(verify_handover(certificate, &keys[keys.len() - 1]));
         }
-        Ok(Some(Shown(keys.into())))
+        Ok(Some(PresentedKeys(keys.into())))
     }
 
     /// Whether `listed`, a key hash from the member table, is the presented key or one of its predecessors.
-    pub(crate) fn is(&self, listed: &[u8]) -> bool {
+    pub(crate) fn contains(&self, listed: &[u8]) -> bool {
         self.0.iter().any(|key| key[..] == *listed)
     }
 }
 
 /// A certificate by which the key `old` names `next` as its successor.
-pub(super) fn handover(old: &KeyPair, next: &KeyHash) -> Result<CertificateDer<'static>, String> {
+pub(super) fn sign_handover(old: &KeyPair, next: &KeyHash) -> Result<CertificateDer<'static>, String> {
     let mut params = params(SUBJECT)?;
-    params.subject_alt_names = CertificateParams::new(vec![name(next)]).map_err(text)?.subject_alt_names;
+    params.subject_alt_names =
+        CertificateParams::new(vec![successor_name(next)]).map_err(error_text)?.subject_alt_names;
     params.is_ca = IsCa::ExplicitNoCa;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    Ok(params.self_signed(old).map_err(text)?.into())
+    Ok(params.self_signed(old).map_err(error_text)?.into())
 }
 
 /// The key that has signed this handover, if it names `next` as its successor.
-fn older(certificate: &CertificateDer<'_>, next: &KeyHash) -> Option<KeyHash> {
-    verifier::check_server(certificate, certificate, &name(next)).ok()?;
-    shown_key(certificate).ok()
+fn verify_handover(certificate: &CertificateDer<'_>, next: &KeyHash) -> Option<KeyHash> {
+    verifier::check_server(certificate, certificate, &successor_name(next)).ok()?;
+    subject_key_hash(certificate).ok()
 }
 
-fn name(next: &KeyHash) -> String {
+fn successor_name(next: &KeyHash) -> String {
     let digits = hex(next);
     let (first, second) = digits.split_at(digits.len() / 2);
     format!("{first}.{second}.next.solder.internal")
@@ -82,7 +81,7 @@ mod tests {
     use crate::peer::tls::identity::{certificates::public_key, key_hash};
 
     fn key() -> (KeyPair, KeyHash) {
-        let key = crate::peer::tls::identity::certificates::new_key().expect("chance");
+        let key = crate::peer::tls::identity::certificates::generate_key().expect("chance");
         let hash = key_hash(&public_key(&key));
         (key, hash)
     }
@@ -90,31 +89,31 @@ mod tests {
     #[test]
     fn only_the_older_key_can_name_its_successor() {
         let [(one, first), (two, second), (_, third)] = [key(), key(), key()];
-        let good = handover(&one, &second).expect("a certificate");
-        assert_eq!(older(&good, &second), Some(first));
-        assert_eq!(older(&good, &third), None, "it names another");
-        assert_eq!(older(&good, &first), None);
-        let next = handover(&two, &third).expect("a certificate");
-        assert_eq!(older(&next, &third), Some(second));
+        let good = sign_handover(&one, &second).expect("a certificate");
+        assert_eq!(verify_handover(&good, &second), Some(first));
+        assert_eq!(verify_handover(&good, &third), None, "it names another");
+        assert_eq!(verify_handover(&good, &first), None);
+        let next = sign_handover(&two, &third).expect("a certificate");
+        assert_eq!(verify_handover(&next, &third), Some(second));
         let mut forged = good.to_vec();
-        for place in 0..forged.len() {
-            forged[place] ^= 1;
-            let found = older(&CertificateDer::from(forged.clone()), &second);
-            assert!(found.is_none(), "byte {place} is another");
-            forged[place] ^= 1;
+        for offset in 0..forged.len() {
+            forged[offset] ^= 1;
+            let found = verify_handover(&CertificateDer::from(forged.clone()), &second);
+            assert!(found.is_none(), "byte {offset} is another");
+            forged[offset] ^= 1;
         }
     }
 
     #[test]
     fn the_chain_has_no_gaps() {
         let [(one, first), (two, second), (three, third), (four, fourth)] = [key(), key(), key(), key()];
-        let leaf = handover(&four, &first).expect("any certificate");
-        let word = |key: &KeyPair, next: &KeyHash| handover(key, next).expect("a certificate");
+        let leaf = sign_handover(&four, &first).expect("any certificate");
+        let sign = |key: &KeyPair, next: &KeyHash| sign_handover(key, next).expect("a certificate");
         let shown = |rest: &[CertificateDer<'static>]| {
             let chain = [std::slice::from_ref(&leaf), rest].concat();
-            Shown::of(&chain).expect("it can be read").expect("not empty").0.to_vec()
+            PresentedKeys::from_chain(&chain).expect("it can be read").expect("not empty").0.to_vec()
         };
-        let (to_four, to_three, to_two) = (word(&three, &fourth), word(&two, &third), word(&one, &second));
+        let (to_four, to_three, to_two) = (sign(&three, &fourth), sign(&two, &third), sign(&one, &second));
         assert_eq!(shown(&[]), [fourth]);
         let all = [to_four.clone(), to_three.clone(), to_two.clone()];
         assert_eq!(shown(&all), [fourth, third, second, first]);

@@ -26,12 +26,12 @@
 //!
 //! This module does not use clocks, and does not decide which member may hold which file.
 
+mod ca_backup;
 mod certificates;
-mod copy;
 mod files;
 mod handover;
-mod https_signer;
-mod listener;
+mod https;
+mod https_ca;
 mod renewal;
 
 use std::path::Path;
@@ -43,28 +43,26 @@ use rustls::pki_types::CertificateDer;
 pub(crate) use solder_base::tls::sha256 as key_hash;
 use solder_base::types::{Bytes, NodeId};
 
-use self::{certificates::Signer, files::Folder, https_signer::HttpsSigner};
+use self::{certificates::CaSigner, files::KeyDir, https_ca::HttpsAuthority};
 
-pub(crate) use self::{
-    certificates::{NAME, is_of},
-    handover::Shown,
-};
+pub(crate) use self::certificates::{MEMBER_NAME, is_for_member};
+pub(crate) use self::handover::PresentedKeys;
 
-pub use self::{copy::CaCopy, listener::ListenerTls, renewal::NextKey};
+pub use self::{ca_backup::CaBackup, https::HttpsIdentity, renewal::StagedKey};
 
 /// SHA-256 of a public key (SubjectPublicKeyInfo, DER).
 pub(super) type KeyHash = [u8; 32];
 
 /// A board's key directory, loaded into memory: its key, its certificate, and the CA certificates and keys that it has.
-pub struct BoardTls {
-    folder: Folder,
+pub struct TlsIdentity {
+    dir: KeyDir,
     key: KeyPair,
     ca: Option<CertificateDer<'static>>,
     certificate: Option<CertificateDer<'static>>,
     /// Certificates by which each earlier key names its successor, the newest first.
     handovers: Vec<CertificateDer<'static>>,
     ca_key: Option<KeyPair>,
-    https: Option<HttpsSigner>,
+    https: Option<HttpsAuthority>,
 }
 
 pub(super) const MEMBER_KEY: &str = "member.key";
@@ -73,51 +71,51 @@ pub(super) const CA_CERTIFICATE: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
 const FORMER_CA_CERTIFICATE: &str = "former-ca.crt";
 
-impl BoardTls {
-    /// Loads the keys in `folder`. Returns `None` if it has no key yet. All errors of this type are one line that names
+impl TlsIdentity {
+    /// Loads the keys in `dir`. Returns `None` if it has no key yet. All errors of this type are one line that names
     /// the file and says what to do.
-    pub fn open(folder: &Path) -> Result<Option<BoardTls>, String> {
+    pub fn open(dir: &Path) -> Result<Option<TlsIdentity>, String> {
         // Another thread may be renewing the key, between two steps. So a failed read is tried again.
-        BoardTls::read(folder).or_else(|_| BoardTls::read(folder))
+        TlsIdentity::read(dir).or_else(|_| TlsIdentity::read(dir))
     }
 
-    fn read(folder: &Path) -> Result<Option<BoardTls>, String> {
-        let folder = Folder::new(folder);
-        let Some(key) = folder.key(MEMBER_KEY)? else {
-            let rest = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
-            return match rest.iter().find(|name| folder.has(name)) {
+    fn read(dir: &Path) -> Result<Option<TlsIdentity>, String> {
+        let dir = KeyDir::new(dir);
+        let Some(key) = dir.read_key(MEMBER_KEY)? else {
+            let others = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
+            return match others.iter().find(|name| dir.exists(name)) {
                 None => Ok(None),
-                Some(name) => Err(folder.advise(format!("it has {name}, and no {MEMBER_KEY}"))),
+                Some(name) => Err(dir.with_advice(format!("it has {name}, and no {MEMBER_KEY}"))),
             };
         };
-        let mut chain = match renewal::of_key(&folder)? {
+        let mut chain = match renewal::committed_chain(&dir)? {
             Some(chain) => chain.into_iter(),
-            None => folder.certificates(MEMBER_CERTIFICATE)?.unwrap_or_default().into_iter(),
+            None => dir.read_certificates(MEMBER_CERTIFICATE)?.unwrap_or_default().into_iter(),
         };
-        let board = BoardTls {
+        let identity = TlsIdentity {
             key,
-            ca: folder.certificate(CA_CERTIFICATE)?,
+            ca: dir.read_certificate(CA_CERTIFICATE)?,
             certificate: chain.next(),
             handovers: chain.collect(),
-            ca_key: folder.key(CA_KEY)?,
-            https: HttpsSigner::read(&folder)?,
-            folder,
+            ca_key: dir.read_key(CA_KEY)?,
+            https: HttpsAuthority::read(&dir)?,
+            dir,
         };
-        board.check().map_err(|wrong| board.folder.advise(wrong))?;
-        Ok(Some(board))
+        identity.validate().map_err(|problem| identity.dir.with_advice(problem))?;
+        Ok(Some(identity))
     }
 
-    /// Loads the keys in `folder`, or generates a key if there is none.
-    pub fn make(folder: &Path) -> Result<BoardTls, String> {
-        if let Some(board) = BoardTls::open(folder)? {
-            return Ok(board);
+    /// Loads the keys in `dir`, or generates a key if there is none.
+    pub fn open_or_create(dir: &Path) -> Result<TlsIdentity, String> {
+        if let Some(identity) = TlsIdentity::open(dir)? {
+            return Ok(identity);
         }
-        let folder = Folder::new(folder);
-        let key = certificates::new_key()?;
-        folder.create()?;
-        folder.keep_key(MEMBER_KEY, &key)?;
-        Ok(BoardTls {
-            folder,
+        let dir = KeyDir::new(dir);
+        let key = certificates::generate_key()?;
+        dir.create()?;
+        dir.write_key(MEMBER_KEY, &key)?;
+        Ok(TlsIdentity {
+            dir,
             key,
             ca: None,
             certificate: None,
@@ -127,17 +125,17 @@ impl BoardTls {
         })
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn validate(&self) -> Result<(), String> {
         match (&self.ca, &self.ca_key) {
-            (Some(ca), Some(ca_key)) => fits(ca, ca_key)?,
+            (Some(ca), Some(ca_key)) => check_ca_key(ca, ca_key)?,
             (None, _) if self.certificate.is_some() => {
                 return Err(format!("it has {MEMBER_CERTIFICATE}, and no {CA_CERTIFICATE}"));
             }
             _ => {}
         }
         match (&self.ca, &self.certificate) {
-            (Some(ca), Some(certificate)) => certificates::check(ca, certificate, &self.public_key())
-                .map_err(|wrong| format!("{MEMBER_CERTIFICATE} {wrong}")),
+            (Some(ca), Some(certificate)) => certificates::verify(ca, certificate, &self.public_key())
+                .map_err(|problem| format!("{MEMBER_CERTIFICATE} {problem}")),
             _ => Ok(()),
         }
     }
@@ -149,7 +147,7 @@ impl BoardTls {
 
     /// SHA-256 of the public key: identifies this board in the member table.
     pub fn key_hash(&self) -> Bytes {
-        hash(&self.public_key())
+        fingerprint(&self.public_key())
     }
 
     /// True once the board was admitted to a cluster, or has founded one.
@@ -163,7 +161,7 @@ impl BoardTls {
     }
 
     /// Derives a secret from this board's private key. The result is stable until the key is renewed.
-    pub fn secret(&self, purpose: &[u8]) -> [u8; 16] {
+    pub fn derive_secret(&self, purpose: &[u8]) -> [u8; 16] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.serialized_der());
         let mut secret = [0; 16];
         secret.copy_from_slice(&hmac::sign(&key, purpose).as_ref()[..16]);
@@ -171,13 +169,13 @@ impl BoardTls {
     }
 
     /// The CA's fingerprint: the SHA-256 of its certificate.
-    pub fn pin(&self) -> Option<Bytes> {
-        self.ca.as_ref().map(|ca| hash(ca))
+    pub fn ca_fingerprint(&self) -> Option<Bytes> {
+        self.ca.as_ref().map(|ca| fingerprint(ca))
     }
 
-    /// SHA-256 of the CA certificate that `found_anew` has replaced. Reads a file.
-    pub fn former_pin(&self) -> Option<Bytes> {
-        Some(hash(&self.folder.certificate(FORMER_CA_CERTIFICATE).ok()??))
+    /// SHA-256 of the CA certificate that `refound_cluster` has replaced. Reads a file.
+    pub fn former_ca_fingerprint(&self) -> Option<Bytes> {
+        Some(fingerprint(&self.dir.read_certificate(FORMER_CA_CERTIFICATE).ok()??))
     }
 
     /// The CA certificate, DER.
@@ -186,46 +184,46 @@ impl BoardTls {
     }
 
     /// Creates the CA of a new cluster, and signs this board's certificate with it. Resumes an interrupted attempt.
-    pub fn found(&mut self) -> Result<(), String> {
+    pub fn found_cluster(&mut self) -> Result<(), String> {
         if self.ca.is_some() && self.ca_key.is_none() {
             return Err(format!(
                 "{} is of a cluster that another board founded: to found one here, remove the folder",
-                self.folder.path(CA_CERTIFICATE).display()
+                self.dir.path(CA_CERTIFICATE).display()
             ));
         }
         if self.ca_key.is_none() {
-            self.ca_key = Some(self.folder.generate_key(CA_KEY)?);
+            self.ca_key = Some(self.dir.generate_key(CA_KEY)?);
         }
         if let (None, Some(key)) = (&self.ca, &self.ca_key) {
-            let ca = certificates::ca_of(key)?;
-            self.folder.keep_certificate(CA_CERTIFICATE, &ca)?;
+            let ca = certificates::self_signed_ca(key)?;
+            self.dir.write_certificate(CA_CERTIFICATE, &ca)?;
             self.ca = Some(ca);
         }
         if self.certificate.is_none() {
             let certificate = CertificateDer::from(self.sign(&self.public_key(), None)?);
-            self.folder.keep_certificate(MEMBER_CERTIFICATE, &certificate)?;
+            self.dir.write_certificate(MEMBER_CERTIFICATE, &certificate)?;
             self.certificate = Some(certificate);
         }
         Ok(())
     }
 
-    /// Like `found`, but for a board whose cluster was founded by another board and has no member left that can admit
+    /// Like `found_cluster`, but for a board whose cluster was founded by another board and has no member left that can admit
     /// boards. If this board lacks the CA key, it creates a new CA, which invalidates the old certificates. Call it
     /// again to resume after an interruption.
-    pub fn found_anew(&mut self) -> Result<(), String> {
+    pub fn refound_cluster(&mut self) -> Result<(), String> {
         if self.ca.is_none() || self.ca_key.is_none() {
-            self.ca.iter().try_for_each(|ca| self.folder.keep_certificate(FORMER_CA_CERTIFICATE, ca))?;
-            self.forget()?;
+            self.ca.iter().try_for_each(|ca| self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca))?;
+            self.remove_ca_files()?;
         } else if !self.has_ca_key() {
             // No remaining member has the HTTPS CA key.
-            HttpsSigner::remove(&self.folder)?;
+            HttpsAuthority::remove(&self.dir)?;
             self.https = None;
         }
-        self.found()
+        self.found_cluster()
     }
 
     /// Issues a certificate (DER) that binds `public_key` to `member`. Needs the CA key.
-    pub fn certify(&self, public_key: &[u8], member: NodeId) -> Result<Bytes, String> {
+    pub fn issue_certificate(&self, public_key: &[u8], member: NodeId) -> Result<Bytes, String> {
         self.sign(public_key, Some(member)).map(Bytes::from)
     }
 
@@ -233,35 +231,35 @@ impl BoardTls {
         let (Some(ca), Some(key)) = (&self.ca, &self.ca_key) else {
             return Err(format!(
                 "this board does not have the CA key ({}): only voters have it",
-                self.folder.path(CA_KEY).display()
+                self.dir.path(CA_KEY).display()
             ));
         };
-        Signer { ca, key }.sign(public_key, member)
+        CaSigner { ca, key }.issue_for_member(public_key, member)
     }
 
     /// Verifies and stores the certificates (DER) that a joining board received. Deletes any files of a different CA,
     /// because the data of that cluster is already deleted.
-    pub fn keep(&mut self, ca: &[u8], certificate: &[u8]) -> Result<(), String> {
+    pub fn install_certificates(&mut self, ca: &[u8], certificate: &[u8]) -> Result<(), String> {
         let (ca, certificate) =
             (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
-        certificates::check(&ca, &certificate, &self.public_key())
-            .map_err(|wrong| format!("the certificate that this board was given {wrong}"))?;
+        certificates::verify(&ca, &certificate, &self.public_key())
+            .map_err(|problem| format!("the certificate that this board was given {problem}"))?;
         if self.ca.as_ref() != Some(&ca) {
-            self.forget()?;
-            self.folder.keep_certificate(CA_CERTIFICATE, &ca)?;
+            self.remove_ca_files()?;
+            self.dir.write_certificate(CA_CERTIFICATE, &ca)?;
             self.ca = Some(ca);
         }
-        self.folder.keep_certificate(MEMBER_CERTIFICATE, &certificate)?;
+        self.dir.write_certificate(MEMBER_CERTIFICATE, &certificate)?;
         (self.certificate, self.handovers) = (Some(certificate), Vec::new());
         Ok(())
     }
 
     /// Deletes all files that came from a CA. The order keeps the remaining files consistent after an interruption.
-    fn forget(&mut self) -> Result<(), String> {
+    fn remove_ca_files(&mut self) -> Result<(), String> {
         for name in [MEMBER_CERTIFICATE, CA_KEY, CA_CERTIFICATE] {
-            self.folder.remove(name)?;
+            self.dir.remove(name)?;
         }
-        HttpsSigner::remove(&self.folder)?;
+        HttpsAuthority::remove(&self.dir)?;
         (self.certificate, self.ca_key, self.ca, self.https) = (None, None, None, None);
         self.handovers.clear();
         Ok(())
@@ -273,32 +271,32 @@ impl BoardTls {
     }
 
     /// Verifies a CA key from another voter against `ca.crt`, and stores it.
-    pub fn keep_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
+    pub fn install_ca_key(&mut self, key: &[u8]) -> Result<(), String> {
         let ca = self.ca.as_ref().ok_or("this board has no CA certificate to check the key against")?;
-        self.ca_key = Some(store_ca_key(&self.folder, CA_KEY, ca, key)?);
+        self.ca_key = Some(store_ca_key(&self.dir, CA_KEY, ca, key)?);
         Ok(())
     }
 }
 
 /// Parses a CA key from another voter, verifies it against `ca`, and stores it in the file `name`.
-fn store_ca_key(folder: &Folder, name: &str, ca: &CertificateDer<'_>, der: &[u8]) -> Result<KeyPair, String> {
+fn store_ca_key(dir: &KeyDir, name: &str, ca: &CertificateDer<'_>, der: &[u8]) -> Result<KeyPair, String> {
     let key = certificates::read_key(der)
         .map_err(|error| format!("the CA key that another voter has sent cannot be read: {error}"))?;
-    fits(ca, &key)?;
-    folder.keep_key(name, &key)?;
+    check_ca_key(ca, &key)?;
+    dir.write_key(name, &key)?;
     Ok(key)
 }
 
 /// Checks that `ca_key` is the private key of the certificate `ca`.
-fn fits(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), String> {
-    match certificates::shown_key(ca) {
+fn check_ca_key(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), String> {
+    match certificates::subject_key_hash(ca) {
         Ok(key) if key == key_hash(&certificates::public_key(ca_key)) => Ok(()),
         Ok(_) => Err(format!("{CA_KEY} is not the key of {CA_CERTIFICATE}")),
         Err(error) => Err(format!("{CA_CERTIFICATE} cannot be read: {error}")),
     }
 }
 
-fn hash(bytes: &[u8]) -> Bytes {
+fn fingerprint(bytes: &[u8]) -> Bytes {
     Bytes::from(&key_hash(bytes))
 }
 
@@ -308,44 +306,44 @@ mod tests {
 
     use super::*;
 
-    /// After an interruption at any step, `found_anew` ends with a CA and a matching certificate. It creates a new CA
+    /// After an interruption at any step, `refound_cluster` ends with a CA and a matching certificate. It creates a new CA
     /// only if the CA key is missing.
     #[test]
     fn a_new_ca_replaces_the_old_one() {
         let dir = tempfile::TempDir::new().expect("room");
         let [one, two] = ["1", "2"].map(|name| dir.path().join(name));
-        let mut founder = BoardTls::make(&one).expect("room");
-        founder.found().expect("room");
-        let mut board = BoardTls::make(&two).expect("room");
-        let certificate = founder.certify(&board.public_key(), NodeId(2)).expect("it founded");
-        board.keep(&founder.ca().expect("it founded"), &certificate).expect("it fits");
-        let key = board.key_hash();
+        let mut founder = TlsIdentity::open_or_create(&one).expect("room");
+        founder.found_cluster().expect("room");
+        let mut identity = TlsIdentity::open_or_create(&two).expect("room");
+        let certificate = founder.issue_certificate(&identity.public_key(), NodeId(2)).expect("it founded");
+        identity.install_certificates(&founder.ca().expect("it founded"), &certificate).expect("it fits");
+        let key = identity.key_hash();
         let after = |removed: &[&str]| {
             let files = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
             let before = files.map(|name| fs::read(two.join(name)).ok());
             removed.iter().for_each(|name| fs::remove_file(two.join(name)).expect("it is there"));
-            let mut board = BoardTls::open(&two).expect("each step fits").expect("it has a key");
-            board.found_anew().expect("room");
-            let board = BoardTls::open(&two).expect("it fits").expect("it has a key");
-            assert!(board.has_certificate() && board.has_ca_key() && board.key_hash() == key);
+            let mut identity = TlsIdentity::open(&two).expect("each step fits").expect("it has a key");
+            identity.refound_cluster().expect("room");
+            let identity = TlsIdentity::open(&two).expect("it fits").expect("it has a key");
+            assert!(identity.has_certificate() && identity.has_ca_key() && identity.key_hash() == key);
             for (name, before) in files.iter().zip(before) {
                 before.into_iter().for_each(|bytes| fs::write(two.join(name), bytes).expect("room"));
             }
-            board.pin()
+            identity.ca_fingerprint()
         };
-        let of_old = founder.pin();
+        let of_old = founder.ca_fingerprint();
         assert_ne!(after(&[]), of_old);
         fs::remove_file(two.join(CA_KEY)).expect("of the new one");
-        let mut board = BoardTls::open(&two).expect("it fits").expect("it has a key");
-        board.found_anew().expect("room");
-        let new = board.pin();
+        let mut identity = TlsIdentity::open(&two).expect("it fits").expect("it has a key");
+        identity.refound_cluster().expect("room");
+        let new = identity.ca_fingerprint();
         assert!(new != of_old && after(&[]) == new, "what is there stays");
         // Each step on the way can be the last one before an interruption.
         assert_eq!(after(&[MEMBER_CERTIFICATE]), new);
         assert_ne!(after(&[MEMBER_CERTIFICATE, CA_KEY]), new);
         fs::remove_dir_all(&two).expect("it is there");
-        let mut blank = BoardTls::make(&two).expect("room");
-        blank.found_anew().expect("room");
+        let mut blank = TlsIdentity::open_or_create(&two).expect("room");
+        blank.refound_cluster().expect("room");
         assert!(blank.has_ca_key() && blank.has_certificate());
     }
 }

@@ -21,79 +21,76 @@ use std::path::Path;
 
 use rcgen::KeyPair;
 use rustls::pki_types::CertificateDer;
-use solder_base::types::{Bytes, step};
+use solder_base::types::{Bytes, crash_point};
 
-use super::{
-    BoardTls, Folder, MEMBER_CERTIFICATE, MEMBER_KEY, certificates,
-    handover::{HANDOVERS_MAX, handover},
-    key_hash,
-};
+use super::handover::{HANDOVERS_MAX, sign_handover};
+use super::{KeyDir, MEMBER_CERTIFICATE, MEMBER_KEY, TlsIdentity, certificates, key_hash};
 
-const NEXT_KEY: &str = "next.key";
-const NEXT_CERTIFICATE: &str = "next.crt";
+const STAGED_KEY_FILE: &str = "next.key";
+const STAGED_CHAIN_FILE: &str = "next.crt";
 
 /// A new key that this board does not use yet.
-pub struct NextKey(KeyPair);
+pub struct StagedKey(KeyPair);
 
-impl NextKey {
+impl StagedKey {
     /// SubjectPublicKeyInfo, DER.
     pub fn public_key(&self) -> Bytes {
         certificates::public_key(&self.0).into()
     }
 }
 
-impl BoardTls {
-    /// Loads the identity in `folder`, and generates and stages a new key. The current key stays in use.
-    pub fn begin_renewal(folder: &Path) -> Result<(BoardTls, NextKey), String> {
+impl TlsIdentity {
+    /// Loads the identity in `dir`, and generates and stages a new key. The current key stays in use.
+    pub fn begin_renewal(dir: &Path) -> Result<(TlsIdentity, StagedKey), String> {
         // The previous renewal may be incomplete after a disk error.
-        BoardTls::settle(folder)?;
-        let board = BoardTls::open(folder)?.ok_or("this board has no key that could be renewed")?;
-        let key = board.folder.generate_key(NEXT_KEY)?;
-        step("renewal: made");
-        Ok((board, NextKey(key)))
+        TlsIdentity::recover_renewal(dir)?;
+        let identity = TlsIdentity::open(dir)?.ok_or("this board has no key that could be renewed")?;
+        let key = identity.dir.generate_key(STAGED_KEY_FILE)?;
+        crash_point("renewal: made");
+        Ok((identity, StagedKey(key)))
     }
 
-    /// Makes `next` this board's key. `certificate` (DER) must be a member certificate for it. An error changes
+    /// Makes `new_key` this board's key. `certificate` (DER) must be a member certificate for it. An error changes
     /// nothing, unless the disk failed after the key was renamed. In that case the next start completes the renewal.
-    pub fn renew(&mut self, next: NextKey, certificate: &[u8]) -> Result<(), String> {
+    pub fn finish_renewal(&mut self, new_key: StagedKey, certificate: &[u8]) -> Result<(), String> {
         let ca = self.ca.as_ref().ok_or("this board has no CA certificate")?;
-        let (certificate, public_key) = (CertificateDer::from(certificate.to_vec()), next.public_key());
-        certificates::check(ca, &certificate, &public_key)
-            .map_err(|wrong| format!("the certificate for this board's new key {wrong}"))?;
-        let mut handovers = vec![handover(&self.key, &key_hash(&public_key))?];
+        let (certificate, public_key) = (CertificateDer::from(certificate.to_vec()), new_key.public_key());
+        certificates::verify(ca, &certificate, &public_key)
+            .map_err(|problem| format!("the certificate for this board's new key {problem}"))?;
+        let mut handovers = vec![sign_handover(&self.key, &key_hash(&public_key))?];
         handovers.extend(self.handovers.iter().cloned());
         handovers.truncate(HANDOVERS_MAX);
         let chain: Vec<&[u8]> = std::iter::once(&certificate).chain(&handovers).map(|der| &**der).collect();
-        self.folder.keep_certificates(NEXT_CERTIFICATE, &chain)?;
-        step("renewal: certified");
-        self.folder.rename(NEXT_KEY, MEMBER_KEY)?;
-        step("renewal: half");
-        self.folder.rename(NEXT_CERTIFICATE, MEMBER_CERTIFICATE)?;
-        step("renewal: kept");
-        (self.key, self.certificate, self.handovers) = (next.0, Some(certificate), handovers);
+        self.dir.write_certificates(STAGED_CHAIN_FILE, &chain)?;
+        crash_point("renewal: certified");
+        self.dir.rename(STAGED_KEY_FILE, MEMBER_KEY)?;
+        crash_point("renewal: half");
+        self.dir.rename(STAGED_CHAIN_FILE, MEMBER_CERTIFICATE)?;
+        crash_point("renewal: kept");
+        (self.key, self.certificate, self.handovers) = (new_key.0, Some(certificate), handovers);
         Ok(())
     }
 
     /// Completes or rolls back a renewal that a power cut interrupted. Only one thread of the process that owns the
     /// directory may call this, and never while a renewal is in progress.
-    pub fn settle(folder: &Path) -> Result<(), String> {
-        let folder = Folder::new(folder);
-        if !folder.has(NEXT_KEY) && !folder.has(NEXT_CERTIFICATE) {
+    pub fn recover_renewal(dir: &Path) -> Result<(), String> {
+        let dir = KeyDir::new(dir);
+        if !dir.exists(STAGED_KEY_FILE) && !dir.exists(STAGED_CHAIN_FILE) {
             return Ok(());
         }
-        match of_key(&folder)? {
-            Some(_) => folder.rename(NEXT_CERTIFICATE, MEMBER_CERTIFICATE)?,
-            None => folder.remove(NEXT_CERTIFICATE)?,
+        match committed_chain(&dir)? {
+            Some(_) => dir.rename(STAGED_CHAIN_FILE, MEMBER_CERTIFICATE)?,
+            None => dir.remove(STAGED_CHAIN_FILE)?,
         }
-        folder.remove(NEXT_KEY)
+        dir.remove(STAGED_KEY_FILE)
     }
 }
 
 /// Returns the chain in `next.crt` if it belongs to `member.key`, which means that a renewal stopped after step 3.
-pub(super) fn of_key(folder: &Folder) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
-    let Some(key) = folder.key(MEMBER_KEY)? else { return Ok(None) };
+pub(super) fn committed_chain(dir: &KeyDir) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+    let Some(key) = dir.read_key(MEMBER_KEY)? else { return Ok(None) };
     // An unreadable file is from an interrupted write, and was never used.
-    let Ok(Some(chain)) = folder.certificates(NEXT_CERTIFICATE) else { return Ok(None) };
-    let is_of = chain.first().is_some_and(|certificate| certificates::is_for(certificate, &key));
-    Ok(is_of.then_some(chain))
+    let Ok(Some(chain)) = dir.read_certificates(STAGED_CHAIN_FILE) else { return Ok(None) };
+    let matches_key = chain.first().is_some_and(|certificate| certificates::matches_key(certificate, &key));
+    Ok(matches_key.then_some(chain))
 }

@@ -3,7 +3,7 @@
 use solder_client::rpc;
 
 use super::{
-    Answer, Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeDone, RangeReader, ResponseHeader,
+    Api, Encoder, Field, HandlerResult, KeyRev, RangeAt, RangeReader, RangeTotals, Responder, ResponseHeader,
     Value,
 };
 use crate::api::calls::convert;
@@ -14,32 +14,36 @@ pub(super) fn begin(out: &mut Vec<u8>, header: &ResponseHeader) {
     rpc::member(out, "\"header\":", header);
 }
 
-impl Encoder for Answer<'_, '_> {
+impl Encoder for Responder<'_, '_> {
     type Parent = ();
 
     fn scalar(&mut self, Field(_, key): Field, value: impl Value + Into<u64>) {
         rpc::member(&mut self.out, key, &value);
     }
 
-    async fn rows(&mut self, Field(_, key): Field, mut reader: Box<RangeReader>) -> HandlerResult<RangeDone> {
+    async fn rows(
+        &mut self,
+        Field(_, key): Field,
+        mut reader: Box<RangeReader>,
+    ) -> HandlerResult<RangeTotals> {
         write_rows(key, &mut reader, self).await
     }
 
     async fn prev_row(&mut self, api: &Api, Field(_, key): Field, at: KeyRev) -> HandlerResult {
-        self.keep(None);
+        self.hold_share(None);
         let (record, share) = api.member.record(at).await?;
-        self.keep(share);
+        self.hold_share(share);
         rpc::key(&mut self.out, key);
-        self.row(convert::key_value_at(record.as_record())).await
+        self.write_row(convert::key_value_ref(record.as_record())).await
     }
 
     async fn prev_rows(&mut self, api: &Api, Field(_, key): Field, range: &RangeAt) -> HandlerResult {
-        self.keep(None);
+        self.hold_share(None);
         write_rows(key, &mut api.member.range_at(range.clone()).await?, self).await.map(drop)
     }
 
     fn release_rows(&mut self) {
-        self.keep(None);
+        self.hold_share(None);
     }
 
     fn begin_op(&mut self, is_first: bool, Field(_, key): Field, header: ResponseHeader) {
@@ -50,7 +54,7 @@ impl Encoder for Answer<'_, '_> {
 
     async fn end_op(&mut self, (): (), _: Field) -> HandlerResult {
         self.out.extend_from_slice(b"}}");
-        self.spill().await
+        self.flush_if_full().await
     }
 
     fn end_ops(&mut self) {
@@ -62,26 +66,26 @@ impl Encoder for Answer<'_, '_> {
 async fn write_rows(
     opening: &str,
     reader: &mut RangeReader,
-    answer: &mut Answer<'_, '_>,
-) -> HandlerResult<RangeDone> {
+    responder: &mut Responder<'_, '_>,
+) -> HandlerResult<RangeTotals> {
     let mut any = false;
     loop {
         let slice = reader.next().await?;
-        answer.keep(reader.take_share());
+        responder.hold_share(reader.take_share());
         for row in slice.rows.iter() {
             // A comma, and before the first row also the field's name.
-            rpc::key(&mut answer.out, if any { "" } else { opening });
+            rpc::key(&mut responder.out, if any { "" } else { opening });
             any = true;
-            answer.row(convert::key_value_at(row)).await?;
+            responder.write_row(convert::key_value_ref(row)).await?;
         }
         if let Some(done) = slice.end {
             if any {
-                answer.out.push(b']');
+                responder.out.push(b']');
             }
             return Ok(done);
         }
         drop(slice);
-        answer.spill().await?;
-        answer.keep(None);
+        responder.flush_if_full().await?;
+        responder.hold_share(None);
     }
 }

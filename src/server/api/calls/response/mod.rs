@@ -7,35 +7,40 @@
 mod grpc;
 mod json;
 
-use solder_base::types::{DeleteOutcome, Error, KeyRev, RangeAt, Revision, TxnPart};
+use solder_base::types::{DeleteOutcome, Error, KeyRev, OpOutcome, RangeAt, Revision};
 use solder_client::rpc::{ResponseHeader, Value};
-use solder_core::store::RangeDone;
+use solder_core::store::RangeTotals;
 use solder_node::member::RangeReader;
 
-use super::{Answer, Api, HandlerResult};
+use super::{Api, HandlerResult, Responder};
 
 /// The fields after the header of a response that can contain rows.
-pub(super) enum Body<'a> {
+pub(super) enum ResponseBody<'a> {
     Range(Box<RangeReader>),
     /// Where to read the previous value, if the client asked for it.
     Put(Option<KeyRev>),
     Delete(&'a DeleteOutcome),
     Txn {
         succeeded: bool,
-        parts: &'a [TxnPart],
+        parts: &'a [OpOutcome],
     },
 }
 
-impl<'a> Body<'a> {
+impl<'a> ResponseBody<'a> {
     /// The response to one operation of a transaction. Its header has only a revision.
-    async fn of_part(api: &Api, part: &'a TxnPart) -> Result<(ResponseHeader, Body<'a>), Error> {
+    async fn from_txn_part(
+        api: &Api,
+        part: &'a OpOutcome,
+    ) -> Result<(ResponseHeader, ResponseBody<'a>), Error> {
         let (revision, body) = match part {
-            TxnPart::Range { revision, range } => {
-                (*revision, Body::Range(api.member.range_at(range.clone()).await?.into()))
+            OpOutcome::Range { revision, range } => {
+                (*revision, ResponseBody::Range(api.member.range_at(range.clone()).await?.into()))
             }
-            TxnPart::Put(put) => (put.revision, Body::Put(put.prev)),
-            TxnPart::Delete(delete) => (delete.revision, Body::Delete(delete)),
-            TxnPart::Txn { succeeded, parts } => (Revision(0), Body::Txn { succeeded: *succeeded, parts }),
+            OpOutcome::Put(put) => (put.revision, ResponseBody::Put(put.prev)),
+            OpOutcome::Delete(delete) => (delete.revision, ResponseBody::Delete(delete)),
+            OpOutcome::Txn { succeeded, parts } => {
+                (Revision(0), ResponseBody::Txn { succeeded: *succeeded, parts })
+            }
         };
         Ok((ResponseHeader { revision: revision.0, ..Default::default() }, body))
     }
@@ -43,10 +48,10 @@ impl<'a> Body<'a> {
     /// The field of a ResponseOp that holds this kind of response.
     fn field(&self) -> Field {
         match self {
-            Body::Range(_) => Field(1, "\"response_range\":"),
-            Body::Put(_) => Field(2, "\"response_put\":"),
-            Body::Delete(_) => Field(3, "\"response_delete_range\":"),
-            Body::Txn { .. } => Field(4, "\"response_txn\":"),
+            ResponseBody::Range(_) => Field(1, "\"response_range\":"),
+            ResponseBody::Put(_) => Field(2, "\"response_put\":"),
+            ResponseBody::Delete(_) => Field(3, "\"response_delete_range\":"),
+            ResponseBody::Txn { .. } => Field(4, "\"response_txn\":"),
         }
     }
 }
@@ -63,7 +68,7 @@ trait Encoder {
     fn scalar(&mut self, field: Field, value: impl Value + Into<u64>);
 
     /// Writes the rows of a range request.
-    async fn rows(&mut self, field: Field, reader: Box<RangeReader>) -> HandlerResult<RangeDone>;
+    async fn rows(&mut self, field: Field, reader: Box<RangeReader>) -> HandlerResult<RangeTotals>;
 
     /// Reads and writes the row that a put has replaced.
     async fn prev_row(&mut self, api: &Api, field: Field, at: KeyRev) -> HandlerResult;
@@ -87,40 +92,41 @@ trait Encoder {
 pub(super) async fn respond(
     api: &Api,
     header: ResponseHeader,
-    body: Body<'_>,
-    answer: &mut Answer<'_, '_>,
+    body: ResponseBody<'_>,
+    responder: &mut Responder<'_, '_>,
 ) -> HandlerResult {
     #[cfg(feature = "grpc")]
-    if let Some(grpc) = answer.as_grpc() {
-        let (mut plan, is_range) = (grpc::Plan::response(header), matches!(body, Body::Range(_)));
+    if let Some(grpc) = responder.as_grpc() {
+        let (mut plan, is_range) =
+            (grpc::MessagePlan::response(header), matches!(body, ResponseBody::Range(_)));
         encode(api, body, &mut plan).await?;
         if is_range {
-            grpc.keep(plan.share.take());
+            grpc.hold_share(plan.share.take());
         }
         return plan.send(api, grpc).await;
     }
-    json::begin(&mut answer.out, &header);
-    encode(api, body, answer).await?;
-    answer.out.push(b'}');
+    json::begin(&mut responder.out, &header);
+    encode(api, body, responder).await?;
+    responder.out.push(b'}');
     Ok(())
 }
 
-async fn encode(api: &Api, body: Body<'_>, encoder: &mut impl Encoder) -> HandlerResult {
+async fn encode(api: &Api, body: ResponseBody<'_>, encoder: &mut impl Encoder) -> HandlerResult {
     match body {
-        Body::Range(reader) => {
-            let RangeDone { count, more } = encoder.rows(Field(2, "\"kvs\":["), reader).await?;
+        ResponseBody::Range(reader) => {
+            let RangeTotals { count, more } = encoder.rows(Field(2, "\"kvs\":["), reader).await?;
             encoder.scalar(Field(3, "\"more\":"), more);
             encoder.scalar(Field(4, "\"count\":"), count);
         }
-        Body::Put(None) => {}
-        Body::Put(Some(prev)) => encoder.prev_row(api, Field(2, "\"prev_kv\":"), prev).await?,
-        Body::Delete(delete) => {
+        ResponseBody::Put(None) => {}
+        ResponseBody::Put(Some(prev)) => encoder.prev_row(api, Field(2, "\"prev_kv\":"), prev).await?,
+        ResponseBody::Delete(delete) => {
             encoder.scalar(Field(2, "\"deleted\":"), delete.deleted);
             if let Some(prev) = &delete.prev {
                 encoder.prev_rows(api, Field(3, "\"prev_kvs\":["), prev).await?;
             }
         }
-        Body::Txn { succeeded, parts } => {
+        ResponseBody::Txn { succeeded, parts } => {
             encoder.scalar(Field(2, "\"succeeded\":"), succeeded);
             Box::pin(encode_ops(api, parts, encoder)).await?;
         }
@@ -129,12 +135,12 @@ async fn encode(api: &Api, body: Body<'_>, encoder: &mut impl Encoder) -> Handle
 }
 
 /// Writes the responses of a transaction. They nest as deep as the request, which the store limits.
-async fn encode_ops(api: &Api, parts: &[TxnPart], encoder: &mut impl Encoder) -> HandlerResult {
+async fn encode_ops(api: &Api, parts: &[OpOutcome], encoder: &mut impl Encoder) -> HandlerResult {
     for (index, part) in parts.iter().enumerate() {
-        if matches!(part, TxnPart::Range { .. }) {
+        if matches!(part, OpOutcome::Range { .. }) {
             encoder.release_rows();
         }
-        let (header, body) = Body::of_part(api, part).await?;
+        let (header, body) = ResponseBody::from_txn_part(api, part).await?;
         let field = body.field();
         let parent = encoder.begin_op(index == 0, field, header);
         encode(api, body, encoder).await?;

@@ -8,11 +8,9 @@ use solder_client::rpc::{self, Message, proto::Writer};
 use solder_core::store::RevRecord;
 use solder_node::member::SharedEvent;
 
-use super::telling::{Frame, fields, row};
-use crate::{
-    api::{calls::response::Field, forms::Grpc},
-    http::Closed,
-};
+use super::sender::{Envelope, fields, row};
+use crate::api::{calls::response::Field, codec::GrpcCall};
+use crate::http::Closed;
 
 /// The field numbers of a WatchResponse's events, and of a KeyValue's value and lease.
 const EVENTS: u32 = 11;
@@ -20,62 +18,62 @@ const VALUE: u32 = 5;
 const LEASE: u32 = 6;
 
 /// The number of bytes to buffer before sending. Larger values are sent directly from the event that watchers share.
-const PIECE_BYTES: usize = 8 << 10;
+const CHUNK_BYTES: usize = 8 << 10;
 
-/// Sends the start of a WatchResponse. Later calls to `resume` must send another `rest_bytes` bytes of events.
+/// Sends the start of a WatchResponse. Later calls to `send_events` must send another `rest_bytes` bytes of events.
 ///
 /// `fragment`: the next message has more events of the same revision.
-pub(super) async fn begin(
-    frame: &Frame,
+pub(super) async fn begin_message(
+    frame: &Envelope,
     events: &[SharedEvent],
     (rest_bytes, fragment): (u64, bool),
-    grpc: &mut Grpc<'_>,
+    grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
     let (header, watch_id) = (Some(frame.header.clone()), frame.watch_id);
     let head = rpc::WatchResponse { header, watch_id, fragment, ..Default::default() };
-    let bytes = Writer::count(|out| head.put_fields(out)) as u64 + bytes_of(frame, events) + rest_bytes;
+    let bytes = Writer::count(|out| head.put_fields(out)) as u64 + events_bytes(frame, events) + rest_bytes;
     // The length of a gRPC message must fit in 32 bits.
-    let mut out = Writer::after(Grpc::begin(u32::try_from(bytes).map_err(|_| Closed)? as usize));
+    let mut out = Writer::after(GrpcCall::new_message(u32::try_from(bytes).map_err(|_| Closed)? as usize));
     head.put_fields(&mut out);
-    resume(frame, events, out, grpc).await
+    send_events(frame, events, out, grpc).await
 }
 
 /// Sends `out`, and then the events.
-pub(super) async fn resume(
-    frame: &Frame,
+pub(super) async fn send_events(
+    frame: &Envelope,
     events: &[SharedEvent],
     mut out: Writer,
-    grpc: &mut Grpc<'_>,
+    grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
-    grpc.stream.keep(events.iter().find_map(SharedEvent::share));
+    grpc.stream.hold_memory(events.iter().find_map(SharedEvent::share));
     for event in events {
         let prev = event.prev.as_ref().filter(|_| frame.flags.prev_kv);
-        out.begin(EVENTS, Writer::count(|out| put(&event.record, prev, out)));
+        out.begin(EVENTS, Writer::count(|out| encode_event(&event.record, prev, out)));
         out.given(1, u64::from(event.record.tombstone));
         for (Field(field, _), record) in fields(&event.record, prev) {
             let mut row = row(record);
             out.begin(field, Writer::count(|out| row.put_fields(out)));
-            if row.value.len() < PIECE_BYTES {
+            if row.value.len() < CHUNK_BYTES {
                 row.put_fields(&mut out);
                 continue;
             }
             let (value, lease) = (std::mem::take(&mut row.value), std::mem::take(&mut row.lease));
             row.put_fields(&mut out);
             out.begin(VALUE, value.len());
-            grpc.part(std::mem::take(&mut out.out)).await?;
-            grpc.part(value).await?;
+            grpc.send(std::mem::take(&mut out.out)).await?;
+            grpc.send(value).await?;
             out.given(LEASE, lease as u64);
         }
-        if out.out.len() >= PIECE_BYTES {
-            grpc.part(std::mem::take(&mut out.out)).await?;
+        if out.out.len() >= CHUNK_BYTES {
+            grpc.send(std::mem::take(&mut out.out)).await?;
         }
     }
-    grpc.part(out.out).await?;
-    grpc.keep(None);
+    grpc.send(out.out).await?;
+    grpc.hold_share(None);
     Ok(())
 }
 
-pub(super) fn bytes_of(frame: &Frame, events: &[SharedEvent]) -> u64 {
+pub(super) fn events_bytes(frame: &Envelope, events: &[SharedEvent]) -> u64 {
     let size =
         |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| frame.flags.prev_kv));
     events.iter().map(|event| size(event) as u64).sum()
@@ -83,11 +81,11 @@ pub(super) fn bytes_of(frame: &Frame, events: &[SharedEvent]) -> u64 {
 
 /// The size of an event within a WatchResponse.
 pub(super) fn event_bytes(record: &RevRecord, prev: Option<&RevRecord>) -> usize {
-    Writer::count(|out| out.nested(EVENTS, &|out| put(record, prev, out)))
+    Writer::count(|out| out.nested(EVENTS, &|out| encode_event(record, prev, out)))
 }
 
 /// The fields of an Event.
-fn put(record: &RevRecord, prev: Option<&RevRecord>, out: &mut Writer) {
+fn encode_event(record: &RevRecord, prev: Option<&RevRecord>, out: &mut Writer) {
     out.given(1, u64::from(record.tombstone));
     for (Field(field, _), record) in fields(record, prev) {
         out.nested(field, &|out| row(record).put_fields(out));

@@ -8,21 +8,21 @@
 
 #[cfg(feature = "grpc")]
 mod grpc;
-mod telling;
+mod sender;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_lite::future;
-use solder_base::{
-    signal::{finished, returning},
-    types::{Bytes, Error, KeyRange, Revision, limits},
-};
+use solder_base::signal::{finished, returning};
+use solder_base::types::{Bytes, Error, KeyRange, Revision, limits};
 use solder_client::rpc::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
-use solder_node::member::{self, WatchId, WatchMessage, WatchNews, WatchStream};
+use solder_node::member::{self, WatchId, WatchMessage, WatchStream, WatchUpdate};
 
-use self::telling::{Flags, Frame, Telling};
-use super::{Api, Caller, Closed, Fault, HandlerResult, Lines, Need, Needs, Refusal, ServeStream};
-use crate::http::{Exchange, Room};
+use self::sender::{Envelope, EventSender, WatchFlags};
+use super::{
+    Api, ApiError, Caller, Closed, HandlerError, HandlerResult, Need, Needs, StreamHandler, StreamingCall,
+};
+use crate::http::{Backpressure, Exchange};
 
 /// The maximum number of watches on one stream. A client that needs more can open another stream.
 const STREAM_WATCHES_MAX: usize = 4096;
@@ -30,73 +30,77 @@ const STREAM_WATCHES_MAX: usize = 4096;
 /// The watch ID in responses that refer to no watch, or to a watch that was never created.
 const NO_WATCH: i64 = -1;
 
-struct Session {
+struct WatchSession {
     stream: WatchStream,
-    watches: BTreeMap<i64, (Flags, Box<member::WatchRequest>)>,
+    watches: BTreeMap<i64, (WatchFlags, Box<member::WatchRequest>)>,
     next_id: i64,
     progress_interval: Duration,
-    telling: Telling,
+    sender: EventSender,
 }
 
 /// The reason why the stream's loop woke up.
-enum Turn {
+enum Wakeup {
     /// The client sent a request (true), or will send no more (false).
-    Said(Result<bool, Closed>),
-    News(Result<WatchMessage, Error>),
+    Request(Result<bool, Closed>),
+    Message(Result<WatchMessage, Error>),
     /// The client's timeout expired, or the client requires a leader and there is none.
-    Over(Refusal),
+    Expired(ApiError),
 }
 
-impl ServeStream for WatchRequest {
+impl StreamHandler for WatchRequest {
     fn needs(&self) -> Needs {
         Needs::of(match self {
             WatchRequest::Create(create) => {
                 Need::Read(watch_range(create.key.clone(), create.range_end.clone()))
             }
-            WatchRequest::None | WatchRequest::Cancel(_) | WatchRequest::Progress(_) => Need::Known,
+            WatchRequest::None | WatchRequest::Cancel(_) | WatchRequest::Progress(_) => Need::Authenticated,
         })
     }
 
-    async fn serve(api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
+    async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         if api.member.health().is_corrupt() {
             return Err(Error::Corrupt.into());
         }
         // Wait for WAL replay. Otherwise a new watch could receive events from before this member started.
-        api.member.replayed().await;
-        let room = lines.room();
-        let mut session = Session {
+        api.member.wait_replayed().await;
+        let backpressure = call.backpressure();
+        let mut session = WatchSession {
             stream: api.member.watch_stream(),
             watches: BTreeMap::new(),
             next_id: 0,
             progress_interval: api.options.watch_progress_interval,
-            telling: Telling::default(),
+            sender: EventSender::default(),
         };
         // Created once for the whole stream, so that its timer does not restart with each message.
-        let mut end = lines.ending.of_long(api);
+        let mut deadline = call.deadline.expiry(api);
         loop {
             // A request that arrives in the middle of a message waits for its end. No other request is read until then.
-            let message_open = session.telling.is_open();
+            let message_open = session.sender.is_mid_message();
             // Short-lived futures are boxed, so that an idle watch does not reserve memory for them.
-            if !message_open && lines.has_request() {
-                Box::pin(session.requests(api, caller, lines)).await?;
+            if !message_open && call.has_request() {
+                Box::pin(session.handle_requests(api, caller, call)).await?;
             }
-            let may_hear = !lines.has_request();
-            let said =
-                async { if may_hear { Turn::Said(lines.receive().await) } else { future::pending().await } };
-            let news = async { Turn::News(next_message(&mut session.stream, &room).await) };
-            let gone = async { Turn::Over(finished(&mut end).await) };
-            let turn = future::or(said, future::or(news, gone)).await;
-            match turn {
-                Turn::Said(more) => match more? {
+            let can_receive = !call.has_request();
+            let request = async {
+                if can_receive { Wakeup::Request(call.receive().await) } else { future::pending().await }
+            };
+            let message_ready =
+                async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
+            let expired = async { Wakeup::Expired(finished(&mut deadline).await) };
+            let wakeup = future::or(request, future::or(message_ready, expired)).await;
+            match wakeup {
+                Wakeup::Request(more) => match more? {
                     true => {}
                     // An incomplete message must not look complete.
-                    false if message_open => return Err(Fault::Closed),
-                    false => return Ok(lines.end().await?),
+                    false if message_open => return Err(HandlerError::Closed),
+                    false => return Ok(call.finish().await?),
                 },
-                Turn::Over(_) | Turn::News(Err(_)) if message_open => return Err(Fault::Closed),
-                Turn::Over(refusal) => return Err(api.explain(refusal).into()),
-                Turn::News(Err(error)) => return Err(error.into()),
-                Turn::News(Ok(message)) => Box::pin(session.tell(api, message, lines)).await?,
+                Wakeup::Expired(_) | Wakeup::Message(Err(_)) if message_open => {
+                    return Err(HandlerError::Closed);
+                }
+                Wakeup::Expired(refusal) => return Err(api.explain(refusal).into()),
+                Wakeup::Message(Err(error)) => return Err(error.into()),
+                Wakeup::Message(Ok(message)) => Box::pin(session.send_message(api, message, call)).await?,
             }
         }
     }
@@ -104,14 +108,17 @@ impl ServeStream for WatchRequest {
 
 /// Waits for the next watch message, and takes it only when there is memory to send it. Cancel-safe.
 /// Returns an error if this member has stopped sending events.
-pub(crate) async fn next_message(stream: &mut WatchStream, room: &Room) -> Result<WatchMessage, Error> {
+pub(crate) async fn next_message(
+    stream: &mut WatchStream,
+    backpressure: &Backpressure,
+) -> Result<WatchMessage, Error> {
     let mut share = None;
     loop {
         stream.ready().await?;
-        if !room.is_free() && stream.is_next_large() {
-            room.wait().await;
+        if !backpressure.has_capacity() && stream.is_next_large() {
+            backpressure.wait().await;
         }
-        if stream.has_memory(&mut share).await
+        if stream.reserve_next(&mut share).await
             && let Some(message) = stream.take_with(&mut share)
         {
             return Ok(message);
@@ -124,32 +131,38 @@ pub(crate) async fn next_while_connected(
     stream: &mut WatchStream,
     exchange: &mut Exchange<'_>,
 ) -> Option<Result<WatchMessage, Error>> {
-    let room = exchange.room();
-    future::or(returning(exchange.closed(), None), async { Some(next_message(stream, &room).await) }).await
+    let backpressure = exchange.backpressure();
+    future::or(returning(exchange.closed(), None), async { Some(next_message(stream, &backpressure).await) })
+        .await
 }
 
-impl Session {
+impl WatchSession {
     /// Handles the requests that have arrived. Fails if the first request is invalid. As in etcd, an invalid request
     /// after a valid one is ignored, along with everything after it.
-    async fn requests(&mut self, api: &Api, caller: &Caller, lines: &mut Lines<'_, '_>) -> HandlerResult {
+    async fn handle_requests(
+        &mut self,
+        api: &Api,
+        caller: &Caller,
+        call: &mut StreamingCall<'_, '_>,
+    ) -> HandlerResult {
         let mut is_first = true;
-        while let Some(request) = lines.request::<WatchRequest>() {
+        while let Some(request) = call.next_request::<WatchRequest>() {
             match request {
                 Ok(request) => {
-                    if let Err(refusal) = api.check(caller, || request.needs()).await {
-                        let refused = not_created(api, reason(caller, &refusal));
+                    if let Err(error) = api.authorize_with(caller, || request.needs()).await {
+                        let rejected = rejection(api, rejection_reason(caller, &error));
                         // The real revision would show an unauthenticated client when something changes.
                         // Report the revision of an empty store instead.
                         let header = match caller {
-                            Caller::Stranger(_) => Some(api.header_at(Revision(1))),
-                            _ => refused.header,
+                            Caller::Unauthenticated(_) => Some(api.header_at(Revision(1))),
+                            _ => rejected.header,
                         };
-                        lines.respond(WatchResponse { header, ..refused }).await?;
-                    } else if let Some(response) = self.request(api, request) {
-                        lines.respond(response).await?;
+                        call.respond(WatchResponse { header, ..rejected }).await?;
+                    } else if let Some(response) = self.handle_request(api, request) {
+                        call.respond(response).await?;
                     }
                 }
-                Err(refusal) if is_first => return Err(refusal.into()),
+                Err(error) if is_first => return Err(error.into()),
                 Err(_) => {}
             }
             is_first = false;
@@ -158,13 +171,13 @@ impl Session {
     }
 
     /// Handles one request and returns its response, if it has one.
-    fn request(&mut self, api: &Api, request: WatchRequest) -> Option<WatchResponse> {
+    fn handle_request(&mut self, api: &Api, request: WatchRequest) -> Option<WatchResponse> {
         let header = Some(api.header());
         match request {
             WatchRequest::None => None,
             WatchRequest::Create(create) => Some(match self.create(create) {
                 Ok(watch_id) => WatchResponse { header, watch_id, created: true, ..Default::default() },
-                Err(cancel_reason) => not_created(api, cancel_reason),
+                Err(cancel_reason) => rejection(api, cancel_reason),
             }),
             WatchRequest::Cancel(cancel) => {
                 let watch_id = cancel.watch_id;
@@ -206,15 +219,15 @@ impl Session {
             progress_notify: create.progress_notify.then_some(self.progress_interval),
         };
         self.stream.create(WatchId(id), request.clone()).map_err(|error| error.to_string())?;
-        let flags = Flags { prev_kv: create.prev_kv, fragment: create.fragment };
+        let flags = WatchFlags { prev_kv: create.prev_kv, fragment: create.fragment };
         self.watches.insert(id, (flags, Box::new(request)));
         Ok(id)
     }
 
-    fn pick_id(&mut self, wanted: i64) -> Result<i64, String> {
-        if wanted != 0 {
+    fn pick_id(&mut self, requested: i64) -> Result<i64, String> {
+        if requested != 0 {
             let duplicate = || "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
-            return if self.watches.contains_key(&wanted) { Err(duplicate()) } else { Ok(wanted) };
+            return if self.watches.contains_key(&requested) { Err(duplicate()) } else { Ok(requested) };
         }
         while self.watches.contains_key(&self.next_id) {
             self.next_id += 1;
@@ -223,25 +236,25 @@ impl Session {
         Ok(self.next_id - 1)
     }
 
-    async fn tell(
+    async fn send_message(
         &mut self,
         api: &Api,
         message: WatchMessage,
-        lines: &mut Lines<'_, '_>,
+        call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
-        let WatchMessage { watch: WatchId(watch_id), revision, what } = message;
+        let WatchMessage { watch: WatchId(watch_id), revision, payload } = message;
         let header = api.header_at(revision);
-        match what {
-            WatchNews::Progress => {
-                lines.respond(WatchResponse { header: Some(header), watch_id, ..Default::default() }).await
+        match payload {
+            WatchUpdate::Progress => {
+                call.respond(WatchResponse { header: Some(header), watch_id, ..Default::default() }).await
             }
-            WatchNews::Compacted(_) if self.telling.is_open() => {
+            WatchUpdate::Compacted(_) if self.sender.is_mid_message() => {
                 log::warn!(
                     "ended a watch in the middle of a message: the rest of revision {revision} is compacted"
                 );
                 Err(Closed)
             }
-            WatchNews::Compacted(compacted) => {
+            WatchUpdate::Compacted(compacted) => {
                 self.watches.remove(&watch_id);
                 let response = WatchResponse {
                     header: Some(api.header_at(Revision(0))),
@@ -250,34 +263,34 @@ impl Session {
                     compact_revision: compacted.0,
                     ..Default::default()
                 };
-                lines.respond(response).await
+                call.respond(response).await
             }
-            WatchNews::Part(events) => {
+            WatchUpdate::Fragment(events) => {
                 let Some(&(flags, ref watch)) = self.watches.get(&watch_id) else { return Ok(()) };
-                self.telling
-                    .part(&Frame { header, watch_id, flags }, (&self.stream, watch), events, lines)
+                self.sender
+                    .send_partial(&Envelope { header, watch_id, flags }, (&self.stream, watch), events, call)
                     .await
             }
-            WatchNews::Events(events) => {
+            WatchUpdate::Events(events) => {
                 let Some(&(flags, _)) = self.watches.get(&watch_id) else { return Ok(()) };
-                self.telling.last(&Frame { header, watch_id, flags }, events, lines).await
+                self.sender.send_final(&Envelope { header, watch_id, flags }, events, call).await
             }
         }
     }
 }
 
 /// Returns the `cancel_reason` for a rejected watch. Users and unauthenticated clients get etcd's exact text.
-fn reason(caller: &Caller, refusal: &Refusal) -> String {
+fn rejection_reason(caller: &Caller, error: &ApiError) -> String {
     match caller {
-        Caller::User(_) | Caller::Stranger(_) => {
-            format!("rpc error: code = {} desc = {}", refusal.code, refusal.message)
+        Caller::User(_) | Caller::Unauthenticated(_) => {
+            format!("rpc error: code = {} desc = {}", error.code, error.message)
         }
-        _ => refusal.text().into_owned(),
+        _ => error.text().into_owned(),
     }
 }
 
 /// As in etcd, a rejected watch is reported as both created and canceled.
-fn not_created(api: &Api, cancel_reason: String) -> WatchResponse {
+fn rejection(api: &Api, cancel_reason: String) -> WatchResponse {
     let header = Some(api.header());
     WatchResponse {
         header,

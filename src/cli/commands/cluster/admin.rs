@@ -1,0 +1,212 @@
+//! Small cluster-wide commands: `alarm`, `move-leader`, `compaction`, `version`, and `cluster` for the cluster
+//! settings.
+
+use std::ops::RangeInclusive;
+
+use clap::{Args, Subcommand};
+use solder_base::{input, types::limits};
+use solder_client::rpc::{
+    AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, ClusterSetRequest, CompactionRequest,
+    MemberListRequest, MoveLeaderRequest,
+};
+
+use super::{member_id, targets::name_and_id};
+use crate::{CliError, Output, Response, Session, go, print_line, support::error::needs_diagnosis, values};
+
+#[derive(Subcommand)]
+pub(crate) enum AlarmCommand {
+    /// List the alarms.
+    List,
+    /// End all alarms.
+    Disarm,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Print the cluster's settings.
+    Get,
+    /// Change the cluster's settings, for all members at once.
+    Set(ClusterSetArgs),
+}
+
+#[derive(Args)]
+#[group(required = true, multiple = true)]
+pub(crate) struct ClusterSetArgs {
+    /// Milliseconds between two heartbeats of the leader.
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
+    heartbeat_interval: Option<u32>,
+    /// Milliseconds without a heartbeat after which another leader is elected; five heartbeats at least.
+    #[arg(long, value_name = "MS", value_parser = milliseconds)]
+    election_timeout: Option<u32>,
+    /// Let the cluster choose its voters by itself, an odd number up to N; 0: operators choose them, with 'solder member promote'.
+    #[arg(long, value_name = "N", value_parser = values::integer::<u16>(0..=i64::from(limits::VOTERS_MAX)))]
+    voters: Option<u16>,
+    /// Where the cluster chooses its voters: time after which an unreachable voter is replaced by a learner, such as 10m or 1h.
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    replace_after: Option<u32>,
+    /// Most learners (members that hold the data and do not vote) that the cluster may have at one time.
+    #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::LEARNERS_MAX)))]
+    max_learners: Option<u32>,
+    /// While the cluster waits for the boards that found it: wait for N boards only, and accept writes once they are there.
+    #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
+    size: Option<u32>,
+}
+
+#[derive(Args)]
+pub(crate) struct MoveLeaderArgs {
+    /// The new leader: its name or its id.
+    member: Vec<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct CompactionArgs {
+    /// The history before this revision is deleted.
+    revision: Option<String>,
+    /// Wait until it is removed from the database.
+    #[arg(long)]
+    physical: bool,
+}
+
+pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> Result<(), CliError> {
+    let response = match command {
+        AlarmCommand::List => list_alarms(session).await?,
+        AlarmCommand::Disarm => disarm(session).await?,
+    };
+    session.print(&Response::Alarms(&response))
+}
+
+/// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that responds.
+async fn list_alarms(session: &Session) -> Result<AlarmResponse, CliError> {
+    match session.client.impatient().alarm(&AlarmRequest::default()).await {
+        Err(error) if needs_diagnosis(&error) => {
+            let Ok(status) = session.client.status().await else { return Err(error.into()) };
+            session.warn_local_view("alarms").await;
+            let active = status.errors.iter().filter_map(|error| parse_alarm(error)).collect();
+            Ok(AlarmResponse { header: status.header, alarms: active })
+        }
+        response => Ok(response?),
+    }
+}
+
+/// Parses an alarm in a status: `memberID:7 alarm:NOSPACE `.
+fn parse_alarm(error: &str) -> Option<AlarmMember> {
+    let (member, alarm) = error.trim().strip_prefix("memberID:")?.split_once(" alarm:")?;
+    let alarm =
+        [AlarmType::NoSpace, AlarmType::Corrupt].into_iter().find(|kind| kind.name() == Some(alarm))?;
+    Some(AlarmMember { member_id: member.parse().ok()?, alarm })
+}
+
+/// Clears the alarms one by one, as etcd's client does.
+async fn disarm(session: &Session) -> Result<AlarmResponse, CliError> {
+    let mut disarmed = AlarmResponse::default();
+    for AlarmMember { member_id, alarm } in session.client.alarm(&AlarmRequest::default()).await?.alarms {
+        let request = AlarmRequest { action: AlarmAction::Deactivate, member_id, alarm };
+        disarmed.alarms.extend(session.client.alarm(&request).await?.alarms);
+    }
+    Ok(disarmed)
+}
+
+pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> Result<(), CliError> {
+    let response = match command {
+        ClusterCommand::Get => session.client.cluster_settings().await?,
+        ClusterCommand::Set(settings) => {
+            let request = ClusterSetRequest {
+                heartbeat_interval: settings.heartbeat_interval.unwrap_or(0),
+                election_timeout: settings.election_timeout.unwrap_or(0),
+                voters: settings.voters.map_or(0, |voters| if voters == 0 { -1 } else { voters.into() }),
+                replace_after: settings.replace_after.unwrap_or(0),
+                max_learners: settings.max_learners.unwrap_or(0),
+                size: settings.size.unwrap_or(0),
+            };
+            session.client.cluster_set(&request).await?
+        }
+    };
+    session.print(&Response::ClusterSettings(&response))
+}
+
+/// A number without a unit is in milliseconds, as in the setting of that name.
+fn milliseconds(text: &str) -> Result<u32, String> {
+    let ms = input::parse_duration(text, input::MILLISECOND)?.as_millis();
+    let valid = u32::try_from(ms).ok().filter(|ms| (1..=limits::ELECTION_MS_MAX).contains(ms));
+    valid.ok_or_else(|| format!("it can be 1 to {} ms", limits::ELECTION_MS_MAX))
+}
+
+/// Parses `--replace-after` into whole seconds.
+fn seconds(text: &str) -> Result<u32, String> {
+    const RANGE: RangeInclusive<u32> = limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX;
+    let seconds = values::duration(text)?.as_secs();
+    let valid = u32::try_from(seconds).ok().filter(|seconds| RANGE.contains(seconds));
+    valid.ok_or_else(|| format!("it can be {} s to {} days", RANGE.start(), RANGE.end() / 86_400))
+}
+
+/// Finds the leader among the endpoints and sends it the transfer request.
+pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> Result<(), CliError> {
+    let as_etcdctl = session.as_etcdctl;
+    const MISSING: &str = "move-leader command needs 1 argument";
+    let target_id = match (&args.member[..], as_etcdctl) {
+        ([id], true) => go::parse_uint(id, 16).map_err(CliError::usage)?,
+        (_, true) => return Err(CliError::usage(MISSING)),
+        (members, false) => member_id::resolve(member_id::single(members, MISSING)?, session).await?,
+    };
+    let mut first_error = None;
+    for endpoint in session.endpoints() {
+        let client = session.client.of(endpoint);
+        let status = match client.status().await {
+            Ok(status) => status,
+            Err(error) if as_etcdctl => return Err(error.into()),
+            // Another endpoint may be the leader's.
+            Err(error) => {
+                first_error.get_or_insert(error);
+                continue;
+            }
+        };
+        if status.header.is_some_and(|header| header.member_id == status.leader) {
+            client.move_leader(&MoveLeaderRequest { target_id }).await?;
+            return session.print(&Response::LeaderMoved { from: status.leader, to: target_id });
+        }
+    }
+    let endpoints = session.endpoint_list();
+    let hint = if as_etcdctl { String::new() } else { leader_hint(session).await };
+    if hint.is_empty()
+        && let Some(error) = first_error
+    {
+        return Err(error.into());
+    }
+    let failure = CliError::usage(format!("no leader endpoint given at [{endpoints}]{hint}"));
+    // In etcdctl mode, send no further requests to diagnose the failure.
+    Err(CliError { needs_diagnosis: !as_etcdctl, ..failure })
+}
+
+/// Returns a suffix for an error message that names the leader and its client URLs. Empty if the leader is unknown.
+async fn leader_hint(session: &Session) -> String {
+    let Ok(status) = session.client.status().await else { return String::new() };
+    let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
+    match list.members.iter().find(|member| member.id == status.leader) {
+        Some(leader) => format!(
+            ": {} leads, and serves clients at {}: run this command on that board, or name it with --endpoints",
+            name_and_id(leader),
+            leader.client_urls.join(",")
+        ),
+        None => String::new(),
+    }
+}
+
+pub(crate) async fn compaction(args: CompactionArgs, session: &Session) -> Result<(), CliError> {
+    let text = args.revision.ok_or_else(|| CliError::usage("compaction command needs 1 argument"))?;
+    let revision = go::parse_int(input::unquote(&text), 10)?;
+    session.client.compact(&CompactionRequest { revision, physical: args.physical }).await?;
+    print_line(format!("compacted revision {revision}"))
+}
+
+/// Prints the version. Scripts that invoke this binary as `etcdctl` expect etcdctl's version line.
+pub(crate) fn version(as_etcdctl: bool) {
+    let mut output = Output::new();
+    if as_etcdctl {
+        output.line("etcdctl version: 3.5.30");
+    }
+    output.line(format_args!("solder version: {}", env!("CARGO_PKG_VERSION")));
+    output.line("API version: 3.5");
+    if let Some(commit) = crate::COMMIT.get().copied().flatten().filter(|_| !as_etcdctl) {
+        output.line(format_args!("commit: {commit}"));
+    }
+}

@@ -1,0 +1,125 @@
+//! Edits the service's config file for `solder join`. Validates each change by loading it as the service would.
+
+use std::fs::{self, OpenOptions, Permissions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+use solder_base::system::rename_durably;
+use solder_node::member::join::JoinUrl;
+use solder_server::config::{self, Settings};
+
+use crate::CliError;
+use crate::support::systemd::{Unit, settings::ENVIRONMENT_FILE};
+
+pub(super) struct ConfigFile<'a> {
+    unit: &'a Unit,
+    path: PathBuf,
+    /// `None`: there was no file.
+    original: Option<Vec<u8>>,
+}
+
+impl ConfigFile<'_> {
+    /// Reads the config file. Also fails if this user may not replace the file.
+    pub(super) fn open(unit: &Unit) -> Result<ConfigFile<'_>, CliError> {
+        let path = unit.config_dir().join("solder.toml");
+        // If the path is a symlink, replace its target.
+        let path = path.canonicalize().unwrap_or(path);
+        let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
+        if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(is_writable) {
+            return Err(format!("{} is for root to change: run `sudo solder join`", path.display()).into());
+        }
+        let original = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            read => Some(read.map_err(|error| format!("cannot read {}: {error}", path.display()))?),
+        };
+        Ok(ConfigFile { unit, path, original })
+    }
+
+    /// Sets `discovery` and `commit`, and returns the settings that the server will load. Leaves the file unchanged if
+    /// the server could not start with the result.
+    pub(super) fn write_discovery(
+        &self,
+        url: &str,
+        parsed: &JoinUrl,
+        replaces: Option<&str>,
+    ) -> Result<Settings, CliError> {
+        let original = self.original.as_deref().unwrap_or_default();
+        let is_url = |settings: &Settings| settings.discovery.as_ref() == Some(parsed);
+        let (text, mut settings) = self.write_setting(original, "discovery", url, is_url)?;
+        // This also clears a `commit` setting left over from an earlier join.
+        let is_name = |settings: &Settings| settings.replaces.as_deref() == replaces;
+        if !is_name(&settings) {
+            let name = replaces.unwrap_or_default();
+            (_, settings) = self.write_setting(text.as_bytes(), "replace", name, is_name)?;
+        }
+        self.commit().map(|()| settings)
+    }
+
+    /// Writes the temporary file with `key` set to `value`. Returns its text and the settings that it results in.
+    fn write_setting(
+        &self,
+        original: &[u8],
+        key: &str,
+        value: &str,
+        is_set: impl Fn(&Settings) -> bool,
+    ) -> Result<(String, Settings), CliError> {
+        let file_error = |error: String| CliError::other(format!("{}: {error}", self.path.display()));
+        let text = config::with_setting(original, key, value).map_err(file_error)?;
+        self.write_temp(text.as_bytes())?;
+        let temp = self.temp_path();
+        let settings = self.unit.settings(Some(&temp)).and_then(|settings| {
+            let name = key.to_ascii_uppercase();
+            let overridden = format!(
+                "SOLDER_{name} in {ENVIRONMENT_FILE} is used instead of the settings file: remove it there"
+            );
+            if is_set(&settings) { Ok(settings) } else { Err(overridden) }
+        });
+        settings.map(|settings| (text, settings)).map_err(|error| {
+            let _ = fs::remove_file(&temp);
+            let named = |path: &Path| path.display().to_string();
+            CliError::other(error.replace(&named(&temp), &named(&self.path)))
+        })
+    }
+
+    pub(super) fn restore(&self) -> Result<(), CliError> {
+        match &self.original {
+            Some(text) => self.write_temp(text).and_then(|()| self.commit()),
+            None => fs::remove_file(&self.path).map_err(|error| self.write_error(&error)),
+        }
+    }
+
+    fn temp_path(&self) -> PathBuf {
+        self.path.with_extension("toml.new")
+    }
+
+    /// Writes the temporary file. Only root and the service can read it, because the URL contains a secret.
+    /// `system::write_atomic` cannot set the group, and would rename the file before it is validated.
+    fn write_temp(&self, text: &[u8]) -> Result<(), CliError> {
+        let group = self.unit.group().ok_or(
+            "the group that the service runs as is unknown, so it could not read its settings: \
+                 start it once with `sudo systemctl start solder`, then run this again",
+        )?;
+        let write = || {
+            fs::create_dir_all(self.path.parent().unwrap_or(Path::new("/")))?;
+            let temp = self.temp_path();
+            let mut file =
+                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(temp)?;
+            let owner = fs::metadata(&self.path).map_or(0, |file| file.uid());
+            fchown(&file, Some(owner), Some(group))?;
+            file.set_permissions(Permissions::from_mode(0o640))?;
+            file.write_all(text)?;
+            file.sync_all()
+        };
+        write().map_err(|error| self.write_error(&error))
+    }
+
+    fn commit(&self) -> Result<(), CliError> {
+        rename_durably(&self.temp_path(), &self.path).map_err(|error| self.write_error(&error))
+    }
+
+    fn write_error(&self, error: &io::Error) -> CliError {
+        CliError::other(format!("cannot write {}: {error}", self.path.display()))
+    }
+}

@@ -1,0 +1,153 @@
+//! Restarts the service for `solder join`, and polls the server until it has joined the cluster or cannot join.
+
+use solder_client::client::{Client, ClientError};
+use solder_client::rpc::{Condition, MemberListResponse, conditions};
+use solder_node::member::join::Discovery;
+use solder_server::config::Settings;
+
+use crate::support::error::needs_login;
+use crate::support::systemd::Unit;
+use crate::support::systemd::poll::{self, PollResult};
+
+/// The board is a member.
+pub(super) struct Joined {
+    /// The success message.
+    pub(super) message: String,
+    /// Set if `--replace` failed: why this board did not replace that member.
+    pub(super) replace_error: Option<String>,
+}
+
+/// Why the board cannot join the cluster that the URL names.
+pub(super) struct JoinError {
+    pub(super) reason: String,
+    /// The board's existing data is the obstacle. It could join without that data.
+    pub(super) is_data_conflict: bool,
+}
+
+/// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has substrings of the messages
+/// that mean it has data from a former membership.
+const FOREIGN_DATA: [&str; 2] = ["--discovery is ignored", "this board's data is of another cluster"];
+const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
+
+/// Restarts the service and waits until the board is a member.
+///
+/// Keeps waiting while the server retries. Fails if the board can never join, or if the service fails or does not
+/// respond. `had_data` means that the board may be a member of another cluster.
+pub(super) fn restart_and_wait(
+    unit: &Unit,
+    settings: &Settings,
+    had_data: bool,
+) -> Result<Joined, JoinError> {
+    let restart = unit.restart()?;
+    let client = poll::client(settings)?;
+    let mut is_first = true;
+    let report = |reason: &str| {
+        if std::mem::take(&mut is_first) {
+            errln!("The board goes on by itself if this command is ended.");
+        }
+        errln!("{reason}");
+    };
+    Ok(poll::until(unit, &restart, async || poll_status(&client, settings, had_data).await, report)?)
+}
+
+impl From<String> for JoinError {
+    fn from(reason: String) -> JoinError {
+        let is_data_conflict = FOREIGN_DATA.iter().any(|start| reason.starts_with(start))
+            || REMOVED.iter().any(|part| reason.contains(part));
+        JoinError { reason, is_data_conflict }
+    }
+}
+
+async fn poll_status(
+    client: &Client,
+    settings: &Settings,
+    had_data: bool,
+) -> Result<PollResult<Joined>, ClientError> {
+    let status = match client.status().await {
+        // Authentication is enabled in the cluster's data, so this error shows that the board has that data.
+        Err(error) if needs_login(&error) => {
+            let message =
+                "This board is a member of the cluster. `solder --user NAME member list` shows all of them";
+            return Ok(PollResult::Done(Joined { message: message.to_owned(), replace_error: None }));
+        }
+        status => status?,
+    };
+    let conditions = client.conditions().await?;
+    let find = |code| conditions.iter().find(|condition| condition.is(code));
+    if let Some(ignored) = find(conditions::DISCOVERY_IGNORED) {
+        return Ok(PollResult::Failed(ignored.to_string()));
+    }
+    if find(conditions::CLUSTER_REPLACED).is_some() {
+        return Ok(PollResult::Failed(format!("{}, which was replaced by a recovery", FOREIGN_DATA[1])));
+    }
+    if let Some(forming) = find(conditions::FORMING) {
+        let message = format!("This board has begun the cluster. It is {forming}");
+        return Ok(PollResult::Done(Joined { message, replace_error: None }));
+    }
+    let (list, is_local_view) = client.members().await?;
+    if had_data
+        && !is_local_view
+        && let Some(reason) = check_same_cluster(client, settings).await?
+    {
+        return Ok(PollResult::Failed(reason));
+    }
+    let own_id = status.header.map_or(0, |header| header.member_id);
+    Ok(if is_local_view {
+        // The text must not change with time, because each new text is printed.
+        let fresh = if had_data {
+            ". If this board's cluster was recovered or restored, run `sudo solder join --fresh`"
+        } else {
+            ""
+        };
+        PollResult::Pending(format!("waiting for a leader; `solder status` shows why{fresh}"))
+    } else {
+        PollResult::Done(join_result(
+            &list,
+            own_id,
+            settings.replaces.as_deref(),
+            find(conditions::NOT_REPLACED),
+        ))
+    })
+}
+
+/// Returns an error message if the board's current cluster does not know the invitation. A cluster restored from a
+/// backup can have the same CA as the original, and then only the invitation tells the two apart.
+async fn check_same_cluster(client: &Client, settings: &Settings) -> Result<Option<String>, ClientError> {
+    let Some(url) =
+        settings.discovery.as_ref().filter(|url| matches!(url.discovery, Discovery::Members { .. }))
+    else {
+        return Ok(None);
+    };
+    let is_known = client.invites().await?.invites.iter().any(|invite| invite.id == url.token);
+    Ok((!is_known).then(|| {
+        format!(
+            "{}, or the URL is no longer valid: the cluster in which this board is a member does not know the URL",
+            FOREIGN_DATA[1]
+        )
+    }))
+}
+
+fn join_result(
+    list: &MemberListResponse,
+    own_id: u64,
+    replaces: Option<&str>,
+    not_replaced: Option<&Condition>,
+) -> Joined {
+    let own_name = list.members.iter().find(|member| member.id == own_id).map(|member| &*member.name);
+    let mut names: Vec<&str> = list.members.iter().map(|member| &*member.name).collect();
+    names.sort_unstable();
+    let message =
+        format!("{} is a member of the cluster: {}", own_name.unwrap_or("This board"), names.join(", "));
+    let Some(name) = replaces else { return Joined { message, replace_error: None } };
+    if own_name == Some(name) {
+        let note = not_replaced.map(|condition| format!("\n{condition}"));
+        return Joined { message: message + &note.unwrap_or_default(), replace_error: None };
+    }
+    let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
+        format!(
+            "{name} is not replaced: this board was a member before. If {name} is gone for good, run `solder member remove {name}`, and \
+             set `name = \"{name}\"` for this board"
+        )
+    });
+    Joined { message, replace_error: Some(reason) }
+}

@@ -1,0 +1,147 @@
+//! `watch --now`: handles the current keys first, and then each change.
+//!
+//! ```text
+//!   read at revision R --differences to the last run--> command     watch from R + 1 --events--> command
+//!        ^                                                                |
+//!        +----------- history was compacted, or the cluster restored -----+
+//! ```
+//!
+//! The command remembers the revision at which it last handled each key, so no change is missed or handled twice. This
+//! also lets it detect deleted keys after the board was offline for longer than history is kept.
+
+use std::collections::BTreeMap;
+
+use async_io::Timer;
+use solder_base::types::{Bytes, KeyRange};
+use solder_client::client::{ClientError, Seen};
+use solder_client::rpc::{
+    Event, EventType, KeyValue, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
+    WatchResponse,
+};
+
+use super::{Watcher, canceled_error};
+use crate::{CliError, Session, store, support::backoff::RECONNECT};
+
+/// The number of keys per page. This many values of the maximum size fit into a small board's memory.
+const PAGE_KEYS: i64 = 8;
+
+/// The revision at which each key was last handled.
+type HandledKeys = BTreeMap<Bytes, i64>;
+
+/// Runs forever, or until the first change if `once` is set.
+pub(super) async fn run(
+    request: WatchCreateRequest,
+    mut watcher: Watcher<'_>,
+    once: bool,
+    session: &Session,
+) -> Result<(), CliError> {
+    let mut handled = HandledKeys::new();
+    loop {
+        let (revision, seen) = sync_current(&request, &mut handled, &mut watcher, session).await?;
+        let request = WatchCreateRequest { start_revision: revision + 1, ..request.clone() };
+        watcher.watch = session.client.watch(request).after(seen).patient(warn_disconnected);
+        loop {
+            let response = match watcher.next().await? {
+                Ok(response) => watcher.handle(response, session).await?,
+                Err(error) if store::has_code(&error, ClientError::HISTORY_CHANGED) => {
+                    errln!("{error}");
+                    // Equal revisions no longer mean equal values.
+                    handled.values_mut().for_each(|revision| *revision = 0);
+                    break;
+                }
+                Err(error) => return Err(error.into()),
+            };
+            record_events(&mut handled, &response);
+            match response {
+                response if response.canceled && response.compact_revision > 0 => break,
+                response if response.canceled => return Err(canceled_error(&response)),
+                response if once && !response.events.is_empty() => return watcher.hook.finish().await,
+                _ => {}
+            }
+        }
+        errln!("continuing with the current keys");
+    }
+}
+
+fn record_events(handled: &mut HandledKeys, response: &WatchResponse) {
+    for event in &response.events {
+        let Some(kv) = &event.kv else { continue };
+        match event.kind {
+            EventType::Delete => handled.remove(&kv.key),
+            _ => handled.insert(kv.key.clone(), kv.mod_revision),
+        };
+    }
+}
+
+/// Handles all keys that differ from `handled`. Returns the revision that was read, and a `Seen` that lets the watch
+/// detect a changed history.
+async fn sync_current(
+    request: &WatchCreateRequest,
+    handled: &mut HandledKeys,
+    watcher: &mut Watcher<'_>,
+    session: &Session,
+) -> Result<(i64, Seen), CliError> {
+    let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
+    let all = RangeRequest { limit: PAGE_KEYS, ..store::range_at(keys, 0) };
+    // Keys that still exist move from `handled` to `current`, page by page.
+    let (mut range, mut first_header, mut current) = (all.clone(), None, HandledKeys::new());
+    let (mut backoff, mut seen) = (None, Seen::default());
+    loop {
+        let page = match read(&range, session).await {
+            Ok(page) => page,
+            // The revision of a page was compacted meanwhile, or the next endpoint does not have it yet: everything is
+            // read again.
+            Err(error) if store::is_retryable(&error) => {
+                handled.append(&mut current);
+                (range, first_header) = (all.clone(), None);
+                if backoff.is_none() {
+                    warn_disconnected(&error);
+                }
+                Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        seen.note(page.header.as_ref(), page.kvs.iter());
+        let header = first_header.get_or_insert(page.header.unwrap_or_default()).clone();
+        let last = page.kvs.last().map(|kv| kv.key.clone());
+        for kv in page.kvs {
+            let before = handled.remove(&kv.key);
+            current.insert(kv.key.clone(), kv.mod_revision);
+            if before != Some(kv.mod_revision) {
+                watcher.handle(event(&header, EventType::Put, kv), session).await?;
+            }
+        }
+        if let Some(last) = last.filter(|_| page.more) {
+            range.revision = header.revision;
+            range.key = KeyRange::key_after(&last);
+            continue;
+        }
+        for key in std::mem::replace(handled, current).into_keys() {
+            let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
+            watcher.handle(event(&header, EventType::Delete, kv), session).await?;
+        }
+        return Ok((header.revision, seen));
+    }
+}
+
+/// Tries a linearizable read, and falls back to a serializable read without a quorum. That way a command that switches
+/// a lamp need not wait for other boards.
+async fn read(range: &RangeRequest, session: &Session) -> Result<RangeResponse, ClientError> {
+    match session.client.range(range).await {
+        Err(error) if error.is_transient() => {
+            session.client.range(&RangeRequest { serializable: true, ..range.clone() }).await
+        }
+        response => response,
+    }
+}
+
+fn event(header: &ResponseHeader, kind: EventType, kv: KeyValue) -> WatchResponse {
+    let event = Event { kind, kv: Some(kv), prev_kv: None };
+    WatchResponse { header: Some(header.clone()), events: vec![event], ..WatchResponse::default() }
+}
+
+/// Printed once each time the connection is lost.
+fn warn_disconnected(error: &ClientError) {
+    errln!("{error}: trying again until it works");
+}

@@ -1,0 +1,146 @@
+//! A mirror's checkpoint, stored as JSON in the target's key `solder/mirror/PREFIX`.
+//!
+//! ```text
+//!   {"sources":["cdf818194e3a8c32"],"revision":812,"events":0,"is_comparing":false,"has_leases":false,
+//!    "sample":{"key":"YS9i","revision":812,"crc":2212294583},
+//!    "term":3,"is_doubted":false,"written":97,"foreign":[[40,44]]}
+//! ```
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use serde::{Deserialize, Serialize};
+use solder_base::types::Bytes;
+use solder_client::rpc::{KeyValue, RequestOp, TxnRequest};
+use solder_node::auth::MIRROR_PREFIX;
+
+use crate::store;
+
+/// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half. Every transaction writes
+/// the checkpoint, so it must stay small.
+pub(super) const FOREIGN_MAX: usize = 32;
+
+#[derive(Default, Deserialize, Serialize)]
+pub(super) struct Checkpoint {
+    /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these keys from.
+    pub(super) sources: Vec<String>,
+    /// The target has all changes up to this revision of the source. It is 0 until the first comparison completes.
+    pub(super) revision: i64,
+    /// How many events of the next revision the target also has, if that revision is too large for one transaction.
+    pub(super) events: usize,
+    /// A comparison is unfinished, so the next run must compare again.
+    pub(super) is_comparing: bool,
+    pub(super) has_leases: bool,
+    /// The newest value that was copied. A source whose history lacks it is a different cluster, even if the ID
+    /// matches.
+    pub(super) sample: Option<Sample>,
+    /// The source's Raft term, which never decreases.
+    pub(super) term: u64,
+    /// A source with this ID once lacked the sample. From then on, a source that has compacted the sample is rejected
+    /// too.
+    pub(super) is_doubted: bool,
+    /// The target revision of the mirror's last write. The stored JSON holds the revision of the write before that.
+    pub(super) written: i64,
+    /// Inclusive spans of target revisions between the mirror's writes. Other clients wrote the keys with these
+    /// revisions, so the mirror must not delete them.
+    pub(super) foreign: Vec<(i64, i64)>,
+    /// The mod revision of the checkpoint key when it was last read or written, or 0 if the key does not exist.
+    #[serde(skip)]
+    pub(super) stored_at: i64,
+}
+
+/// Identifies one copied value by its key, mod revision and CRC.
+#[derive(PartialEq, Eq, Deserialize, Serialize)]
+pub(super) struct Sample {
+    /// In base64.
+    key: String,
+    pub(super) revision: i64,
+    crc: u32,
+}
+
+impl Sample {
+    pub(super) fn new(kv: &KeyValue) -> Sample {
+        let key = BASE64_STANDARD.encode(&kv.key);
+        Sample { key, revision: kv.mod_revision, crc: crc32fast::hash(&kv.value) }
+    }
+
+    pub(super) fn key(&self) -> Bytes {
+        BASE64_STANDARD.decode(&self.key).unwrap_or_default().into()
+    }
+}
+
+pub(super) fn key(prefix: &[u8]) -> Bytes {
+    [MIRROR_PREFIX.as_bytes(), prefix].concat().into()
+}
+
+impl Checkpoint {
+    /// Builds a transaction that applies `success` and stores the checkpoint, if the stored checkpoint is unchanged.
+    pub(super) fn txn(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
+        success.push(store::put(key(prefix), serde_json::to_vec(self).expect("texts and numbers"), 0));
+        let compare = vec![store::mod_revision_is(&key(prefix), self.stored_at)];
+        TxnRequest { compare, success, failure: Vec::new() }
+    }
+
+    pub(super) fn parse(kv: &KeyValue) -> Option<Checkpoint> {
+        let mut checkpoint: Checkpoint = serde_json::from_slice(&kv.value).ok()?;
+        checkpoint.record_write(kv.mod_revision);
+        Some(Checkpoint { stored_at: kv.mod_revision, ..checkpoint })
+    }
+
+    /// Records a source value that the target has or is about to get. The newest such value becomes the sample.
+    pub(super) fn record_value(&mut self, kv: &KeyValue) {
+        if self.sample.as_ref().is_none_or(|sample| sample.revision < kv.mod_revision) {
+            self.sample = Some(Sample::new(kv));
+        }
+    }
+
+    /// Records a target revision that this mirror created. Any revisions since its previous write are foreign.
+    pub(super) fn record_write(&mut self, revision: i64) {
+        if revision - 1 > self.written {
+            self.foreign.push((self.written + 1, revision - 1));
+        }
+        self.written = revision;
+    }
+
+    pub(super) fn foreign_span(&self, revision: i64) -> Option<usize> {
+        self.foreign.iter().position(|(first, last)| (*first..=*last).contains(&revision))
+    }
+
+    /// Was this key of the target last written by another client?
+    pub(super) fn is_foreign(&self, kv: &KeyValue) -> bool {
+        kv.mod_revision > self.written || self.foreign_span(kv.mod_revision).is_some()
+    }
+
+    /// Drops the spans that contain no key, then merges the closest spans until at most half of `FOREIGN_MAX` remain.
+    /// Merging errs on the side of keeping keys.
+    pub(super) fn retain_foreign(&mut self, has_key: &[bool]) {
+        let spans = &mut self.foreign;
+        *spans = spans.iter().zip(has_key).filter(|(_, has_key)| **has_key).map(|(span, _)| *span).collect();
+        while spans.len() > FOREIGN_MAX / 2
+            && let Some(second) =
+                (1..spans.len()).min_by_key(|index| spans[*index].0.abs_diff(spans[index - 1].1))
+        {
+            spans[second - 1].1 = spans.remove(second).1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_foreign_key_stays_foreign_when_spans_are_merged() {
+        let mut checkpoint = Checkpoint::default();
+        (1..=40).for_each(|step| checkpoint.record_write(step * 10));
+        let is_foreign = |checkpoint: &Checkpoint, mod_revision| {
+            checkpoint.is_foreign(&KeyValue { mod_revision, ..KeyValue::default() })
+        };
+        assert_eq!(
+            [9, 10, 11, 400, 401].map(|revision| is_foreign(&checkpoint, revision)),
+            [true, false, true, false, true]
+        );
+        checkpoint.retain_foreign(&[[true; 20], [false; 20]].concat());
+        assert_eq!(checkpoint.foreign.len(), FOREIGN_MAX / 2);
+        assert!((0..20).all(|step| is_foreign(&checkpoint, step * 10 + 5)));
+        assert!(!is_foreign(&checkpoint, 205));
+    }
+}

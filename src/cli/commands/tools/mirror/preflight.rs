@@ -1,0 +1,215 @@
+//! Decides whether a mirror may run, and from which checkpoint. It enforces two rules: each prefix has a single source,
+//! and no key is deleted unless the user asked for that.
+//!
+//! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove that two clusters
+//! are the same.
+
+use solder_base::types::KeyRange;
+use solder_client::client::ClientError;
+use solder_client::rpc::{
+    KeyValue, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, RangeRequest, ResponseHeader,
+};
+use solder_node::auth::MIRROR_PREFIX;
+
+use super::checkpoint::{self, Checkpoint, Sample};
+use super::{MirrorError, OnSide as _, Route, Side, describe_keys, is_copied};
+use crate::{go, store};
+
+/// What to do about keys of the target that did not come from this source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExistingKeys {
+    Refuse,
+    Overwrite,
+    Merge,
+}
+
+/// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning for a check that cannot
+/// be made.
+pub(super) async fn check(
+    route: &Route,
+    existing: ExistingKeys,
+    should_warn: bool,
+) -> Result<(Checkpoint, bool), MirrorError> {
+    // Read the checkpoint before the source's revision. Otherwise a second mirror could advance it past that revision.
+    let stored = stored_checkpoint(route).await?;
+    let (source, target) =
+        (route.source.header(&route.range).await?, route.target.header(&route.range).await?);
+    let chain = source_chain(route, &source, &target, should_warn).await?;
+    let obstacle = match stored.as_ref().and_then(Checkpoint::parse) {
+        _ if existing == ExistingKeys::Overwrite => None,
+        Some(checkpoint) => match mismatch(route, &checkpoint, &source).await? {
+            None => {
+                let checkpoint =
+                    Checkpoint { sources: chain, term: source.raft_term, is_doubted: false, ..checkpoint };
+                return Ok((checkpoint, false));
+            }
+            reason
+                if existing == ExistingKeys::Refuse
+                    && checkpoint.sources.first() == chain.first()
+                    && !checkpoint.is_doubted =>
+            {
+                let doubted = Checkpoint { is_doubted: true, ..checkpoint }.txn(&route.prefix, Vec::new());
+                route.target.client.txn(&doubted).await.on(&route.target)?;
+                reason
+            }
+            reason => reason,
+        },
+        None => first_key(route, target.revision).await?,
+    };
+    if source.cluster_id == target.cluster_id && is_same_cluster(route).await? {
+        let (source, target) = (&route.source.name, &route.target.name);
+        return Err(MirrorError::Fatal(format!(
+            "{source} and {target} are the same cluster: name the other one"
+        )));
+    }
+    if let Some(reason) = obstacle.filter(|_| existing == ExistingKeys::Refuse) {
+        return Err(MirrorError::Fatal(format!(
+            "{reason}. Nothing was changed. --overwrite deletes the target's keys that the source does not have, --merge keeps them"
+        )));
+    }
+    let written = if existing == ExistingKeys::Merge { 0 } else { target.revision };
+    let stored_at = stored.map_or(0, |kv| kv.mod_revision);
+    let term = source.raft_term;
+    Ok((
+        Checkpoint { sources: chain, term, is_comparing: true, written, stored_at, ..Checkpoint::default() },
+        true,
+    ))
+}
+
+fn cluster_id(header: &ResponseHeader) -> String {
+    format!("{:x}", header.cluster_id)
+}
+
+/// Reads the checkpoints of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None` if the client may
+/// not read any checkpoints.
+async fn mirrors_into(side: &Side, prefix: &[u8]) -> Result<Option<Vec<KeyValue>>, MirrorError> {
+    let own = checkpoint::key(prefix);
+    for scope in [MIRROR_PREFIX.as_bytes(), &own] {
+        match side.client.range(&store::range_at(KeyRange::prefix(scope), 0)).await {
+            Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {}
+            found => {
+                let overlaps = |kv: &KeyValue| kv.key.starts_with(&own) || own.starts_with(&kv.key);
+                return Ok(Some(found.on(side)?.kvs.into_iter().filter(overlaps).collect()));
+            }
+        }
+    }
+    Ok(None)
+}
+
+fn conflict(side: &Side, other: &KeyValue, how: &str) -> MirrorError {
+    let (keys, key) =
+        (describe_keys(other.key.get(MIRROR_PREFIX.len()..).unwrap_or_default()), go::quote(&other.key));
+    MirrorError::Fatal(format!(
+        "{} gets {keys} {how}, and a prefix has one home. Choose another --prefix, or stop that mirror and delete the key {key} there",
+        side.name
+    ))
+}
+
+async fn stored_checkpoint(route: &Route) -> Result<Option<KeyValue>, MirrorError> {
+    let (target, own) = (&route.target, checkpoint::key(&route.prefix));
+    let mut mirrors = mirrors_into(target, &route.prefix).await?.ok_or_else(|| {
+        let (keys, own) = (describe_keys(&route.prefix), go::quote(&own));
+        MirrorError::Fatal(format!(
+            "{}: permission denied: a mirror must read and write {keys} and the prefix {own} there",
+            target.name
+        ))
+    })?;
+    match mirrors.iter().find(|kv| kv.key != own) {
+        Some(other) => Err(conflict(target, other, "from another mirror")),
+        None => Ok(mirrors.pop()),
+    }
+}
+
+/// Returns the IDs of the source and of the clusters that it mirrors these keys from. Fails if the target is among the
+/// latter, which would be a cycle.
+async fn source_chain(
+    route: &Route,
+    source: &ResponseHeader,
+    target: &ResponseHeader,
+    should_warn: bool,
+) -> Result<Vec<String>, MirrorError> {
+    let mirrors = mirrors_into(&route.source, &route.prefix).await?;
+    if mirrors.is_none() && should_warn {
+        errln!(
+            "Warning: not checked whether {} mirrors these keys from the target: it denies reading {MIRROR_PREFIX}",
+            route.source.name
+        );
+    }
+    let mut chain = vec![cluster_id(source)];
+    for (kv, upstream) in mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?))) {
+        let Some((direct, further)) = upstream.sources.split_first() else { continue };
+        let is_lookalike =
+            source.cluster_id == target.cluster_id && !has_history(&route.target, &upstream, target).await?;
+        if (*direct == cluster_id(target) && !is_lookalike) || further.contains(&cluster_id(target)) {
+            return Err(conflict(&route.source, kv, &format!("by a mirror from {}", route.target.name)));
+        }
+        chain.extend(upstream.sources);
+    }
+    chain[1..].sort();
+    Ok(chain)
+}
+
+/// Whether `side` can be the cluster whose history `checkpoint` was copied from.
+async fn has_history(
+    side: &Side,
+    checkpoint: &Checkpoint,
+    now: &ResponseHeader,
+) -> Result<bool, MirrorError> {
+    let Some(sample) = &checkpoint.sample else { return Ok(now.revision >= checkpoint.revision) };
+    if now.revision < checkpoint.revision.max(sample.revision) || now.raft_term < checkpoint.term {
+        return Ok(false);
+    }
+    match store::get(&side.client, &sample.key(), sample.revision).await {
+        Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => Ok(true),
+        Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => {
+            let newest = store::get(&side.client, &sample.key(), 0).await.on(side)?;
+            Ok(match newest {
+                Some(kv) if kv.mod_revision <= sample.revision => Sample::new(&kv) == *sample,
+                _ => !checkpoint.is_doubted,
+            })
+        }
+        found => Ok(found.on(side)?.is_some_and(|kv| Sample::new(&kv) == *sample)),
+    }
+}
+
+/// Returns the reason if the stored checkpoint does not belong to this source.
+async fn mismatch(
+    route: &Route,
+    checkpoint: &Checkpoint,
+    now: &ResponseHeader,
+) -> Result<Option<String>, MirrorError> {
+    let (source, target) = (&route.source.name, &route.target.name);
+    if checkpoint.sources.first() != Some(&cluster_id(now)) {
+        let keys = describe_keys(&route.prefix);
+        return Ok(Some(format!("{target} has a copy of {keys} from another cluster than {source}")));
+    }
+    let is_same = has_history(&route.source, checkpoint, now).await?;
+    Ok((!is_same)
+        .then(|| format!("{source} was restored or replaced: it lacks changes that were copied to {target}")))
+}
+
+/// Returns an error message if the target already has a key in the mirrored range.
+async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, MirrorError> {
+    let request = RangeRequest { keys_only: true, ..store::range_at(route.range.clone(), revision) };
+    let mut keys = store::RangeCursor::new(&route.target.client, request);
+    while let Some(kv) = keys.next().await.on(&route.target)? {
+        if is_copied(&kv.key) {
+            let (target, key) = (&route.target.name, go::quote(&kv.key));
+            return Ok(Some(format!("{target} has keys already where the copy would go, such as {key}")));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether source and target are the same cluster. Grants a lease at the target and checks whether the source sees it.
+async fn is_same_cluster(Route { source, target, .. }: &Route) -> Result<bool, MirrorError> {
+    let lease_id = fastrand::i64(1..);
+    target.client.lease_grant(&LeaseGrantRequest { ttl: 60, id: lease_id }).await.on(target)?;
+    let known = source
+        .client
+        .lease_time_to_live(&LeaseTimeToLiveRequest { id: lease_id, keys: false })
+        .await
+        .on(source)?;
+    target.client.lease_revoke(&LeaseRevokeRequest { id: lease_id }).await.on(target)?;
+    Ok(known.granted_ttl > 0)
+}

@@ -1,0 +1,176 @@
+//! The error type of the CLI: a message and an etcdctl-compatible exit status.
+
+use std::{fmt, io, path::Path};
+
+use solder_base::logging::with_member_names;
+use solder_base::types::{AuthError, Error, append_reason, lacks_voters};
+use solder_client::client::ClientError;
+
+use super::{store::DEADLINE_EXCEEDED, systemd::server_down};
+
+/// etcdctl's exit statuses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Status {
+    Error = 1,
+    BadConnection = 2,
+    InvalidInput = 3,
+    BadFeature = 4,
+    Interrupted = 5,
+    BadArguments = 128,
+}
+
+/// A failed command: a message for standard error and an exit status. `message` is `None` if the error was already
+/// printed.
+#[derive(Clone, Debug)]
+pub(crate) struct CliError {
+    pub(crate) status: Status,
+    pub(crate) message: Option<String>,
+    /// A request was sent, and the state of the cluster may explain why it failed. `Client::why` can diagnose that.
+    pub(crate) needs_diagnosis: bool,
+}
+
+impl CliError {
+    pub(crate) fn new(status: Status, message: impl fmt::Display) -> CliError {
+        CliError { status, message: Some(format!("Error: {message}")), needs_diagnosis: false }
+    }
+
+    /// An error from a non-client command. It has the same `solder:` prefix as the server's errors.
+    pub(crate) fn daemon(message: String) -> CliError {
+        let message = Some(with_member_names(format!("solder: {message}")));
+        CliError { status: Status::Error, message, needs_diagnosis: false }
+    }
+
+    pub(crate) fn other(message: impl fmt::Display) -> CliError {
+        CliError::new(Status::Error, message)
+    }
+
+    pub(crate) fn usage(message: impl fmt::Display) -> CliError {
+        CliError::new(Status::BadArguments, message)
+    }
+
+    pub(crate) fn invalid_input(message: impl fmt::Display) -> CliError {
+        CliError::new(Status::InvalidInput, message)
+    }
+
+    pub(crate) fn file(path: &Path, error: &io::Error) -> CliError {
+        CliError::other(format!("{}: {error}", path.display()))
+    }
+
+    /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the connection itself failed, the
+    /// message gives troubleshooting advice instead. A write with an unknown outcome normally still goes to `describe`.
+    pub(crate) fn request(
+        status: Status,
+        error: &ClientError,
+        describe: impl FnOnce(&ClientError) -> String,
+    ) -> CliError {
+        let advice = match error {
+            // A server responded, and the certificate error already explains the problem.
+            ClientError::Unreachable(tried)
+                if tried.iter().any(|(_, reason)| reason.contains("certificate")) =>
+            {
+                return CliError::new(status, error);
+            }
+            ClientError::Unreachable(tried) => &server_down(tried.iter().map(|(at, _)| &**at)).to_string(),
+            ClientError::Broken { what, .. }
+                if ["UnknownCA", "Certificate", "DecryptError"].iter().any(|alert| what.contains(alert)) =>
+            {
+                "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key"
+            }
+            ClientError::Broken { unknown: false, .. } => {
+                "is it an address for clients? That for peers, at port 2380 by default, takes no commands"
+            }
+            _ => {
+                return CliError {
+                    needs_diagnosis: needs_diagnosis(error),
+                    ..CliError::new(status, describe(error))
+                };
+            }
+        };
+        CliError::new(status, format_args!("{error}: {advice}"))
+    }
+
+    /// Returns the message without its `Error: ` prefix, for use inside another message.
+    pub(crate) fn reason(self) -> String {
+        let message = self.message.unwrap_or_default();
+        message.strip_prefix("Error: ").map_or(message.clone(), str::to_owned)
+    }
+
+    /// Appends the reason why the cluster did not respond.
+    pub(crate) fn with_cause(self, reason: &str) -> CliError {
+        CliError { message: self.message.map(|message| append_reason(&message, reason)), ..self }
+    }
+
+    pub(crate) fn lacks_voters(&self) -> bool {
+        self.message.as_deref().is_some_and(lacks_voters)
+    }
+
+    /// Explains an "unhealthy cluster" error when no voter is missing. etcd rejects membership changes until all voters
+    /// have been connected for 5 seconds.
+    pub(crate) fn too_early_hint(&self) -> Option<String> {
+        let is_early = self.message.as_ref()?.ends_with(&Error::UnhealthyCluster.to_string());
+        is_early.then(|| "the voters have been connected for a few seconds only: try again in 5 s".to_owned())
+    }
+
+    /// Exits with `status` without printing anything.
+    pub(crate) fn silent(status: Status) -> CliError {
+        CliError { status, message: None, needs_diagnosis: false }
+    }
+}
+
+/// Whether the server rejected a request because authentication is enabled and the client sent no credentials.
+pub(crate) fn needs_login(error: &ClientError) -> bool {
+    error.to_string().starts_with(&AuthError::UserNameEmpty.to_string())
+}
+
+/// Whether a diagnostic request to the cluster could explain this error.
+pub(crate) fn needs_diagnosis(error: &ClientError) -> bool {
+    match error {
+        // A learner's rejection needs no further explanation.
+        ClientError::Refused { message, .. } if *message == Error::IsLearner.to_string() => false,
+        // The error of a member that had to wait for a leader or for other members.
+        ClientError::Refused { code, message } => {
+            *code == ClientError::UNAVAILABLE
+                || *code == DEADLINE_EXCEEDED
+                || *message == Error::NotLeader.to_string()
+                || lacks_voters(message)
+        }
+        ClientError::DeadlineExceeded => true,
+        ClientError::Unreachable(_) | ClientError::Broken { .. } | ClientError::TooLarge { .. } => false,
+    }
+}
+
+impl From<String> for CliError {
+    fn from(message: String) -> CliError {
+        CliError::other(message)
+    }
+}
+
+impl From<&str> for CliError {
+    fn from(message: &str) -> CliError {
+        CliError::other(message)
+    }
+}
+
+impl From<ClientError> for CliError {
+    fn from(error: ClientError) -> CliError {
+        CliError::request(Status::Error, &error, ToString::to_string)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_changed_too_early() {
+        let refused = |error: Error| {
+            let refusal = ClientError::Refused { code: ClientError::UNAVAILABLE, message: error.to_string() };
+            CliError::from(refusal)
+        };
+        let early = refused(Error::UnhealthyCluster);
+        assert!(early.needs_diagnosis && early.lacks_voters() && early.too_early_hint().is_some());
+        let late = refused(Error::TransferTimeout);
+        assert!(late.needs_diagnosis && late.lacks_voters() && late.too_early_hint().is_none());
+        assert!(!refused(Error::Timeout).lacks_voters());
+    }
+}

@@ -1,0 +1,170 @@
+//! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
+//! and wait for it after a restart.
+
+pub(crate) mod poll;
+pub(crate) mod settings;
+
+use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
+
+use solder_base::system::is_own_address;
+use solder_client::client::Endpoint;
+use solder_client::rpc::{Condition, conditions::SERVER_DOWN};
+use solder_server::run::notify;
+
+const UNIT: &str = "solder.service";
+
+const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,InvocationID,User,Group,Environment,\
+                          ConfigurationDirectory,StateDirectory";
+
+/// The properties of `solder.service` at the time of `find`.
+pub(crate) struct Unit {
+    /// The unit's `User=` and `Group=`, or empty if it sets none.
+    pub(crate) user: String,
+    pub(crate) group: String,
+    /// The unit's `Environment=` variables. Variables from `EnvironmentFile=` are not included.
+    environment: String,
+    /// The unit's `ConfigurationDirectory=` and `StateDirectory=`, relative to `/etc` and `/var/lib`.
+    config_dir: String,
+    state_dir: String,
+    /// The service is active, starting or reloading.
+    pub(crate) is_running: bool,
+    /// Its process has exited with an error.
+    has_failed: bool,
+    /// The server's last message to systemd.
+    status_text: String,
+}
+
+/// Holds the systemd invocation ID from before a restart. The default value means that there was no restart.
+#[derive(Default)]
+pub(crate) struct Restart {
+    old_invocation: String,
+}
+
+/// The current state of the service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum UnitState {
+    /// The old process is still stopping, or the new process has not started.
+    Restarting,
+    /// The server is not ready yet. Holds its status text.
+    Starting(String),
+    Ready,
+    /// The process has exited, or is waiting for the operator. Holds its last status text.
+    Failed(String),
+}
+
+impl Unit {
+    /// Returns `None` if there is no such unit or no systemd.
+    pub(crate) fn find() -> Option<Unit> {
+        let mut found = show_properties().ok()?;
+        if found.get("LoadState").is_none_or(|active_state| active_state == "not-found") {
+            return None;
+        }
+        let mut take = |name: &str| found.remove(name).unwrap_or_default();
+        let active_state = take("ActiveState");
+        Some(Unit {
+            user: take("User"),
+            group: take("Group"),
+            environment: take("Environment"),
+            config_dir: take("ConfigurationDirectory"),
+            state_dir: take("StateDirectory"),
+            is_running: ["active", "activating", "reloading"].contains(&&*active_state),
+            has_failed: active_state == "failed" || take("SubState").starts_with("auto-restart"),
+            status_text: take("StatusText"),
+        })
+    }
+
+    /// Restarts the service without waiting. systemd would block for as long as the board waits for its cluster.
+    pub(crate) fn restart(&self) -> Result<Restart, String> {
+        let old_invocation = show_properties()?.remove("InvocationID").unwrap_or_default();
+        systemctl(&["restart", "--no-block", UNIT])?;
+        Ok(Restart { old_invocation })
+    }
+
+    /// Stops the service and waits until the process has exited.
+    pub(crate) fn stop(&self) -> Result<(), String> {
+        systemctl(&["stop", UNIT]).map(drop)
+    }
+
+    pub(crate) fn poll_state(&self, restart: &Restart) -> Result<UnitState, String> {
+        Ok(parse_state(&show_properties()?, &restart.old_invocation))
+    }
+}
+
+/// Explains why these endpoints accept no connections. If the service is installed, the advice avoids `solder serve`,
+/// which would start a second, empty store.
+pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> Condition {
+    let is_local = |endpoint: &str| {
+        endpoint.parse::<Endpoint>().is_ok_and(|endpoint| {
+            endpoint.name() == "localhost" || endpoint.name().parse().is_ok_and(is_own_address)
+        })
+    };
+    let Some(unit) = endpoints.into_iter().any(is_local).then(Unit::find).flatten() else {
+        return SERVER_DOWN.with("is a server running there? `solder serve` starts one", "");
+    };
+    let last = if unit.status_text.is_empty() { String::new() } else { format!(" ({})", unit.status_text) };
+    let (details, fix) = match (unit.has_failed, unit.is_running) {
+        (true, _) => (
+            format!("the solder service has failed{last}"),
+            "fix that, then run `sudo systemctl restart solder`. The log: `sudo journalctl -u solder`",
+        ),
+        (false, true) => (
+            format!("the solder service is starting, or listens elsewhere{last}"),
+            "see `systemctl status solder`",
+        ),
+        (false, false) => ("the solder service is stopped".to_owned(), "run `sudo systemctl start solder`"),
+    };
+    SERVER_DOWN.with(details, fix)
+}
+
+fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> UnitState {
+    let property = |name: &str| properties.get(name).map(String::as_str).unwrap_or_default();
+    let status_text = || property("StatusText").to_owned();
+    match (property("ActiveState"), property("SubState")) {
+        _ if property("InvocationID") == old_invocation => UnitState::Restarting,
+        ("active", _) => match property("StatusText").strip_prefix(notify::NOT_SERVING_PREFIX) {
+            Some(reason) => UnitState::Failed(reason.to_owned()),
+            None => UnitState::Ready,
+        },
+        ("activating", "auto-restart") | ("failed" | "inactive", _) => UnitState::Failed(status_text()),
+        ("activating", _) => UnitState::Starting(status_text()),
+        _ => UnitState::Restarting,
+    }
+}
+
+fn show_properties() -> Result<BTreeMap<String, String>, String> {
+    let properties = systemctl(&["show", PROPERTIES, UNIT])?;
+    let pairs = properties.lines().filter_map(|line| line.split_once('='));
+    Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())
+}
+
+fn systemctl(args: &[&str]) -> Result<String, String> {
+    let output = Command::new("systemctl").args(args).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(format!("systemctl {}: {}", args[0], String::from_utf8_lossy(&output.stderr).trim()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_as_systemd_names_them() {
+        let told = |id: &str, active: &str, sub: &str, text: &str| {
+            let pairs =
+                [("InvocationID", id), ("ActiveState", active), ("SubState", sub), ("StatusText", text)];
+            parse_state(&pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(), "1")
+        };
+        assert_eq!(told("1", "active", "running", "why"), UnitState::Restarting);
+        assert_eq!(told("1", "deactivating", "stop-sigterm", "why"), UnitState::Restarting);
+        assert_eq!(told("2", "activating", "start", "why"), UnitState::Starting("why".into()));
+        assert_eq!(told("2", "activating", "auto-restart", "why"), UnitState::Failed("why".into()));
+        assert_eq!(told("2", "active", "running", "why"), UnitState::Ready);
+        let held = format!("{}it was removed", notify::NOT_SERVING_PREFIX);
+        assert_eq!(told("2", "active", "running", &held), UnitState::Failed("it was removed".into()));
+    }
+}

@@ -1,0 +1,123 @@
+//! The client's transport, plain TCP or TLS, and its HTTPS settings.
+
+use std::task::{Context, Waker};
+use std::{io, net::TcpStream, pin::Pin, sync::Arc};
+
+use async_io::Async;
+use futures_lite::{AsyncRead, AsyncWrite};
+use futures_rustls::{TlsConnector, client::TlsStream};
+use rustls::{CertificateError, ClientConfig, pki_types::ServerName};
+use solder_base::tls::{ClientCertificate, Trust, UNKNOWN_BOARD_ERROR};
+
+/// A client's HTTPS settings: which servers it trusts, and which credentials it sends.
+#[derive(derive_more::Debug)]
+// The secrets must never appear in a log.
+#[debug("Security")]
+pub struct Security {
+    config: Arc<ClientConfig>,
+    /// The value of the `Authorization` header.
+    authorization: Option<String>,
+}
+
+impl Security {
+    /// `authorization` is sent only over HTTPS. Fails if the client certificate does not match its key.
+    pub fn new(
+        trust: &Trust,
+        client_cert: Option<ClientCertificate>,
+        authorization: Option<String>,
+    ) -> Result<Security, String> {
+        Ok(Security { config: Arc::new(trust.config(client_cert)?), authorization })
+    }
+
+    pub(super) fn authorization(&self) -> Option<&str> {
+        self.authorization.as_deref()
+    }
+}
+
+/// A connected socket, with or without TLS.
+pub(super) enum Transport {
+    Plain(Async<TcpStream>),
+    Tls(Box<TlsStream<Async<TcpStream>>>),
+}
+
+/// The I/O traits that plain and TLS streams have in common.
+pub(super) trait ReadWrite: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ReadWrite for T {}
+
+impl Transport {
+    /// For reading and writing.
+    pub(super) fn stream(&mut self) -> &mut dyn ReadWrite {
+        match self {
+            Transport::Plain(socket) => socket,
+            Transport::Tls(stream) => stream,
+        }
+    }
+
+    pub(super) async fn connect_tls(
+        socket: Async<TcpStream>,
+        host: &str,
+        security: &Security,
+    ) -> io::Result<Transport> {
+        let host = host.split('%').next().unwrap_or_default().to_owned();
+        let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        let connected = TlsConnector::from(security.config.clone()).connect(name, socket).await;
+        Ok(Transport::Tls(Box::new(connected.map_err(explain_tls_error)?)))
+    }
+
+    pub(super) fn socket(&self) -> &TcpStream {
+        match self {
+            Transport::Plain(socket) => socket.get_ref(),
+            Transport::Tls(stream) => stream.get_ref().0.get_ref(),
+        }
+    }
+
+    /// The certificate chain that the server presented, in DER. Empty if there is none.
+    pub(super) fn peer_certificates(&self) -> Vec<Vec<u8>> {
+        let chain = match self {
+            Transport::Plain(_) => None,
+            Transport::Tls(stream) => stream.get_ref().1.peer_certificates(),
+        };
+        chain.unwrap_or_default().iter().map(|der| der.to_vec()).collect()
+    }
+
+    /// Returns true if no data is waiting and the server has not closed the connection.
+    pub(super) fn is_idle(&mut self) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        match self {
+            Transport::Plain(socket) => {
+                let peeked = socket.get_ref().peek(&mut [0]);
+                peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+            }
+            // TLS control messages do not count as data, so read through the TLS layer.
+            Transport::Tls(stream) => Pin::new(stream).poll_read(&mut context, &mut [0]).is_pending(),
+        }
+    }
+}
+
+/// Replaces common TLS handshake errors with a plain explanation.
+fn explain_tls_error(error: io::Error) -> io::Error {
+    let why = match error.get_ref().and_then(|error| error.downcast_ref()) {
+        // `BadSignature` means that a CA with the same name but a different key signed it.
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        )) => {
+            "its certificate is of another CA: it is another server, or another cluster. After a recovery, log in with a new token"
+        }
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::Expired | CertificateError::ExpiredContext { .. },
+        )) => "its certificate has expired, or the clock here is wrong",
+        Some(rustls::Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        )) => "its certificate is for another name: use a name or address that it has",
+        Some(rustls::Error::General(why)) if why == UNKNOWN_BOARD_ERROR => {
+            "its key is that of no board that this login knows, so it got no secret. If boards were restored or replaced while this machine \
+             was away, run `solder login --forget-boards`"
+        }
+        Some(rustls::Error::InvalidMessage(_)) => {
+            "it does not use https there: write http:// before its address"
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), why)
+}

@@ -1,0 +1,536 @@
+//! The device registry. It combines the keys of all boards into one `DeviceState` per device.
+//!
+//! | the board's list | the device's report | the device is |
+//! |---|---|---|
+//! | includes the device | present | healthy, or failed with a reason |
+//! | includes the device | missing | offline, with its last seen state |
+//! | does not include it | | removed |
+//! | is from version 0.1 | missing, like all reports of the board | offline, if it was seen before |
+//! | is from version 0.1 | missing, but the board has other reports | removed |
+//! | is from a board that is not a member | | removed |
+//!
+//! A command is pending until a report or the key `reason` has caught up with the revision of `set`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use solder_base::types::Revision;
+use solder_core::store::RevRecord;
+
+use super::{
+    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, Label, ListedDevice,
+    PendingLevel, Report, UNKNOWN,
+};
+
+/// An in-memory registry of all boards and their devices.
+#[derive(Clone, Debug, Default)]
+pub struct DeviceRegistry {
+    boards: BTreeMap<String, BoardEntry>,
+    /// This server's board. Its devices are known even without the cluster.
+    local_board: Option<String>,
+    /// The names of the cluster's members, by ID in the format of `BoardList::member`. Empty if the members are
+    /// unknown.
+    members: BTreeMap<String, String>,
+    /// This server has no quorum, so it receives no updates from other boards.
+    is_cut_off: bool,
+    changed: ChangeSet,
+}
+
+/// The devices and boards that have changed. It holds only names, so its size is bounded by the number of devices.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangeSet {
+    /// Devices whose state may have changed.
+    pub devices: BTreeSet<DeviceName>,
+    /// Boards whose list of lines and devices has changed.
+    pub boards: BTreeSet<String>,
+}
+
+impl ChangeSet {
+    pub fn merge(&mut self, later: ChangeSet) {
+        self.devices.extend(later.devices);
+        self.boards.extend(later.boards);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.devices.is_empty() && self.boards.is_empty()
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct BoardEntry {
+    list: Option<BoardList>,
+    /// The board had a list before `DeviceRegistry::reset`.
+    had_list: bool,
+    devices: BTreeMap<String, DeviceEntry>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct DeviceEntry {
+    report: Option<Report>,
+    /// The newest report. It is kept after its key has been deleted.
+    last_report: Option<Report>,
+    set: Option<(Revision, String)>,
+    /// The revision of the key `asked`, and the client that wrote `set` in that revision.
+    asked: Option<(Revision, String)>,
+    reason: Revision,
+    label: Option<Label>,
+    wires: BTreeMap<String, String>,
+    schedule: Option<String>,
+}
+
+impl BoardEntry {
+    /// Returns the devices in the board's list. Version 0.1 does not list its devices.
+    fn listed(&self) -> Option<&BTreeMap<String, ListedDevice>> {
+        self.list.as_ref()?.devices.as_ref()
+    }
+
+    /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user of a line.
+    fn v0_1_device(&self, name: &str) -> Option<ListedDevice> {
+        let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
+        Some(ListedDevice {
+            line: line.name.clone(),
+            direction: line.direction.clone(),
+            ..ListedDevice::default()
+        })
+    }
+
+    /// Returns all devices that may exist on this board. `board` is the board's name.
+    fn device_names(&self, board: &str) -> Vec<DeviceName> {
+        let listed = self.listed().into_iter().flat_map(BTreeMap::keys).map(String::as_str);
+        let from_v0_1 = self.list.iter().flat_map(BoardList::v0_1_devices).map(|(name, _)| name);
+        let entry = self.devices.keys().map(String::as_str);
+        let from_v0_1 = from_v0_1.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
+        let names: BTreeSet<&str> = entry.chain(listed).chain(from_v0_1).collect();
+        names.into_iter().map(|name| DeviceName::new(board, name)).collect()
+    }
+
+    /// Tells whether any device has a current report. A board without devices sends no reports.
+    fn has_reports(&self) -> bool {
+        let mut reports = self.devices.values().filter_map(|device| device.report.as_ref());
+        reports.any(|report| !report.device.line.is_empty())
+    }
+}
+
+impl DeviceRegistry {
+    /// `local_board` is this server's board, if its reports are passed in directly through `set_local_reports`.
+    pub fn new(own: Option<&str>) -> DeviceRegistry {
+        DeviceRegistry { local_board: own.map(str::to_owned), ..DeviceRegistry::default() }
+    }
+
+    /// Clears everything that came from keys, before all keys are applied again. Keeps the last seen report of each
+    /// device.
+    pub fn reset(mut self) -> DeviceRegistry {
+        for board in self.boards.values_mut() {
+            board.had_list = board.list.take().is_some();
+            for device in board.devices.values_mut() {
+                *device = DeviceEntry { last_report: device.last_report.take(), ..DeviceEntry::default() };
+            }
+        }
+        DeviceRegistry { is_cut_off: false, changed: ChangeSet::default(), ..self }
+    }
+
+    /// Applies the value of `devices/<board>`. `None`: the key was deleted.
+    pub fn apply_list(&mut self, board: &str, list: Option<BoardList>) {
+        let entry = self.boards.entry(board.to_owned()).or_default();
+        if list.is_none() {
+            // The board was renamed, or no longer has devices.
+            entry.devices.values_mut().for_each(|device| device.last_report = None);
+        }
+        entry.list = list;
+        self.changed.boards.insert(board.to_owned());
+        self.mark_board_changed(board);
+    }
+
+    /// Applies a changed or deleted key.
+    pub fn apply(&mut self, row: &RevRecord) {
+        let value = (!row.tombstone).then_some(&row.value[..]);
+        if let Some((device, part)) = DeviceName::from_key(&row.key) {
+            self.apply_key(&device, row.rev.main, part, value);
+        } else if let Some(board) = BoardList::board_from_key(&row.key) {
+            self.apply_list(board, value.and_then(BoardList::parse));
+        }
+    }
+
+    /// Applies the value of one key of a device. `None`: the key was deleted.
+    pub fn apply_key(
+        &mut self,
+        device: &DeviceName,
+        revision: Revision,
+        part: KeyPart,
+        value: Option<&[u8]>,
+    ) {
+        // `info` includes the state. For this server's own board, `set_local_reports` is more current than the keys.
+        let is_local_report = part == KeyPart::Info && self.is_local(&device.board);
+        if is_local_report || matches!(part, KeyPart::State | KeyPart::Press | KeyPart::Saved) {
+            return;
+        }
+        let board = self.boards.entry(device.board.clone()).or_default();
+        let had_reports = board.has_reports();
+        let entry = board.devices.entry(device.name.clone()).or_default();
+        match (part, value.map(String::from_utf8_lossy)) {
+            (KeyPart::Info, _) => entry.set_report(value.and_then(Report::parse)),
+            (KeyPart::Set, text) => entry.set = text.map(|text| (revision, text.into())),
+            (KeyPart::Asked, text) => entry.asked = text.map(|text| (revision, text.into())),
+            (KeyPart::Label, text) => entry.label = text.as_deref().and_then(Label::parse),
+            (KeyPart::Schedule, text) => entry.schedule = text.map(String::from),
+            (KeyPart::Wire(input), Some(text)) => drop(entry.wires.insert(input.to_string(), text.into())),
+            (KeyPart::Wire(input), None) => drop(entry.wires.remove(&input.to_string())),
+            _ => entry.reason = revision,
+        }
+        self.changed.devices.insert(device.clone());
+        if had_reports != self.boards[&device.board].has_reports() {
+            self.mark_board_changed(&device.board);
+        }
+    }
+
+    /// Replaces the reports of all devices of this server's board.
+    pub fn set_local_reports(&mut self, reports: BTreeMap<String, Report>) {
+        let Some(own) = self.local_board.clone() else { return };
+        let board = self.boards.entry(own.clone()).or_default();
+        for name in reports.keys() {
+            board.devices.entry(name.clone()).or_default();
+        }
+        for (name, device) in &mut board.devices {
+            let report = reports.get(name);
+            if device.report.as_ref() != report {
+                device.set_report(report.cloned());
+                self.changed.devices.insert(DeviceName::new(&own, name));
+            }
+        }
+    }
+
+    pub fn set_cut_off(&mut self, is_cut_off: bool) {
+        if self.is_cut_off != is_cut_off {
+            self.is_cut_off = is_cut_off;
+            self.changed.devices.extend(self.device_names());
+        }
+    }
+
+    /// Sets the cluster's members. Other boards are hidden, because a removed board leaves its keys behind.
+    pub fn set_members(&mut self, members: BTreeMap<String, String>) {
+        if self.members != members {
+            self.members = members;
+            self.changed.devices.extend(self.device_names());
+            self.changed.boards.extend(self.boards.keys().cloned());
+        }
+    }
+
+    fn is_member(&self, name: &str, board: &BoardEntry) -> bool {
+        let id = board.list.as_ref().map_or("", |list| &list.member);
+        // A member publishes its name soon after its start.
+        let is_named = || self.members.values().any(|member| member == name || member.is_empty());
+        // Version 0.1 does not write its member ID.
+        self.members.is_empty() || if id.is_empty() { is_named() } else { self.members.contains_key(id) }
+    }
+
+    fn mark_board_changed(&mut self, board: &str) {
+        self.changed.devices.extend(self.boards[board].device_names(board));
+    }
+
+    /// Returns all devices that may exist.
+    fn device_names(&self) -> Vec<DeviceName> {
+        self.boards.iter().flat_map(|(board, entry)| entry.device_names(board)).collect()
+    }
+
+    /// What has changed since the last call.
+    pub fn take_changed(&mut self) -> ChangeSet {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// All boards that have published something, with their lists.
+    pub fn boards(&self) -> impl Iterator<Item = (&str, Option<&BoardList>)> {
+        let boards = self.boards.iter().filter(|(name, board)| self.is_member(name, board));
+        let boards = boards.map(|(name, board)| (name.as_str(), board.list.as_ref()));
+        boards.filter(|(name, list)| list.is_some() || self.is_online(name))
+    }
+
+    /// Returns all wires as pairs of output and input, whether those devices exist or not.
+    pub fn wires(&self) -> impl Iterator<Item = (DeviceName, DeviceName)> {
+        self.boards.iter().flat_map(|(board, entry)| {
+            entry.devices.iter().flat_map(move |(name, device)| {
+                let inputs = device.wires.keys().filter_map(|input| DeviceName::parse(input));
+                inputs.map(move |input| (DeviceName::new(board, name), input))
+            })
+        })
+    }
+
+    /// Tells whether the board writes `reason` for each command that it has seen, and restores its level after a
+    /// command has ended. Version 0.1 does neither.
+    pub fn acknowledges(&self, board: &str) -> bool {
+        self.is_local(board) || self.boards.get(board).is_some_and(|board| board.listed().is_some())
+    }
+
+    /// Tells whether the board runs a version with [`BoardList::PROTOCOL`].
+    pub fn claims_commands(&self, board: &str) -> bool {
+        let list = self.boards.get(board).and_then(|board| board.list.as_ref());
+        self.is_local(board) || list.is_some_and(BoardList::claims_commands)
+    }
+
+    /// Tells whether this is the server's own board, whose devices are always known.
+    pub fn is_local(&self, board: &str) -> bool {
+        self.local_board.as_deref() == Some(board)
+    }
+
+    /// Tells whether the board is known to be online. Another board without devices sends no reports, so it never is.
+    pub fn is_online(&self, board: &str) -> bool {
+        self.is_local(board)
+            || !self.is_cut_off && self.boards.get(board).is_some_and(BoardEntry::has_reports)
+    }
+
+    pub fn devices(&self) -> impl Iterator<Item = (DeviceName, DeviceState)> {
+        self.device_names().into_iter().filter_map(|name| self.state(&name).map(|state| (name, state)))
+    }
+
+    /// Returns `None` if the device does not exist or was removed.
+    pub fn state(&self, name: &DeviceName) -> Option<DeviceState> {
+        let board = self.boards.get(&name.board).filter(|board| self.is_member(&name.board, board))?;
+        let is_local = self.is_local(&name.board);
+        let empty = DeviceEntry::default();
+        let device = board.devices.get(&name.name).unwrap_or(&empty);
+        let report = device.report.as_ref().filter(|report| !report.device.line.is_empty());
+        let last = device.last_report.as_ref().filter(|report| !report.device.line.is_empty());
+        let listed = board.listed().map(|listed| listed.get(&name.name));
+        let from_v0_1 = board.v0_1_device(&name.name);
+        let exists = match listed {
+            _ if is_local => report.is_some(),
+            Some(listed) => listed.is_some(),
+            None if from_v0_1.is_some() => true,
+            None if board.had_list && board.list.is_none() => report.is_some(),
+            None => report.is_some() || last.is_some() && !board.has_reports(),
+        };
+        if !exists {
+            return None;
+        }
+        let mut state = match (report.or(last), listed.flatten()) {
+            (Some(report), _) => state_from_report(report),
+            (None, listed) => DeviceState::from_listed(&listed.cloned().or(from_v0_1).unwrap_or_default()),
+        };
+        if !is_local && self.is_cut_off {
+            (state.health, state.reason) = (Health::Away, "this server is cut off from the cluster".into());
+        } else if !is_local && report.is_none() {
+            (state.health, state.reason) = (Health::Away, format!("{} is away", name.board));
+        }
+        state.label = device.label.clone();
+        (state.wires, state.schedule) = (device.wires.clone(), device.schedule.clone());
+        state.progress.retain(|_, _| state.health != Health::Away);
+        if let Some((level, by)) = device.pending_command(listed.is_some() || is_local) {
+            let why = match state.health {
+                Health::Away => state.reason.clone(),
+                _ => format!("{} has not answered yet", name.board),
+            };
+            state.wanted = Some(PendingLevel { level: level.to_string(), by, why, waits: true });
+        }
+        Some(state)
+    }
+}
+
+impl DeviceEntry {
+    fn set_report(&mut self, report: Option<Report>) {
+        if report.is_some() {
+            self.last_report.clone_from(&report);
+        }
+        self.report = report;
+    }
+
+    /// Returns the command that the board has not processed yet, and its client. `acknowledges` says whether the board
+    /// writes `reason` for each command.
+    fn pending_command(&self, acknowledges: bool) -> Option<(Action, String)> {
+        let (revision, value) = self.set.as_ref()?;
+        let seen =
+            self.last_report.as_ref().map(|report| Revision(i64::try_from(report.set).unwrap_or(i64::MAX)));
+        let is_seen = seen.is_some_and(|seen| seen >= *revision) || self.reason >= *revision;
+        let is_certain = acknowledges || seen.is_some();
+        let level = Action::parse(value).ok().filter(|_| is_certain && !is_seen)?;
+        let by = self.asked.as_ref().filter(|(at, _)| at == revision).map(|(_, by)| by.clone());
+        Some((level, by.unwrap_or_default()))
+    }
+}
+
+fn state_from_report(report: &Report) -> DeviceState {
+    let error_or = |other: &String| if report.error.is_empty() { other } else { &report.error }.clone();
+    let wanted =
+        PendingLevel { level: report.wanted.clone(), why: error_or(&report.why), ..PendingLevel::default() };
+    DeviceState {
+        throttled: report.throttled,
+        state: report.state.clone(),
+        health: if report.state == UNKNOWN { Health::Failed } else { Health::Healthy },
+        reason: error_or(&report.note),
+        wanted: (!report.wanted.is_empty()).then_some(wanted),
+        since: report.since.clone(),
+        by: report.by.clone(),
+        progress: report.progress.clone(),
+        ..DeviceState::from_listed(&report.device)
+    }
+}
+
+impl DeviceState {
+    /// Returns the state of a device of which only the configuration is known.
+    pub fn from_listed(listed: &ListedDevice) -> DeviceState {
+        let ListedDevice { unit, direction, kind, dims, momentary, counter, class, line } = listed.clone();
+        // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
+        let input =
+            if kind == "sensor" || line.starts_with('/') { DeviceKind::Sensor } else { DeviceKind::Input };
+        let kind = if direction == "output" { DeviceKind::Output } else { input };
+        let state = UNKNOWN.to_owned();
+        DeviceState { kind, dims, momentary, counter, class, line, unit, state, ..DeviceState::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lamp() -> DeviceName {
+        DeviceName::new("kitchen", "lamp")
+    }
+
+    fn report(state: &str, set: u64) -> Vec<u8> {
+        format!(r#"{{"state":"{state}","direction":"output","line":"GPIO17","set":{set}}}"#).into_bytes()
+    }
+
+    fn list(devices: &[&str]) -> Option<BoardList> {
+        let listed =
+            ListedDevice { line: "GPIO17".into(), direction: "output".into(), ..ListedDevice::default() };
+        let devices = devices.iter().map(|name| ((*name).to_owned(), listed.clone())).collect();
+        Some(BoardList { devices: Some(devices), ..BoardList::default() })
+    }
+
+    /// Formats the health, the state and the pending command.
+    fn seen(registry: &DeviceRegistry, name: &DeviceName) -> String {
+        let Some(state) = registry.state(name) else { return "none".into() };
+        let waits =
+            state.wanted.map_or(String::new(), |wanted| format!(", {} waits by {}", wanted.level, wanted.by));
+        format!("{:?} {}{waits}", state.health, state.state)
+    }
+
+    #[test]
+    fn a_lost_board_is_away_and_a_removed_device_is_gone() {
+        let mut registry = DeviceRegistry::new(None);
+        registry.apply_list("kitchen", list(&["lamp", "fan"]));
+        assert_eq!(seen(&registry, &lamp()), "Away unknown", "this server has not seen it");
+        registry.apply_key(&lamp(), Revision(5), KeyPart::Info, Some(&report("on", 0)));
+        assert_eq!(seen(&registry, &lamp()), "Healthy on");
+        registry.apply_key(&lamp(), Revision(6), KeyPart::Info, None);
+        assert_eq!(seen(&registry, &lamp()), "Away on", "what was seen last");
+        registry.take_changed();
+        registry.apply_list("kitchen", list(&["fan"]));
+        assert_eq!(seen(&registry, &lamp()), "none");
+        assert!(registry.take_changed().devices.contains(&lamp()));
+    }
+
+    /// When a board's lease expires, all of its reports disappear together. When a device is removed, only its report
+    /// does.
+    #[test]
+    fn boards_of_released_builds() {
+        let fan = DeviceName::new("kitchen", "fan");
+        let mut registry = DeviceRegistry::new(None);
+        registry.apply_list("kitchen", Some(BoardList::default()));
+        for name in [&lamp(), &fan] {
+            registry.apply_key(name, Revision(5), KeyPart::Info, Some(&report("on", 0)));
+        }
+        registry.apply_key(&lamp(), Revision(6), KeyPart::Info, None);
+        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["none", "Healthy on"]);
+        registry.take_changed();
+        registry.apply_key(&fan, Revision(6), KeyPart::Info, None);
+        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["Away on", "Away on"]);
+        assert_eq!(registry.take_changed().devices.len(), 2);
+        // Only their reports show whether they have seen a command.
+        registry.apply_key(&lamp(), Revision(7), KeyPart::Set, Some(b"off"));
+        assert_eq!(seen(&registry, &lamp()), "Away on, off waits by ");
+    }
+
+    #[test]
+    fn boards_of_released_builds_that_were_never_seen() {
+        let mut registry = DeviceRegistry::new(None);
+        let line = |user: &str| super::super::ListedLine {
+            name: "GPIO17".into(),
+            direction: "output".into(),
+            consumer: user.into(),
+            ..Default::default()
+        };
+        let list = |user: &str| Some(BoardList { lines: vec![line(user)], ..BoardList::default() });
+        registry.apply_list("kitchen", list("solder lamp"));
+        assert_eq!(seen(&registry, &lamp()), "Away unknown");
+        assert_eq!(
+            registry.devices().map(|(name, state)| (name, state.line)).collect::<Vec<_>>(),
+            [(lamp(), "GPIO17".into())]
+        );
+        registry.apply_list("kitchen", list("another program"));
+        assert_eq!(seen(&registry, &lamp()), "none");
+    }
+
+    #[test]
+    fn a_board_that_was_removed_from_the_cluster_has_no_devices() {
+        let fan = DeviceName::new("attic", "fan");
+        let mut registry = DeviceRegistry::new(None);
+        let new = list(&["lamp"]).map(|list| BoardList { member: "7".into(), ..list });
+        registry.apply_list("kitchen", new);
+        registry.apply_key(&fan, Revision(5), KeyPart::Info, Some(&report("on", 0)));
+        registry.apply_key(&fan, Revision(6), KeyPart::Info, None);
+        let members = |all: &[(&str, &str)]| {
+            all.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect::<BTreeMap<_, _>>()
+        };
+        registry.set_members(members(&[("7", "kitchen"), ("8", "attic")]));
+        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["Away unknown", "Away on"]);
+        registry.take_changed();
+        registry.set_members(members(&[("9", "kitchen")]));
+        assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["none", "none"]);
+        assert_eq!(registry.take_changed().devices.len(), 2);
+        assert_eq!(registry.boards().count(), 0);
+    }
+
+    #[test]
+    fn a_command_waits_until_its_board_has_seen_it() {
+        let mut registry = DeviceRegistry::new(None);
+        registry.apply_list("kitchen", list(&["lamp"]));
+        registry.apply_key(&lamp(), Revision(5), KeyPart::Asked, Some(b"phone"));
+        registry.apply_key(&lamp(), Revision(5), KeyPart::Set, Some(b"on"));
+        assert_eq!(seen(&registry, &lamp()), "Away unknown, on waits by phone");
+        registry.apply_key(&lamp(), Revision(6), KeyPart::Info, Some(&report("off", 4)));
+        assert_eq!(seen(&registry, &lamp()), "Healthy off, on waits by phone");
+        registry.apply_key(&lamp(), Revision(7), KeyPart::Reason, Some(b"phone"));
+        registry.apply_key(&lamp(), Revision(7), KeyPart::Info, Some(&report("on", 5)));
+        registry.apply_key(&lamp(), Revision(8), KeyPart::Info, None);
+        assert_eq!(seen(&registry, &lamp()), "Away on");
+        // A server that starts now derives the same state from the keys.
+        let mut registry = DeviceRegistry::new(None);
+        registry.apply_list("kitchen", list(&["lamp"]));
+        registry.apply_key(&lamp(), Revision(5), KeyPart::Set, Some(b"on"));
+        registry.apply_key(&lamp(), Revision(7), KeyPart::Reason, Some(b"phone"));
+        assert_eq!(seen(&registry, &lamp()), "Away unknown");
+    }
+
+    #[test]
+    fn a_server_that_is_cut_off_knows_only_its_own_board() {
+        let mut registry = DeviceRegistry::new(Some("hall"));
+        registry.apply_list("kitchen", list(&["lamp"]));
+        registry.apply_key(&lamp(), Revision(5), KeyPart::Info, Some(&report("on", 0)));
+        let bell = DeviceName::new("hall", "bell");
+        registry.apply_key(&bell, Revision(5), KeyPart::Info, Some(&report("on", 0)));
+        let own = Report::parse(&report("off", 0)).expect("a report");
+        registry.set_local_reports([("bell".to_owned(), own)].into());
+        assert_eq!([seen(&registry, &lamp()), seen(&registry, &bell)], ["Healthy on", "Healthy off"]);
+        registry.take_changed();
+        registry.set_cut_off(true);
+        assert_eq!([seen(&registry, &lamp()), seen(&registry, &bell)], ["Away on", "Healthy off"]);
+        assert!(registry.take_changed().devices.contains(&lamp()));
+        assert!(!registry.is_online("kitchen") && registry.is_online("hall"));
+        registry.set_local_reports(BTreeMap::new());
+        assert_eq!(seen(&registry, &bell), "none");
+    }
+
+    #[test]
+    fn a_sensor_is_one_whatever_it_measures() {
+        let mut registry = DeviceRegistry::new(None);
+        for (at, (kind, line, state)) in
+            [("sensor", "/bin/count", "1"), ("", "/sys/w1/28-0/temperature", "0"), ("", "GPIO5", "on")]
+                .into_iter()
+                .enumerate()
+        {
+            let name = DeviceName::new("kitchen", &at.to_string());
+            let report = format!(r#"{{"state":"{state}","kind":"{kind}","line":"{line}"}}"#);
+            registry.apply_key(&name, Revision(5), KeyPart::Info, Some(report.as_bytes()));
+            let expected = if at < 2 { DeviceKind::Sensor } else { DeviceKind::Input };
+            assert_eq!(registry.state(&name).map(|state| state.kind), Some(expected), "{line}");
+        }
+    }
+}

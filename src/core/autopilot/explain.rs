@@ -1,0 +1,143 @@
+//! Explains each member's role, and each change, in a sentence for users.
+
+use std::time::Duration;
+
+use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
+
+use super::{MemberState, MembershipStep, plan::Planner};
+
+/// Why the change is made.
+pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
+    let find = |id| plan.members.iter().find(|member| member.id == id);
+    let voters = plan.voters().count();
+    match step {
+        MembershipStep::Promote(_) if voters.is_multiple_of(2) => {
+            format!("it has caught up, and makes the number of voters odd ({})", voters + 1)
+        }
+        MembershipStep::Promote(_) => {
+            format!("it is the first of two that have caught up and make {} voters", voters + 2)
+        }
+        MembershipStep::Demote(_) if voters > plan.voters_max() => {
+            format!("the cluster has {} voters, and {} are allowed", voters, plan.voters_max())
+        }
+        MembershipStep::Demote(id) => {
+            match find(id).filter(|member| plan.is_dead(member)).and_then(|member| member.unreachable_for) {
+                Some(time) => format!("it was not reached for {}, and a learner can replace it", span(time)),
+                None => format!(
+                    "with {voters} voters the cluster tolerates no more failures than with {}",
+                    voters - 1
+                ),
+            }
+        }
+        MembershipStep::Remove(id) => match find(id).and_then(|member| member.rejoined_as) {
+            Some(new_id) => format!("its board has lost its data and joined again as member {new_id}"),
+            None => "its board has lost its data and joined again".to_owned(),
+        },
+    }
+}
+
+/// Whether the leader reaches a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contact {
+    Reachable,
+    /// The leader was just elected, and has no answer yet.
+    Pending,
+    Unreachable,
+}
+
+impl Contact {
+    /// Parses a sentence from `role_reason` or `as_pending`. Followers receive only these sentences, so their prefixes are
+    /// part of the protocol. No other code parses them.
+    pub fn from_reason(reason: &str) -> Contact {
+        match state_of(reason) {
+            state if state.starts_with(UNREACHABLE) => Contact::Unreachable,
+            state if state.starts_with(REACHABILITY_UNKNOWN) => Contact::Pending,
+            _ => Contact::Reachable,
+        }
+    }
+}
+
+/// Rewrites a `UNREACHABLE` sentence for a leader that was only just elected.
+pub fn as_pending(reason: &str) -> String {
+    let role = reason.strip_suffix(state_of(reason)).unwrap_or_default();
+    format!("{role}{REACHABILITY_UNKNOWN}: the leader was just elected")
+}
+
+fn state_of(reason: &str) -> &str {
+    reason.strip_prefix("voter: ").or_else(|| reason.strip_prefix("learner: ")).unwrap_or_default()
+}
+
+/// Why the member has its role.
+pub(super) fn role_reason(plan: &Planner<'_>, member: &MemberState) -> String {
+    if member.is_voter {
+        format!("voter: {}", voter_reason(plan, member))
+    } else {
+        format!("learner: {}", learner_reason(plan, member))
+    }
+}
+
+fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
+    let voters = plan.voters().count();
+    let replace_after = span(plan.settings.replace_after);
+    match (member.unreachable_for, member.rejoined_as) {
+        (_, Some(new_id)) => {
+            format!("its board has joined again as member {new_id}; this one will be removed")
+        }
+        (Some(time), _) if !plan.has_quorum() => {
+            format!("{UNREACHABLE} for {}, and no majority of the voters is reached", span(time))
+        }
+        (Some(time), _) if plan.is_dead(member) => {
+            format!("{UNREACHABLE} for {}, replaced as soon as a learner can vote", span(time))
+        }
+        (Some(time), _) => format!("{UNREACHABLE} for {}, replaced after {replace_after}", span(time)),
+        _ if voters > plan.voters_max() => format!("one of {voters}, and {} are allowed", plan.voters_max()),
+        _ if voters.is_multiple_of(2) => {
+            format!("one of {voters}, an even number until another member can vote")
+        }
+        _ if voters == 1 => "the only one".to_owned(),
+        _ if member.id == plan.leader && !plan.survives_leader_loss(&plan.voters().collect::<Vec<_>>()) => {
+            format!(
+                "one of {voters}; if it fails, the others elect no leader: too few of them reach each other"
+            )
+        }
+        _ => format!("one of {voters}"),
+    }
+}
+
+fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
+    let voters = plan.voters().count();
+    let max = plan.voters_max();
+    let all_reachable = plan.voters().all(|voter| voter.unreachable_for.is_none());
+    match (member.unreachable_for, member.rejoined_as) {
+        (_, Some(new_id)) => {
+            format!("its board has joined again as member {new_id}; this one will be removed")
+        }
+        (Some(time), _) => format!("{UNREACHABLE} for {}", span(time)),
+        _ if member.is_replica => "a replica, which holds the data and never votes".to_owned(),
+        _ if !member.is_caught_up => "catching up".to_owned(),
+        _ if voters < max && plan.is_isolated(member) => {
+            "it reaches too few of the other members to elect a leader with them if this one fails".to_owned()
+        }
+        _ if plan.target_voters() > voters && plan.is_eligible(member) && all_reachable => {
+            "about to become a voter".to_owned()
+        }
+        _ if voters >= max => format!("the cluster has all {max} voters that it may have"),
+        _ if !plan.is_eligible(member) => "caught up, but not for long enough yet".to_owned(),
+        _ if !all_reachable => "no voter is added while another voter is not reached".to_owned(),
+        _ => format!(
+            "with {} voters the cluster would tolerate no more failures than with {voters}",
+            voters + 1
+        ),
+    }
+}
+
+/// A duration as text, in whole units that suit its size.
+pub fn span(time: Duration) -> String {
+    let seconds = time.as_secs();
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}

@@ -1,0 +1,63 @@
+//! Commit marks: WAL records of the commit index. They let a member apply committed entries at startup, without a
+//! leader.
+//!
+//! Each batch includes a mark. The mark is created together with the batch's entries, so at best it names the entry
+//! before them. The latest mark gets a batch of its own at shutdown, or after `Options::mark_idle_ticks` without a
+//! write. So a single put costs one write to the SD card, and a power cut loses at most the marks of that period.
+//!
+//! A single voter needs no marks. It elects itself, which commits its whole log.
+
+use solder_base::types::{EntryId, Index};
+
+use crate::raft::Node;
+
+#[derive(Debug)]
+pub(super) struct CommitMarks {
+    /// The newest entry that was marked in the log.
+    marked: Index,
+    /// When the log was last written.
+    written_tick: u64,
+}
+
+impl CommitMarks {
+    /// `marked` is the commit index that the WAL already records.
+    pub(super) fn new(marked: Index) -> CommitMarks {
+        CommitMarks { marked, written_tick: 0 }
+    }
+
+    /// The mark for a batch that is written anyway.
+    pub(super) fn for_batch(&mut self, node: &Node, now_tick: u64) -> Option<EntryId> {
+        self.written_tick = now_tick;
+        let committed = committed(node)?;
+        self.marked = committed.index;
+        Some(committed)
+    }
+
+    /// The mark for a batch of its own, if it is time for one.
+    pub(super) fn due(&mut self, node: &Node, now_tick: u64, idle_ticks: u64) -> Option<EntryId> {
+        if now_tick - self.written_tick < idle_ticks { None } else { self.standalone(node) }
+    }
+
+    /// The mark for a batch of its own, if there is a newer one.
+    pub(super) fn standalone(&mut self, node: &Node) -> Option<EntryId> {
+        let committed = newer_commit(node, self.marked)?;
+        self.marked = committed.index;
+        Some(committed)
+    }
+}
+
+/// The committed entry, if it is worth a write of its own.
+fn newer_commit(node: &Node, than: Index) -> Option<EntryId> {
+    if node.commit() <= than || node.is_catching_up() {
+        return None;
+    }
+    let is_sole_voter = node.membership().voters.iter().eq([&node.id()]);
+    // The entry must be on this board's disk, since a mark means nothing without it.
+    committed(node).filter(|id| !is_sole_voter && id.index <= node.durable())
+}
+
+fn committed(node: &Node) -> Option<EntryId> {
+    let index = node.commit();
+    let term = node.term_at(index).filter(|_| index > Index(0))?;
+    Some(EntryId { term, index })
+}

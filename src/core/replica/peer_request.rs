@@ -1,0 +1,54 @@
+//! Requests between members that bypass Raft. Most ask for state that only the leader has and that is not in the log.
+//! Some go from the leader to other members. The replica only defines them. Its caller sends and answers them.
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{LeaseId, NodeId};
+
+/// A request to another member. Every request is safe to retry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeerRequest {
+    /// Renew this lease for its full time.
+    KeepAlive(LeaseId),
+    TimeLeft(LeaseId),
+    Leases,
+    /// The reason for each member's role. Since level 2.
+    Roles,
+    /// From the leader to a learner: fetch the CA key from here, because you will soon vote. Since level 2.
+    CaKey,
+    /// To the member that issued this token: which user does it belong to? Since level 4.
+    Login(String),
+    /// The replication status of each member. Sent only to a leader that set `Memory::relays` in its handshake.
+    Positions,
+    /// The member's conditions. `of_all` asks the leader to collect those of all members.
+    Conditions {
+        of_all: bool,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeerResponse {
+    /// The member is not the leader, or could not confirm that it is.
+    NotLeading,
+    /// The granted TTL in seconds. `None`: there is no such lease.
+    KeptAlive(Option<i64>),
+    /// The remaining and the granted time, in whole seconds.
+    TimeLeft(Option<(i64, i64)>),
+    /// In order of expiry.
+    Leases(Vec<LeaseId>),
+    /// In the order of the ids, with a sentence for users about each.
+    Roles(Vec<(NodeId, String)>),
+    /// Tells whether the asked member has the key now.
+    CaKey(bool),
+    /// The user, and the auth revision at which the password was checked. `None`: the token is unknown, or has expired.
+    Login(Option<(String, u64)>),
+    Positions(Vec<crate::raft::ReplicationStatus>),
+    /// A JSON array, so that later versions can add fields.
+    Conditions(String),
+}
+
+/// The `number` of an unsolicited `PeerResponse::Roles`. The first 0.1.0 (commit 952b495) ignores it,
+/// like any reply that it is not waiting for. The content depends on the direction:
+///
+/// - To the leader: the members that the sender cannot reach, each with the reason.
+/// - From the leader: the members that the receiver must try to reach, because it may vote with them soon.
+pub const UNSOLICITED: u64 = 0;

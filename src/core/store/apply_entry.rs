@@ -1,0 +1,125 @@
+//! Applies log entries in order, and resumes commands that have paused.
+
+use crc32fast::Hasher;
+use solder_base::types::{Command, Entry, EntryId, Outcome, Payload};
+
+use super::apply::{Applier, Executed};
+use super::partial_apply::{ApplyLimits, Execution};
+use super::{Store, StoreError, orphans, state::AppliedState};
+
+/// The result of applying an entry.
+#[derive(Debug)]
+#[must_use]
+pub enum ApplyStatus {
+    Done(Outcome),
+    /// The entry was only partly applied, because the pending limit was reached or other requests need to run. Readers
+    /// see none of its changes yet. Apply the same entry again, before any other, once `pending_full` returns false.
+    Paused,
+}
+
+impl Store {
+    /// Returns the partly applied entry, if any, and the number of keys that it has changed so far.
+    pub fn partly_applied(&self) -> Option<(EntryId, u32)> {
+        self.partial_apply.as_ref().map(|unfinished| (unfinished.entry, unfinished.changes))
+    }
+
+    /// Applies the next entry in memory, or a part of it if it changes very many keys.
+    ///
+    /// Errors are fatal: the database is unreadable, or this version of Solder cannot decode the entry. The store must
+    /// not be used afterwards.
+    pub fn apply(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
+        let applied = self.applied();
+        assert!(
+            !self.poisoned,
+            "entry {} after one that could not be applied, {applied} was the last",
+            entry.id
+        );
+        assert!(self.receive_mark.is_none(), "entry {} while catching up: {:?}", entry.id, self.receive_mark);
+        assert_eq!(entry.index(), applied.index.next(), "entry {} after {applied}", entry.id);
+        assert!(entry.term() >= applied.term, "entry {} after {applied}", entry.id);
+        self.poisoned = true;
+        self.check_resumes(entry.id)?;
+        let status = self.apply_next(entry)?;
+        self.poisoned = false;
+        if self.apply_limits().should_seal(&self.pending) {
+            self.seal();
+        }
+        Ok(status)
+    }
+
+    /// If an entry is partly applied, checks that `entry` is that entry. A manually truncated WAL may have lost it.
+    fn check_resumes(&self, entry: EntryId) -> Result<(), StoreError> {
+        match &self.partial_apply {
+            Some(partial) if partial.entry != entry => Err(StoreError::Corrupt {
+                what: format!(
+                    "entry {} is half done in the database, the log goes on with {entry}",
+                    partial.entry
+                ),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Repeats `apply` until the entry is done, without regard to the pending limit.
+    #[cfg(feature = "testing")]
+    pub fn apply_fully(&mut self, entry: &Entry) -> Result<Outcome, StoreError> {
+        loop {
+            if let ApplyStatus::Done(outcome) = self.apply(entry)? {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    fn apply_next(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
+        let limits = self.apply_limits();
+        let snapshot = orphans::read(&*self.backend, self.orphans)?;
+        let state = self.state.as_mut().expect("the store has been initialised");
+        let execution = Execution::new(entry.id, self.partial_apply.take(), state.hash);
+        let mut apply = Applier {
+            base: &*snapshot,
+            pending: &mut self.pending,
+            caches: self.caches.get_mut(),
+            hasher: Hasher::new_with_initial(execution.hash()),
+            state,
+            execution,
+            limits,
+            changes: 0,
+        };
+        let executed = match &entry.payload {
+            Payload::Empty => Executed::Done(Outcome::None),
+            Payload::Command { data, .. } => {
+                let (command, auth_revision) =
+                    Command::decode_authorized(data).map_err(StoreError::Command)?;
+                apply.command(&command, auth_revision, entry.term())?
+            }
+            Payload::Membership { change, info, .. } => {
+                apply.membership(*change, info)?;
+                Executed::Done(Outcome::None)
+            }
+        };
+        match executed {
+            Executed::Done(outcome) => {
+                apply.finish(entry.id);
+                Ok(ApplyStatus::Done(outcome))
+            }
+            Executed::Paused(unfinished) => {
+                self.partial_apply = Some(*unfinished);
+                Ok(ApplyStatus::Paused)
+            }
+        }
+    }
+
+    fn apply_limits(&self) -> ApplyLimits {
+        ApplyLimits {
+            pending_bytes_max: self.options.pending_bytes_max,
+            flush_pages_max: self.options.flush_pages_max,
+            page_bytes: self.usage.page_bytes,
+            pending_before: self.pending.bytes(),
+        }
+    }
+
+    pub(super) fn seal(&mut self) {
+        let as_of = AppliedState { state: self.state().clone(), partial_apply: self.partial_apply.clone() };
+        self.pending.seal(as_of);
+    }
+}

@@ -1,0 +1,24 @@
+//! Caches of the current state. Reads fill them, and applied changes keep them up to date.
+
+use super::{count_cache::CountCache, format::Version, row_cache::RowCache};
+
+/// The store's caches: key counts, recently read rows, and the auth status.
+#[derive(Default)]
+pub(super) struct Caches {
+    pub(super) counts: CountCache,
+    pub(super) rows: RowCache,
+    /// Whether authentication is enabled, and the auth revision. Every client write is checked against both.
+    pub(super) auth: Option<(bool, u64)>,
+}
+
+impl Caches {
+    /// Updates the caches after a key has changed to `version`.
+    pub(super) fn on_change(&mut self, prefix: &[u8], version: &Version) {
+        match version {
+            Version { tombstone: true, .. } => self.counts.deleted(prefix),
+            Version { version: 1, .. } => self.counts.created(prefix),
+            _ => {}
+        }
+        self.rows.invalidate(prefix);
+    }
+}

@@ -1,0 +1,211 @@
+//! Garbage collection (GC): deletes compacted versions from the database. It runs in slices, as part of flushes.
+//!
+//! A compaction at revision C takes effect for readers immediately. GC later deletes what has become unreachable.
+//! It walks `revs` in ascending order up to C. For each record, it deletes the older versions of the same key, which no
+//! read can return any more. If the record is a tombstone, it deletes the record too.
+//!
+//! The changes of revision C itself are kept, including tombstones, because the history from C on must show all of C.
+//! The next compaction's walk starts at C again and handles them.
+//!
+//! - GC only starts once the database has everything up to the target revision, and the compaction itself.
+//! - The walk never passes a pin, which is either a revision being read or the cursor of a transfer. If a tombstone
+//!   were removed between two slices of a transfer, the receiver would keep the deleted put.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use solder_base::types::{Bug, Bugs, KeyRev, Revision};
+
+use super::versions::{self, Versions};
+use super::{StoreError, Table, Transaction, format};
+
+/// The maximum records examined in one slice, so that a long walk over live records does not delay a flush.
+const RECORDS_PER_SLICE: u32 = 4096;
+
+/// Deleting a version modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
+const PAGES_PER_DELETE: u32 = 3;
+
+/// The progress of GC. Kept in `meta`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct GcProgress {
+    /// GC is complete for all earlier records. This board has removed no tombstone at or after this position.
+    pub(super) done: KeyRev,
+    /// Tombstones before this position may be missing. It is only after `done` if this board received its records from
+    /// a board that had removed them.
+    pub(super) reach: KeyRev,
+    /// The next record of the walk.
+    cursor: KeyRev,
+    /// The revision up to which the walk goes.
+    target: Revision,
+}
+
+impl GcProgress {
+    /// The progress of a board that has received its records in a transfer.
+    pub(super) fn received(done: KeyRev, reach: KeyRev) -> GcProgress {
+        GcProgress { done, reach, cursor: done, target: done.main }
+    }
+
+    /// Returns whether all versions replaced or deleted by changes up to `revision` have been removed. `done` cannot
+    /// answer this, because it stops before the target revision's own changes.
+    pub(super) fn has_passed(&self, revision: Revision) -> bool {
+        self.cursor > KeyRev::end_of(revision)
+    }
+
+    fn advance(&mut self, walk: KeyRev) {
+        self.cursor = walk;
+        self.done = self.done.max(walk.min(KeyRev { main: self.target, sub: 0 }));
+        self.reach = self.reach.max(self.done);
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PinId(u64);
+
+/// Identifies an active transfer. The sender chooses the id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TransferId(pub u64);
+
+/// The revisions and transfer cursors that GC must not pass.
+#[derive(Debug, Default)]
+pub(super) struct Pins {
+    last: u64,
+    revisions: BTreeMap<PinId, Revision>,
+    transfers: BTreeMap<TransferId, KeyRev>,
+}
+
+impl Pins {
+    pub(super) fn pin(&mut self, revision: Revision) -> PinId {
+        self.last += 1;
+        self.revisions.insert(PinId(self.last), revision);
+        PinId(self.last)
+    }
+
+    pub(super) fn unpin(&mut self, id: PinId) {
+        self.revisions.remove(&id);
+    }
+
+    pub(super) fn set_transfer(&mut self, id: TransferId, cursor: KeyRev) {
+        self.transfers.insert(id, cursor);
+    }
+
+    pub(super) fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
+        let pinned = self.transfers.get_mut(&id);
+        let pinned = pinned.unwrap_or_else(|| panic!("{id:?} moves to {cursor} without having been pinned"));
+        *pinned = cursor.max(*pinned);
+    }
+
+    pub(super) fn unpin_transfer(&mut self, id: TransferId) {
+        self.transfers.remove(&id);
+    }
+}
+
+/// One slice of GC.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GcPlan {
+    from: GcProgress,
+    /// The walk stops before this record.
+    until: KeyRev,
+    deletes_max: u32,
+}
+
+impl GcPlan {
+    /// Plans the next slice, if anything can be removed now. `compacted` is the compacted revision in the database.
+    pub(super) fn next(
+        progress: &GcProgress,
+        compacted: Revision,
+        pins: &Pins,
+        pages_max: u32,
+        bugs: Bugs,
+    ) -> Option<GcPlan> {
+        let mut from = *progress;
+        let target = pins.revisions.values().copied().fold(compacted, Ord::min);
+        if target > from.target {
+            from.target = target;
+            from.cursor = from.done;
+        }
+        let mut until = KeyRev::end_of(from.target).next();
+        if !bugs.has(Bug::CompactPastTransfer) {
+            until = pins.transfers.values().map(|cursor| cursor.next()).fold(until, Ord::min);
+        }
+        let deletes_max = (pages_max / PAGES_PER_DELETE).max(1);
+        let has_work = from.target.0 > 0 && !from.has_passed(from.target) && from.cursor < until;
+        has_work.then_some(GcPlan { from, until, deletes_max })
+    }
+
+    pub(super) fn target(&self) -> Revision {
+        self.from.target
+    }
+
+    /// Removes versions. Returns the progress, which must be stored in the same transaction.
+    pub(super) fn run(&self, txn: &mut dyn Transaction) -> Result<GcProgress, StoreError> {
+        let mut progress = self.from;
+        let mut deletes = 0;
+        for _ in 0..RECORDS_PER_SLICE {
+            let Some(record) = next_record(txn, progress.cursor)?.filter(|record| record.rev < self.until)
+            else {
+                progress.advance(self.until);
+                return Ok(progress);
+            };
+            let budget = self.deletes_max - deletes;
+            let (obsolete, is_complete) = self.obsolete_versions(txn, &record, budget as usize)?;
+            deletes += obsolete.len() as u32;
+            versions::remove(txn, &record.prefix, &obsolete)?;
+            for rev in obsolete {
+                txn.delete(Table::Revs, &format::rev_key(rev))?;
+            }
+            if !is_complete {
+                return Ok(progress);
+            }
+            progress.advance(record.rev.next());
+        }
+        Ok(progress)
+    }
+
+    /// Returns up to `max` versions that `record` makes obsolete, and whether that is all of them. A tombstone is
+    /// deleted together with the last version that it hides, and never before the walk has passed it (see
+    /// `GcProgress::reach`).
+    fn obsolete_versions(
+        &self,
+        txn: &dyn Transaction,
+        record: &GcRecord,
+        max: usize,
+    ) -> Result<(Vec<KeyRev>, bool), StoreError> {
+        let target = self.from.target;
+        let mut obsolete = Vec::new();
+        for row in txn.scan(Table::Keys, &format::with_rev(record.prefix.clone(), record.rev))? {
+            let (row, versions) = row?;
+            let (prefix, first) = format::split_version_key(row)?;
+            if prefix != record.prefix {
+                break;
+            }
+            for found in Versions::parse(first, versions)? {
+                let rev = found?.rev;
+                let older = rev < record.rev;
+                if rev.main < target && (older || (rev == record.rev && record.tombstone)) {
+                    obsolete.push(rev);
+                }
+                if obsolete.len() > max {
+                    // The record itself and the oldest of these versions are left for the next slice.
+                    obsolete.retain(|rev| *rev < record.rev);
+                    obsolete.truncate(max);
+                    return Ok((obsolete, false));
+                }
+            }
+        }
+        Ok((obsolete, true))
+    }
+}
+
+/// The current record of the walk.
+struct GcRecord {
+    rev: KeyRev,
+    prefix: Vec<u8>,
+    tombstone: bool,
+}
+
+fn next_record(txn: &dyn Transaction, from: KeyRev) -> Result<Option<GcRecord>, StoreError> {
+    let Some((row, bytes)) = txn.seek(Table::Revs, &format::rev_key(from))? else { return Ok(None) };
+    let rev = format::decode_rev(row)?;
+    let record = format::decode_record(rev, bytes)?;
+    Ok(Some(GcRecord { rev, prefix: format::key_prefix(record.key), tombstone: record.tombstone }))
+}

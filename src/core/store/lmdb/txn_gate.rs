@@ -1,0 +1,131 @@
+//! Keeps LMDB from reusing pages that a read transaction still needs.
+//!
+//! LMDB normally tracks readers in `lock.mdb`, which it writes through a shared mapping. On a copy-on-write file system
+//! (btrfs), such a write can need a new block. If the disk is full, the kernel kills the process with SIGBUS. Solder
+//! therefore runs LMDB without the reader table (`NO_LOCK`), and this module provides two guarantees instead:
+//!
+//! - Only one write transaction is open at a time.
+//! - No snapshot older than commit `n - 1` is open when the write transaction after commit `n` starts. That transaction
+//!   reuses pages freed up to commit `n - 1` (`mdb_find_oldest` in LMDB's mdb.c).
+//!
+//! Each read transaction is registered under the current commit count, and its snapshot is at least that new. A reader
+//! can stay open across one commit without delaying any write. The write that starts after a second commit waits for
+//! it.
+
+use std::sync::{Condvar, Mutex, MutexGuard};
+
+/// The number of snapshot generations that can be open: the last commit, the one before, and the one in progress.
+const GENERATIONS: usize = 3;
+
+const NO_PANIC: &str = "no panic while it is held";
+
+/// Coordinates read and write transactions in place of LMDB's own locks.
+#[derive(Default)]
+pub(super) struct TxnGate {
+    state: Mutex<GateState>,
+    reader_ended: Condvar,
+    writer: Mutex<()>,
+}
+
+#[derive(Default)]
+struct GateState {
+    /// The number of write transactions so far. Aborted ones count, too; then writes wait for readers a little earlier
+    /// than necessary.
+    commits: usize,
+    /// The number of open read transactions, indexed by the commit count at their start, modulo `GENERATIONS`.
+    open: [usize; GENERATIONS],
+    /// A writer is waiting for a reader to finish. Readers only signal the condition variable if this is set.
+    writer_waits: bool,
+}
+
+impl GateState {
+    fn has_stale_reader(&self) -> bool {
+        self.open[(self.commits + 1) % GENERATIONS] > 0
+    }
+}
+
+/// A guard for a read transaction. Take it before the transaction starts, and hold it until the transaction ends.
+pub(super) struct ReadGuard<'a> {
+    gate: &'a TxnGate,
+    generation: usize,
+}
+
+/// A guard for a write transaction. Take it before the transaction starts, and hold it until the transaction ends.
+pub(super) struct WriteGuard<'a> {
+    gate: &'a TxnGate,
+    _exclusive: MutexGuard<'a, ()>,
+}
+
+impl TxnGate {
+    pub(super) fn read(&self) -> ReadGuard<'_> {
+        let mut state = self.state();
+        let generation = state.commits % GENERATIONS;
+        state.open[generation] += 1;
+        ReadGuard { gate: self, generation }
+    }
+
+    /// Waits for the previous write transaction, and for snapshots that are too old.
+    pub(super) fn write(&self) -> WriteGuard<'_> {
+        let exclusive = self.writer.lock().expect(NO_PANIC);
+        let mut state = self.state();
+        while state.has_stale_reader() {
+            state.writer_waits = true;
+            state = self.reader_ended.wait(state).expect(NO_PANIC);
+        }
+        drop(state);
+        WriteGuard { gate: self, _exclusive: exclusive }
+    }
+
+    fn state(&self) -> MutexGuard<'_, GateState> {
+        self.state.lock().expect(NO_PANIC)
+    }
+}
+
+impl Drop for ReadGuard<'_> {
+    fn drop(&mut self) {
+        let mut state = self.gate.state();
+        state.open[self.generation] -= 1;
+        if std::mem::take(&mut state.writer_waits) {
+            drop(state);
+            self.gate.reader_ended.notify_one();
+        }
+    }
+}
+
+impl Drop for WriteGuard<'_> {
+    fn drop(&mut self) {
+        self.gate.state().commits += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, thread};
+
+    use super::*;
+
+    #[test]
+    fn a_reader_delays_only_the_second_write_after_its_snapshot() {
+        let gate = TxnGate::default();
+        let old = gate.read();
+        drop(gate.write());
+        let young = gate.read();
+        drop(gate.write());
+        let (tell, told) = mpsc::channel();
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                let turn = gate.write();
+                tell.send("written").expect("it is heard");
+                drop(turn);
+            });
+            // The other thread cannot have written yet, however slow it is.
+            assert!(told.try_recv().is_err());
+            thread::yield_now();
+            assert!(told.try_recv().is_err());
+            drop(old);
+            assert_eq!(told.recv(), Ok("written"));
+        });
+        drop(young);
+        drop(gate.write());
+    }
+}

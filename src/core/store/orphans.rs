@@ -1,0 +1,184 @@
+//! Cleans up after an interrupted flush, which leaves *orphans*: rows that are newer than the database's recorded
+//! state.
+//!
+//! ```text
+//!   state as of entry 700 | rows of 701 .. 900, flushed so far, not all of them
+//! ```
+//!
+//! A large flush takes several transactions (see `flush`). Only the last transaction updates the state. The earlier
+//! ones add records to `revs`, then versions to `keys`. Reads never go past the state's revision, so these rows are
+//! invisible until the flush completes.
+//!
+//! If a power failure or a full disk interrupts the flush, the rows remain. The store must delete them before anything
+//! reuses their revisions: the WAL may have lost the entries that they came from, or a transfer from another board may
+//! arrive.
+//!
+//! Deleting rows needs free space, because LMDB writes modified pages to new locations. A store that is opened on a
+//! full disk therefore keeps the rows and hides them from all reads. The entries that it applies go into its in-memory
+//! layers. The next flush starts by deleting the hidden rows.
+//!
+//! Records are written before versions, so every leftover version has its record in the database.
+
+use solder_base::types::KeyRev;
+
+use super::{Backend, Row, Rows, Snapshot, Store, StoreError, Table, Transaction, format, versions};
+
+/// Deleting a record modifies about this many pages: its leaves in `revs` and `keys`, and their parents.
+const PAGES_PER_RECORD: u32 = 3;
+
+/// The leftover rows of an interrupted flush: all rows newer than `state`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OrphanRows {
+    /// The last change in the state of the database.
+    state: KeyRev,
+    /// The most records to remove in one transaction.
+    batch_records: usize,
+}
+
+impl OrphanRows {
+    fn first_key(&self) -> [u8; format::REV_BYTES] {
+        format::rev_key(self.state.next())
+    }
+
+    fn is_empty(&self, backend: &dyn Backend) -> Result<bool, StoreError> {
+        Ok(backend.read()?.seek(Table::Revs, &self.first_key())?.is_none())
+    }
+
+    /// Deletes the rows in synced transactions, calling `between` after each one. After `Full`, some rows may remain.
+    pub(super) fn remove(&self, backend: &dyn Backend, between: &mut dyn FnMut()) -> Result<(), StoreError> {
+        while !self.is_empty(backend)? {
+            backend.write(&mut |txn| remove(txn, &self.first_key(), self.batch_records))?;
+            between();
+        }
+        Ok(())
+    }
+}
+
+impl Store {
+    /// Deletes the rows left by an interrupted flush, or hides them if the database is full or read-only. There are no
+    /// such rows while a transfer is being received.
+    pub(super) fn recover_orphans(&mut self) -> Result<(), StoreError> {
+        self.orphans = None;
+        let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) else { return Ok(()) };
+        if orphans.is_empty(&*self.backend)? {
+            return Ok(());
+        }
+        self.orphans = Some(orphans);
+        if self.backend.is_read_only() {
+            return Ok(());
+        }
+        log::info!("removing what a flush had written before it was interrupted; the log has it all");
+        match self.remove_orphans() {
+            Err(error @ StoreError::Full { .. }) => {
+                log::warn!("{error}; what the interrupted flush had written is removed by the next one");
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
+    /// Deletes the rows left by an interrupted flush. There are no such rows while a transfer is being received.
+    pub(super) fn remove_orphans(&mut self) -> Result<(), StoreError> {
+        if let Some(orphans) = self.orphan_rows().filter(|_| self.receive_mark.is_none()) {
+            orphans.remove(&*self.backend, &mut || {})?;
+        }
+        self.orphans = None;
+        Ok(())
+    }
+
+    fn orphan_rows(&self) -> Option<OrphanRows> {
+        let batch_records = (self.options.flush_pages_max / PAGES_PER_RECORD).max(1) as usize;
+        self.flushed.as_ref().map(|as_of| OrphanRows { state: as_of.last_change(), batch_records })
+    }
+
+    /// Opens a snapshot of the database as of its recorded state, without the hidden rows.
+    pub(super) fn db_snapshot(&self) -> Result<Box<dyn Snapshot + '_>, StoreError> {
+        read(&*self.backend, self.orphans)
+    }
+}
+
+/// Deletes up to `batch_records` records at or after `from`, together with their versions.
+fn remove(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Result<(), StoreError> {
+    let mut rows = Vec::new();
+    for row in txn.scan(Table::Revs, from)?.take(records) {
+        let (row, record) = row?;
+        let rev = format::decode_rev(row)?;
+        let key = format::key_prefix(format::decode_record(rev, record)?.key);
+        rows.push((row.to_vec(), key, rev));
+    }
+    for (record, key, rev) in rows {
+        versions::remove(txn, &key, &[rev])?;
+        txn.delete(Table::Revs, &record)?;
+    }
+    Ok(())
+}
+
+/// A view of the database without the hidden rows.
+pub(super) fn read(
+    backend: &dyn Backend,
+    orphans: Option<OrphanRows>,
+) -> Result<Box<dyn Snapshot + '_>, StoreError> {
+    let inner = backend.read()?;
+    Ok(match orphans {
+        None => inner,
+        Some(OrphanRows { state, .. }) => Box::new(FilteredSnapshot { inner, state }),
+    })
+}
+
+/// A snapshot that hides all rows newer than `state`.
+struct FilteredSnapshot<'a> {
+    inner: Box<dyn Snapshot + 'a>,
+    state: KeyRev,
+}
+
+impl FilteredSnapshot<'_> {
+    /// Returns whether a row is visible. Corrupt rows are visible, so that the reader reports them.
+    fn is_visible(&self, table: Table, key: &[u8]) -> bool {
+        match table {
+            Table::Revs => key < &format::rev_key(self.state.next())[..],
+            Table::Keys => format::split_version_key(key).map_or(true, |(_, first)| first <= self.state),
+            _ => true,
+        }
+    }
+}
+
+impl Snapshot for FilteredSnapshot<'_> {
+    fn state(&self) -> KeyRev {
+        self.state
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<&[u8]>, StoreError> {
+        if self.is_visible(table, key) { self.inner.get(table, key) } else { Ok(None) }
+    }
+
+    fn seek(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
+        self.scan(table, key)?.next().transpose()
+    }
+
+    fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
+        let end = format::rev_key(self.state.next());
+        let key = if table == Table::Revs { key.min(&end) } else { key };
+        let mut row = self.inner.seek_before(table, key)?;
+        while let Some((before, _)) = row
+            && !self.is_visible(table, before)
+        {
+            row = self.inner.seek_before(table, before)?;
+        }
+        Ok(row)
+    }
+
+    fn pages(&self, table: Table) -> Result<u64, StoreError> {
+        self.inner.pages(table)
+    }
+
+    fn scan(&self, table: Table, key: &[u8]) -> Result<Rows<'_>, StoreError> {
+        let rows = self.inner.scan(table, key)?;
+        let is_visible =
+            move |row: &Result<Row<'_>, _>| row.as_ref().map_or(true, |(key, _)| self.is_visible(table, key));
+        Ok(match table {
+            // These rows are ordered by revision, so everything after the first hidden row is hidden too.
+            Table::Revs => Box::new(rows.take_while(is_visible)),
+            _ => Box::new(rows.filter(is_visible)),
+        })
+    }
+}

@@ -1,0 +1,352 @@
+//! Sends commands to devices of any board, and waits for the result. `device::remote` explains the protocol.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::signal::within;
+use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
+use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
+use solder_control::device::txn::{delete, if_unchanged, put};
+use solder_control::device::{
+    Action, DEVICES, DeviceName, DeviceRegistry, Health, KeyPart, Level, Outcome, Report,
+};
+use solder_core::store::RevRecord;
+use solder_node::member::{WatchStream, into_events};
+
+use super::handle::{CommandError, CommandReply, CommandSender, LocalCommand};
+use super::view::View;
+
+/// If its server dies, a command expires after between half of this time and all of it.
+const LEASE_TTL: Duration = Duration::from_secs(20);
+
+/// How many leased commands in a row are skipped to find the command before them.
+const LOOKBACK_MAX: usize = 8;
+
+const NO_TIMERS: &str = "which has no timed commands or pulses. Upgrade it first";
+
+/// A command for a device of any board.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    Action(Action),
+    Toggle,
+    /// Makes a free line an input: `input`, `input pull-up`.
+    Input(String),
+    /// Presses a simulated input for this time.
+    Press(Duration),
+}
+
+/// What happens to a command if its board is offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfOffline {
+    /// The command fails.
+    Fail,
+    /// The command waits until the board is back.
+    Wait,
+}
+
+/// A command that is about to be written to the keys of another board's device.
+struct OutgoingCommand<'a> {
+    device: &'a DeviceName,
+    text: &'a str,
+    by: &'a str,
+    delivery: Delivery,
+}
+
+/// How a command is written to the keys. This depends on the version of the receiving board.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    /// On a lease. The board claims and answers the command.
+    Claimed,
+    /// On a lease, for version 0.2.0, which does not claim commands.
+    Leased,
+    /// Without a lease, and withdrawn if the board does not respond.
+    Unleased,
+    /// Without a lease, and left for the board if it does not respond.
+    Queued,
+    /// In the key `press`, on a lease.
+    Press,
+}
+
+impl OutgoingCommand<'_> {
+    fn waiting_state(&self) -> String {
+        format!("{} once {} is back", self.text, self.device.board)
+    }
+}
+
+impl View {
+    /// Executes a command and waits for its result. This is the entry point for the API, the web UI and MQTT.
+    ///
+    /// A command for a device of this board goes directly to the agent, so it needs no quorum.
+    pub async fn command(
+        &self,
+        device: &DeviceName,
+        command: &Command,
+        by: &CommandSender,
+        if_offline: IfOffline,
+    ) -> Result<CommandReply, CommandError> {
+        let agent = self.agent().filter(|_| device.board == self.cluster().name());
+        let (agent, step) = match (agent, command) {
+            // After a restart, the board reads a free line's direction from `set`. So `Input` always goes through the
+            // cluster.
+            (None, _) | (_, Command::Input(_)) => {
+                return self.send_through_cluster(device, command, &by.name, if_offline).await;
+            }
+            (Some(agent), Command::Action(action)) => (agent, LocalCommand::Action(*action)),
+            (Some(agent), Command::Toggle) => (agent, LocalCommand::Toggle),
+            (Some(agent), Command::Press(duration)) => {
+                agent.execute(&device.name, LocalCommand::Press(true), by).await?;
+                Timer::after(*duration).await;
+                (agent, LocalCommand::Press(false))
+            }
+        };
+        agent.execute(&device.name, step, by).await
+    }
+
+    /// Withdraws a command that its board has not seen yet. Returns false if there is none.
+    pub async fn cancel(&self, device: &DeviceName) -> Result<bool, CommandError> {
+        let (registry, set) = self.read_board(device).await?;
+        let waits = registry.state(device).and_then(|state| state.wanted).is_some_and(|wanted| wanted.waits);
+        Ok(waits && self.restore_previous(device, set).await?)
+    }
+
+    /// Reads the keys of a device's board. Also returns the revision of the device's `set`.
+    async fn read_board(&self, device: &DeviceName) -> Result<(DeviceRegistry, Revision), Error> {
+        self.cluster().read_barrier().await?;
+        let (mut registry, mut set) = (DeviceRegistry::new(None), Revision(0));
+        let key = format!("{DEVICES}{}", device.board);
+        for range in [KeyRange::single(key.as_bytes()), KeyRange::prefix(format!("{key}/").as_bytes())] {
+            for row in &self.cluster().read_local(range).await?.0 {
+                registry.apply(row);
+                if row.key == device.key(&KeyPart::Set) {
+                    set = row.rev.main;
+                }
+            }
+        }
+        Ok((registry, set))
+    }
+
+    async fn send_through_cluster(
+        &self,
+        device: &DeviceName,
+        command: &Command,
+        by: &str,
+        if_offline: IfOffline,
+    ) -> Result<CommandReply, CommandError> {
+        // Otherwise the client would wait for a quorum that this server has already lost.
+        if !self.cluster().is_current() {
+            return Err(Error::NoLeader.into());
+        }
+        let (registry, _) = self.read_board(device).await?;
+        let (board, state) = (&device.board, registry.state(device));
+        let is_offline = match &state {
+            Some(state) => state.health == Health::Away,
+            // A free line.
+            None => registry.devices().next().is_some() && !registry.is_online(board),
+        };
+        if is_offline && if_offline == IfOffline::Fail {
+            return Err(CommandError::Offline(format!("{board} is away, so the command was not given")));
+        }
+        let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
+        let is_pulse = |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
+        let is_member = || self.cluster().named_members().values().any(|name| name == board);
+        let claims = registry.claims_commands(board);
+        let rejected = |reason: &str| Err(CommandError::Rejected(reason.to_owned()));
+        let text = match command {
+            Command::Press(duration) => {
+                let press = |text| OutgoingCommand { device, text, by, delivery: Delivery::Press };
+                self.send(&press("on")).await?;
+                Timer::after(*duration).await;
+                // A client would repeat the whole press after an error of the cluster.
+                let unconfirmed =
+                    |_| CommandError::unknown("the input was pressed, but its release was not confirmed");
+                return self.send(&press("off")).await.map_err(unconfirmed);
+            }
+            _ if registry.boards().next().is_none() && !is_member() => {
+                return rejected(&format!("this cluster has no board {board}"));
+            }
+            Command::Action(Action::Timed(..) | Action::Pulse) if !claims => {
+                return rejected(&format!("{board} runs an older version of Solder, {NO_TIMERS}"));
+            }
+            Command::Action(action) if if_offline == IfOffline::Wait && is_pulse(action) => {
+                return rejected("a pulse cannot wait for its board. Leave out --when-back");
+            }
+            Command::Action(action) => action.to_string(),
+            Command::Toggle => match state.and_then(|state| state.is_wanted_on()) {
+                Some(is_on) => Level::from(!is_on).to_string(),
+                None => return rejected("its state is unknown. Switch it on or off instead"),
+            },
+            Command::Input(text) => text.clone(),
+        };
+        let may_lease = !matches!(command, Command::Input(_));
+        let delivery = match if_offline {
+            _ if may_lease && claims => Delivery::Claimed,
+            // Version 0.1 does not acknowledge. It forgets the level of an output when the lease of its command
+            // expires.
+            IfOffline::Fail if may_lease && registry.acknowledges(board) => Delivery::Leased,
+            IfOffline::Fail => Delivery::Unleased,
+            IfOffline::Wait => Delivery::Queued,
+        };
+        let outgoing = OutgoingCommand { device, text: &text, by, delivery };
+        if !is_offline {
+            match self.send(&outgoing).await {
+                Err(CommandError::Offline(_)) if if_offline == IfOffline::Wait => {}
+                result => return result,
+            }
+        }
+        self.write_command(&OutgoingCommand { delivery: Delivery::Queued, ..outgoing }).await?;
+        Ok(CommandReply { state: outgoing.waiting_state(), is_replicated: true })
+    }
+
+    /// Writes a command and waits for its result.
+    async fn send(&self, outgoing: &OutgoingCommand<'_>) -> Result<CommandReply, CommandError> {
+        let mut result = self.try_send(outgoing).await;
+        // The board was just coming back. It has certainly not executed the command.
+        if matches!(result, Ok((Outcome::Late, _))) {
+            result = self.try_send(outgoing).await;
+        }
+        let (outcome, state) = result?;
+        CommandReply { state, is_replicated: true }.with_outcome(outcome)
+    }
+
+    /// Returns the outcome of the command with the state of the device.
+    async fn try_send(&self, outgoing: &OutgoingCommand<'_>) -> Result<(Outcome, String), CommandError> {
+        let (&OutgoingCommand { device, text, delivery, .. }, revision) =
+            (outgoing, self.write_command(outgoing).await?);
+        let expected = if delivery == Delivery::Press { "" } else { text };
+        let expected = (delivery != Delivery::Claimed).then(|| expected.to_owned());
+        let (mut command, mut step) = RemoteCommand::new(&device.board, revision, expected);
+        let mut reports =
+            self.cluster().watch_after(KeyRange::single(device.key(&KeyPart::Info)), revision).ok();
+        loop {
+            step = match step {
+                NextStep::Wait(time) => match within(time, next_outcome(&command, &mut reports)).await {
+                    Some(outcome) => return Ok(outcome),
+                    None => command.timed_out(),
+                },
+                NextStep::Withdraw if delivery == Delivery::Queued => {
+                    return Ok((Outcome::Done, outgoing.waiting_state()));
+                }
+                NextStep::Withdraw => {
+                    command.withdrawn(self.withdraw(outgoing, revision).await.unwrap_or(Withdrawal::Failed))
+                }
+                NextStep::GiveUp(Outcome::Unknown(reason)) => return Err(CommandError::unknown(&reason)),
+                NextStep::GiveUp(outcome) => {
+                    return Err(CommandError::Offline(outcome.error().unwrap_or_default().into()));
+                }
+            }
+        }
+    }
+
+    /// Returns the revision of the command.
+    async fn write_command(
+        &self,
+        &OutgoingCommand { device, text, by, delivery }: &OutgoingCommand<'_>,
+    ) -> Result<Revision, CommandError> {
+        let is_plain = matches!(delivery, Delivery::Unleased | Delivery::Queued);
+        let lease = if is_plain { LeaseId::NONE } else { self.shared_lease().await? };
+        let put = |part, value: &str| put(device.key(&part), value, lease);
+        let success = match delivery {
+            Delivery::Press => vec![put(KeyPart::Press, text)],
+            _ => vec![put(KeyPart::Asked, by), put(KeyPart::Set, text)],
+        };
+        match self.cluster().txn(TxnRequest { success, ..TxnRequest::default() }).await {
+            Ok(committed) => Ok(committed.revision),
+            Err(error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady)) => {
+                Err(CommandError::unknown(&format!("the cluster did not confirm the command ({error})")))
+            }
+            Err(error) => {
+                self.0.command_lease.set(None);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Commands that follow each other share a lease, because granting one is a write on every board.
+    async fn shared_lease(&self) -> Result<LeaseId, Error> {
+        if let Some((lease, _)) = self.0.command_lease.get().filter(|(_, at)| at.elapsed() < LEASE_TTL / 2) {
+            return Ok(lease);
+        }
+        let lease = self.cluster().ensure_lease(None, LEASE_TTL).await?;
+        self.0.command_lease.set(Some((lease, Instant::now())));
+        Ok(lease)
+    }
+
+    async fn withdraw(
+        &self,
+        outgoing: &OutgoingCommand<'_>,
+        revision: Revision,
+    ) -> Result<Withdrawal, Error> {
+        let (device, key) = (outgoing.device, outgoing.device.key(&KeyPart::Press));
+        if outgoing.delivery == Delivery::Press {
+            self.txn_if_unchanged(&key, revision, vec![delete(KeyRange::single(key.clone()))]).await?;
+            return Ok(Withdrawal::Unclaimed);
+        }
+        if self.restore_previous(device, revision).await? {
+            return Ok(Withdrawal::Unclaimed);
+        }
+        let (reason, _) = self.cluster().read_local(KeyRange::single(device.key(&KeyPart::Reason))).await?;
+        let is_claimed = reason.iter().any(|row| row.rev.main > revision);
+        Ok(if is_claimed { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
+    }
+
+    /// Replaces the command of this revision with the one before it. Returns false if `set` has changed since.
+    async fn restore_previous(&self, device: &DeviceName, revision: Revision) -> Result<bool, Error> {
+        let previous = self.previous_command(device, revision).await?;
+        let operation = |part: &KeyPart| match (previous.get(part), part) {
+            (Some(value), _) => Some(put(device.key(part), value.clone(), LeaseId::NONE)),
+            (None, KeyPart::Reason) => None,
+            (None, _) => Some(delete(KeyRange::single(device.key(part)))),
+        };
+        // `reason` is written too, and first, so that the board does not mistake an executed command for a new one.
+        let operations =
+            [KeyPart::Reason, KeyPart::Asked, KeyPart::Set].iter().filter_map(operation).collect();
+        self.txn_if_unchanged(&device.key(&KeyPart::Set), revision, operations).await
+    }
+
+    /// Returns the keys of the last unleased command before this revision. They include `reason` if the board
+    /// acknowledged it.
+    async fn previous_command(
+        &self,
+        device: &DeviceName,
+        revision: Revision,
+    ) -> Result<BTreeMap<KeyPart, Bytes>, Error> {
+        let mut at = revision;
+        for _ in 0..LOOKBACK_MAX {
+            let range = KeyRange::prefix(&[&device.key(&KeyPart::State)[..], b"/"].concat());
+            let rows = match self.cluster().read_matching(range, Revision(at.0 - 1), |_| true).await {
+                Err(Error::Compacted(_)) => break,
+                read => read?.0,
+            };
+            let Some(set) = rows.iter().find(|row| row.key == device.key(&KeyPart::Set)) else { break };
+            at = set.rev.main;
+            if set.lease.is_none() {
+                let value = |row: &RevRecord| Some((DeviceName::from_key(&row.key)?.1, row.value.clone()));
+                return Ok(rows.iter().filter(|row| row.rev.main >= at).filter_map(value).collect());
+            }
+        }
+        Ok(BTreeMap::new())
+    }
+
+    async fn txn_if_unchanged(
+        &self,
+        key: &Bytes,
+        revision: Revision,
+        success: Vec<TxnOp>,
+    ) -> Result<bool, Error> {
+        Ok(self.cluster().txn(if_unchanged(key.clone(), revision, success)).await?.succeeded)
+    }
+}
+
+/// Waits for the report that answers a command. It waits forever if the watch has failed, so the command times out.
+async fn next_outcome(command: &RemoteCommand, reports: &mut Option<WatchStream>) -> (Outcome, String) {
+    while let Some(watch) = reports {
+        let Some(events) = watch.next().await.ok().and_then(|next| into_events(next.payload)) else { break };
+        let mut reports = events.iter().filter_map(|event| Report::parse(&event.record.value));
+        if let Some(outcome) = reports.find_map(|report| Some((command.outcome_in(&report)?, report.state))) {
+            return outcome;
+        }
+    }
+    *reports = None;
+    std::future::pending().await
+}

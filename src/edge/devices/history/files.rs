@@ -1,0 +1,207 @@
+//! The history files. There is one file per UTC day, such as `past/2026-12-24`, with one JSON array per line:
+//!
+//! ```text
+//!   [1766600100,"temperature",21.6,20.9,22]     15 minutes of a sensor: last, lowest and highest value
+//!   [1766600160,"lamp","on","phone"]            a state change and its cause
+//! ```
+//!
+//! The lowest and highest value are omitted if both equal the last value. Readers skip invalid lines, because a power
+//! cut may truncate the last line or fill it with zeros.
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::{collections::BTreeMap, path::Path};
+
+use serde_json::{Value, json};
+use solder_base::{logging, system::write_atomic};
+
+use super::buffer::{HistoryEntry, HistoryEvent};
+use super::{DeviceHistory, Sample, StateChange};
+
+/// One week, plus today.
+const DAYS_MAX: usize = 8;
+
+/// Enough for eight days of twenty devices. With more devices, fewer days are kept.
+const BYTES_MAX: u64 = 8 * 96 * 1024;
+
+pub(super) fn append(folder: &Path, points: &[HistoryEntry]) -> io::Result<()> {
+    let mut days: BTreeMap<String, String> = BTreeMap::new();
+    for point in points {
+        let Ok(at_s) = u64::try_from(point.at_s) else { continue };
+        days.entry(logging::format_utc(at_s).chars().take(10).collect()).or_default().push_str(&line(point));
+    }
+    if days.is_empty() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    for (day, text) in days {
+        let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(folder.join(day))?;
+        // Start a new line, because the previous line may be truncated.
+        file.write_all(format!("\n{text}").as_bytes())?;
+    }
+    prune(folder)
+}
+
+/// Returns the names and sizes of the history files, oldest first. Ignores all other files.
+fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
+    let mut days = BTreeMap::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_day = name.len() == 10 && name.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+        if is_day {
+            days.insert(name, entry.metadata()?.len());
+        }
+    }
+    Ok(days)
+}
+
+fn prune(folder: &Path) -> io::Result<()> {
+    let mut days = days(folder)?;
+    while days.len() > DAYS_MAX || days.len() > 1 && days.values().sum::<u64>() > BYTES_MAX {
+        fs::remove_file(folder.join(days.pop_first().expect("there are several").0))?;
+    }
+    Ok(())
+}
+
+/// Reads the history of one device. Skips unreadable files, because a partial history is better than none.
+pub(super) fn read(folder: &Path, device: &str) -> DeviceHistory {
+    let mut history = DeviceHistory::default();
+    for day in days(folder).unwrap_or_default().into_keys() {
+        let text = fs::read(folder.join(day)).unwrap_or_default();
+        let points = text.split(|byte| *byte == b'\n').filter_map(point);
+        for point in points.filter(|point| point.device == device) {
+            history.add(point.at_s, point.event);
+        }
+    }
+    // The clock may have been set back.
+    history.samples.sort_by_key(|(at, _)| *at);
+    history.changes.sort_by_key(|(at, _)| *at);
+    history
+}
+
+pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) -> io::Result<()> {
+    if names.is_empty() || !folder.exists() {
+        return Ok(());
+    }
+    for day in days(folder)?.into_keys() {
+        let text = fs::read(folder.join(&day))?;
+        let points: Vec<HistoryEntry> = text.split(|byte| *byte == b'\n').filter_map(point).collect();
+        if !points.iter().any(|point| names.contains_key(&point.device)) {
+            continue;
+        }
+        // Drop old entries under the new name, because they belong to a different device.
+        let renamed = points.into_iter().filter_map(|point| match names.get(&point.device) {
+            Some(new) => Some(HistoryEntry { device: new.clone(), ..point }),
+            None => names.values().all(|new| *new != point.device).then_some(point),
+        });
+        write_atomic(&folder.join(&day), &String::from_iter(renamed.map(|point| line(&point))))?;
+    }
+    Ok(())
+}
+
+fn line(HistoryEntry { at_s, device, event }: &HistoryEntry) -> String {
+    let line = match event {
+        HistoryEvent::Change(change) => json!([at_s, device, change.state, change.by]),
+        HistoryEvent::Sample(Sample { last, low, high }) if last == low && last == high => {
+            json!([at_s, device, last])
+        }
+        HistoryEvent::Sample(Sample { last, low, high }) => json!([at_s, device, last, low, high]),
+    };
+    format!("{line}\n")
+}
+
+fn point(line: &[u8]) -> Option<HistoryEntry> {
+    let line: Vec<Value> = serde_json::from_slice(line).ok()?;
+    let text = |index: usize| line.get(index)?.as_str().map(str::to_owned);
+    let number = |index: usize| line.get(index)?.as_f64();
+    let or_last = |index: usize| number(index).or(number(2));
+    let (at_s, device) = (line.first()?.as_i64()?, text(1)?);
+    let event = match number(2) {
+        Some(last) => HistoryEvent::Sample(Sample { last, low: or_last(3)?, high: or_last(4)? }),
+        None => HistoryEvent::Change(StateChange { state: text(2)?, by: text(3)? }),
+    };
+    Some(HistoryEntry { at_s, device, event })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_S: i64 = 86_400;
+
+    fn measured(at_s: i64, device: &str, last: f64) -> HistoryEntry {
+        HistoryEntry {
+            at_s,
+            device: device.into(),
+            event: HistoryEvent::Sample(Sample { last, low: last - 1.0, high: last }),
+        }
+    }
+
+    fn changed(at_s: i64, device: &str, by: &str) -> HistoryEntry {
+        let event = HistoryEvent::Change(StateChange { state: "on".into(), by: by.into() });
+        HistoryEntry { at_s, device: device.into(), event }
+    }
+
+    #[test]
+    fn what_is_written_is_read_without_what_was_cut() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let folder = dir.path().join("past");
+        assert_eq!(read(&folder, "lamp"), DeviceHistory::default());
+        append(&folder, &[]).expect("nothing to write");
+        assert!(!folder.exists());
+        append(
+            &folder,
+            &[changed(1_766_600_160, "lamp", "Anna's \"phone\""), measured(1_766_600_100, "t", 21.6)],
+        )
+        .expect("room");
+        let path = folder.join("2025-12-24");
+        let mut text = fs::read(&path).expect("the day");
+        text.extend_from_slice(b"[1766600200,\"lamp\",\"o\0\0\0");
+        fs::write(&path, text).expect("room");
+        append(&folder, &[changed(1_766_600_300, "lamp", "")]).expect("room");
+        let history = read(&folder, "lamp");
+        let causes: Vec<(i64, &str)> =
+            history.changes.iter().map(|(at, change)| (*at, &*change.by)).collect();
+        assert_eq!(causes, [(1_766_600_160, "Anna's \"phone\""), (1_766_600_300, "")]);
+        let expected = Sample { last: 21.6, low: 20.6, high: 21.6 };
+        assert_eq!(read(&folder, "t").samples, [(1_766_600_100, expected)]);
+    }
+
+    #[test]
+    fn old_days_go() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        for day in 0..10 {
+            append(dir.path(), &[changed(20_000 * DAY_S + day * DAY_S, "lamp", "")]).expect("room");
+        }
+        assert_eq!(days(dir.path()).expect("readable").len(), DAYS_MAX);
+        let first = read(dir.path(), "lamp").changes[0].0;
+        assert_eq!(first, 20_002 * DAY_S);
+        // With many devices, fewer days are kept. The newest day is always kept.
+        let many = |day: i64| {
+            (0..9000).map(|i| changed(20_020 * DAY_S + day * DAY_S + i, "fan", "x")).collect::<Vec<_>>()
+        };
+        for day in 0..4 {
+            append(dir.path(), &many(day)).expect("room");
+        }
+        let sizes = days(dir.path()).expect("readable");
+        assert!(sizes.len() == 3 && sizes.values().sum::<u64>() < BYTES_MAX, "{sizes:?}");
+    }
+
+    #[test]
+    fn the_past_follows_a_new_name() {
+        let dir = tempfile::TempDir::new().expect("a temporary directory");
+        let names =
+            |pairs: &[(&str, &str)]| pairs.iter().map(|(old, new)| ((*old).into(), (*new).into())).collect();
+        rename(&dir.path().join("none"), &names(&[("a", "b")])).expect("there is nothing");
+        append(dir.path(), &[changed(1, "lamp", "1"), changed(2, "fan", "2"), changed(3, "light", "3")])
+            .expect("room");
+        rename(dir.path(), &names(&[("lamp", "light")])).expect("room");
+        let causes = |device: &str| {
+            read(dir.path(), device).changes.into_iter().map(|(_, change)| change.by).collect::<Vec<_>>()
+        };
+        assert_eq!((causes("light"), causes("fan")), (vec!["1".to_owned()], vec!["2".to_owned()]));
+        assert!(causes("lamp").is_empty());
+    }
+}

@@ -1,0 +1,152 @@
+//! Records the history of this board's devices: a week of sensor values, and the latest changes of all other devices.
+//!
+//! ```text
+//!   the agent's reports --> buffer in memory --once an hour--> files, one per day
+//!                                   \--------- queries ---------/--> the web UI of any board
+//! ```
+//!
+//! The history is not worth wearing out an SD card. Its files are not synced, so a power cut may lose the last hour.
+//! One hour of twenty sensors takes 4 KB, which is one or two blocks on the card.
+
+mod buffer;
+mod files;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc};
+
+use async_io::Timer;
+
+use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
+pub use self::buffer::{Sample, StateChange};
+use super::{agent::unix_time_of_zero, handle::AgentHandle};
+use solder_base::signal::within;
+
+/// The name of the history directory inside the data directory.
+const HISTORY_DIR: &str = "past";
+
+/// The history has one entry per sensor for each interval of this length.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(15 * 60);
+
+/// The number of 15-minute intervals between writes.
+const SAMPLES_PER_FLUSH: u32 = 4;
+
+/// Changes that arrive within this time are processed as one batch.
+const BATCH_DELAY: Duration = Duration::from_millis(200);
+
+/// The number of changes kept per device. Users rarely read more.
+const CHANGES_MAX: usize = 20;
+
+/// The history of one device, oldest entry first. Times are in Unix seconds.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DeviceHistory {
+    pub samples: Vec<(i64, Sample)>,
+    pub changes: Vec<(i64, StateChange)>,
+}
+
+/// Records and reads the history of this board's devices.
+#[derive(Clone)]
+pub struct HistoryRecorder(Rc<RecorderState>);
+
+struct RecorderState {
+    dir: PathBuf,
+    started: Instant,
+    buffer: RefCell<HistoryBuffer>,
+}
+
+impl HistoryRecorder {
+    /// `dir` is the data directory.
+    pub fn new(dir: &Path) -> HistoryRecorder {
+        let dir = dir.join(HISTORY_DIR);
+        HistoryRecorder(Rc::new(RecorderState { dir, started: Instant::now(), buffer: RefCell::default() }))
+    }
+
+    /// Records this board's devices until the agent stops.
+    pub async fn run(self, agent: AgentHandle) {
+        let changes = agent.subscribe().await;
+        let (mut intervals, mut next) = (0, SAMPLE_INTERVAL);
+        loop {
+            let reports = agent.reports().await;
+            self.0.buffer.borrow_mut().record(self.now(), &reports);
+            let changed = match next.checked_sub(self.now()) {
+                Some(remaining) => within(remaining, changes.recv()).await,
+                None => None,
+            };
+            match changed {
+                Some(Err(_)) => return,
+                Some(Ok(())) => drop(Timer::after(BATCH_DELAY).await),
+                None => {
+                    self.0.buffer.borrow_mut().end_interval(self.now());
+                    // Count from now, because a board that was suspended has no values for the missed intervals.
+                    next = self.now() + SAMPLE_INTERVAL;
+                    intervals += 1;
+                    if intervals % SAMPLES_PER_FLUSH == 0 {
+                        self.flush().await;
+                    }
+                }
+            }
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.0.started.elapsed()
+    }
+
+    /// Appends the buffered entries to the files. They stay in memory until the system clock has been set.
+    async fn flush(&self) {
+        let Some(zero_s) = unix_time_of_zero(self.now()) else { return };
+        let points = self.0.buffer.borrow_mut().take(zero_s);
+        let dir = self.0.dir.clone();
+        if let Err(error) = smol::unblock(move || files::append(&dir, &points)).await {
+            log::warn!("the past of this board's devices is not kept: {}: {error}", self.0.dir.display());
+        }
+    }
+
+    /// Returns the history of one of this board's devices. Sensor values are limited to the last `max_age_s` seconds.
+    pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
+        let (dir, name) = (self.0.dir.clone(), device.to_owned());
+        let mut history = smol::unblock(move || files::read(&dir, &name)).await;
+        if let Some(zero_s) = unix_time_of_zero(self.now()) {
+            self.0.buffer.borrow().copy_into(device, zero_s, &mut history);
+            let now_s = zero_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
+            history.samples.retain(|(at_s, _)| *at_s >= now_s - max_age_s);
+        }
+        history.compact();
+        history
+    }
+}
+
+/// Writes the buffered entries when the server stops, so that the last hour is not lost.
+impl Drop for RecorderState {
+    fn drop(&mut self) {
+        let Some(zero_s) = unix_time_of_zero(self.started.elapsed()) else { return };
+        let points = self.buffer.borrow_mut().take(zero_s);
+        if let Err(error) = files::append(&self.dir, &points) {
+            log::warn!("the last hour of this board's devices is not kept: {error}");
+        }
+    }
+}
+
+/// Imports history for a device. The board that owns `data_dir` must not be running. This function blocks.
+pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> io::Result<()> {
+    let measured = history.samples.into_iter().map(|(at_s, measured)| (at_s, HistoryEvent::Sample(measured)));
+    let changes = history.changes.into_iter().map(|(at_s, change)| (at_s, HistoryEvent::Change(change)));
+    let point = |(at_s, event)| HistoryEntry { at_s, device: device.to_owned(), event };
+    files::append(&data_dir.join(HISTORY_DIR), &measured.chain(changes).map(point).collect::<Vec<_>>())
+}
+
+/// Moves the history of renamed devices to their new names. This function blocks.
+pub(super) fn rename(dir: &Path, names: &BTreeMap<String, String>) {
+    if let Err(error) = files::rename(&dir.join(HISTORY_DIR), names) {
+        log::warn!("the past of renamed devices stays under their old names: {error}");
+    }
+}
+
+impl DeviceHistory {
+    /// Removes the duplicate changes that restarts cause, and keeps only the latest `CHANGES_MAX` changes.
+    fn compact(&mut self) {
+        self.changes.dedup_by(|later, earlier| later.1.repeats(&earlier.1));
+        let old = self.changes.len().saturating_sub(CHANGES_MAX);
+        self.changes.drain(..old);
+    }
+}

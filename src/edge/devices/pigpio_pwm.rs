@@ -1,0 +1,198 @@
+//! PWM and servo control for pigpio clients, which address lines by number.
+//!
+//! The cluster sees only a device's level, while clients specify a duty cycle or a pulse width.
+//! The line's PWM channel converts between the two, using its period and its servo limits.
+
+use std::time::Duration;
+
+use solder_control::device::{Level, controller::Dimming};
+
+use super::settings::{DeviceConfig, HardwareKind, Pwm};
+use super::{agent::DeviceAgent, handle::PinError};
+
+/// pigpio's default PWM frequency, in hertz.
+const DEFAULT_FREQUENCY: u32 = 800;
+/// The lowest and the highest frequency that pigpio supports.
+const FREQUENCY_RANGE: (u32, u32) = (5, 40_000);
+
+/// pigpio sends 50 pulses a second to a servo.
+const SERVO_PERIOD: Duration = Duration::from_millis(20);
+
+/// The pulse mode and the period that clients have chosen for a line.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PulseConfig {
+    mode: PulseMode,
+    /// The period for `PulseMode::Pwm`. `None`: the configured period applies.
+    period: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum PulseMode {
+    #[default]
+    None,
+    Pwm,
+    Servo,
+}
+
+fn period(hertz: u32) -> Duration {
+    Duration::from_secs(1) / hertz
+}
+
+impl DeviceAgent {
+    fn pulse_config(&self, line: u32) -> PulseConfig {
+        self.pins.pulse_configs.get(&line).copied().unwrap_or_default()
+    }
+
+    /// Returns the line's PWM channel, adjusted for `config`. Every simulated line has a channel. Returns `None` if the
+    /// line can only be on or off.
+    fn pwm_channel(&self, line: u32, config: PulseConfig) -> Option<Pwm> {
+        let name = self.device_on_line(line);
+        let mut channel = match name.map(|name| &self.devices[&name].kind) {
+            Some(HardwareKind::Pwm(pwm)) => pwm.clone(),
+            _ if self.lines.is_simulated() => Pwm {
+                chip: String::new(),
+                channel: line,
+                period: period(DEFAULT_FREQUENCY),
+                servo_range: None,
+            },
+            _ => return None,
+        };
+        channel.period = match (config, channel.servo_range) {
+            (PulseConfig { mode: PulseMode::Servo, .. }, None) => SERVO_PERIOD,
+            (PulseConfig { mode: PulseMode::Servo, .. } | PulseConfig { period: None, .. }, _) => {
+                channel.period
+            }
+            // The longest pulse has to fit.
+            (PulseConfig { period: Some(period), .. }, pulses) => period.max(pulses.unwrap_or_default().1),
+        };
+        Some(channel)
+    }
+
+    /// Starts PWM with this duty cycle.
+    pub(super) fn set_duty_cycle(&mut self, now: Duration, line: u32, duty: Level) -> Result<u32, PinError> {
+        let config = PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) };
+        let level = match self.pwm_channel(line, config) {
+            Some(servo) if servo.servo_range.is_some() => servo.level(servo.period.mul_f64(duty.fraction())),
+            Some(_) => duty,
+            // Duty cycles of 0 % and 100 % work without a PWM channel.
+            None if duty == Level::OFF || duty == Level::ON => duty,
+            None => return Err(PinError::NotPermitted),
+        };
+        self.start_pulses(now, line, config, level)
+    }
+
+    /// Returns the duty cycle in millionths.
+    pub(super) fn duty_cycle(&self, line: u32) -> Result<u32, PinError> {
+        let (config, level) = self.current_pulses(line, PulseMode::Pwm)?;
+        let servo = self.pwm_channel(line, config).filter(|channel| channel.servo_range.is_some());
+        let duty = servo.map_or(level.fraction(), |servo| servo.pulse(level).div_duration_f64(servo.period));
+        Ok((duty * f64::from(Level::ON.as_millionths())).round() as u32)
+    }
+
+    /// Starts servo pulses of this width, clamped to the servo's configured range. Zero stops the pulses.
+    pub(super) fn set_servo(&mut self, now: Duration, line: u32, pulse: Duration) -> Result<u32, PinError> {
+        let config = PulseConfig { mode: PulseMode::Servo, ..self.pulse_config(line) };
+        let channel = self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
+        self.start_pulses(now, line, config, channel.level(pulse))
+    }
+
+    /// Returns the servo pulse width in microseconds.
+    pub(super) fn servo(&self, line: u32) -> Result<u32, PinError> {
+        let (config, level) = self.current_pulses(line, PulseMode::Servo)?;
+        let channel = self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
+        Ok((channel.pulse(level).as_secs_f64() * 1e6).round() as u32)
+    }
+
+    /// Sets the PWM frequency to the nearest supported value, and returns that value. The duty cycle is preserved.
+    pub(super) fn set_frequency(&mut self, now: Duration, line: u32, hertz: u32) -> Result<u32, PinError> {
+        let (lowest, highest) = FREQUENCY_RANGE;
+        let config =
+            PulseConfig { period: Some(period(hertz.clamp(lowest, highest))), ..self.pulse_config(line) };
+        let duty = self.duty_cycle(line);
+        self.pwm_channel(line, config).ok_or(PinError::NotPermitted)?;
+        self.set_pulse_config(now, line, config)?;
+        if let Ok(duty) = duty {
+            self.set_duty_cycle(now, line, Level::from_millionths(duty))?;
+        }
+        Ok(self.frequency(line))
+    }
+
+    /// Returns the frequency that `set_duty_cycle` uses, even while the line is sending servo pulses.
+    pub(super) fn frequency(&self, line: u32) -> u32 {
+        let channel = self.pwm_channel(line, PulseConfig { mode: PulseMode::Pwm, ..self.pulse_config(line) });
+        channel.map_or(DEFAULT_FREQUENCY, |channel| (1.0 / channel.period.as_secs_f64()).round() as u32)
+    }
+
+    /// Returns the line to plain on/off use.
+    pub(super) fn end_pulses(&mut self, now: Duration, line: u32) -> Result<u32, PinError> {
+        let config = self.pulse_config(line);
+        if config.mode == PulseMode::None {
+            return Ok(0);
+        }
+        if let Some(name) = self.device_on_line(line) {
+            self.set_simulated_dimming(&name, false);
+        }
+        self.set_pulse_config(now, line, PulseConfig { mode: PulseMode::None, ..config })
+    }
+
+    /// Marks a simulated line as dimmable while a client uses PWM or servo pulses on it.
+    fn set_simulated_dimming(&mut self, name: &str, is_dimmable: bool) {
+        if self.lines.is_dimmable(name) == Some(false) && self.lines.is_simulated() {
+            self.controller
+                .set_dimming(name, if is_dimmable { Dimming::Supported } else { Dimming::Unsupported });
+        }
+    }
+
+    /// Returns a line's usage and its current level, which rules or other clients may have changed. Fails unless the
+    /// line sends this kind of pulses.
+    fn current_pulses(&self, line: u32, pulses: PulseMode) -> Result<(PulseConfig, Level), PinError> {
+        let config = self.pulse_config(line);
+        let name =
+            self.device_on_line(line).filter(|name| self.devices[name].is_output() && config.mode == pulses);
+        let level = name.and_then(|name| self.controller.level(&name)).ok_or(PinError::NoPulses)?;
+        Ok((config, level))
+    }
+
+    fn start_pulses(
+        &mut self,
+        now: Duration,
+        line: u32,
+        config: PulseConfig,
+        level: Level,
+    ) -> Result<u32, PinError> {
+        let name = self.require_output(line)?;
+        self.set_simulated_dimming(&name, true);
+        // Set the level before the period. A servo rests while its pulse is too short, but would turn if it were too
+        // long.
+        self.write_level(now, &name, level)?;
+        self.set_pulse_config(now, line, config)
+    }
+
+    /// Records a line's usage. If the period changes, the channel is reopened at its current level.
+    fn set_pulse_config(&mut self, now: Duration, line: u32, config: PulseConfig) -> Result<u32, PinError> {
+        let before = self.pulse_config(line);
+        let channels = (self.pwm_channel(line, before), self.pwm_channel(line, config));
+        self.pins.pulse_configs.insert(line, config);
+        let (Some(name), (Some(old), Some(new))) = (self.device_on_line(line), channels) else {
+            return Ok(0);
+        };
+        let device = self.devices[&name].clone();
+        if !matches!(device.kind, HardwareKind::Pwm(_)) || old.period == new.period {
+            return Ok(0);
+        }
+        let with = |pwm| DeviceConfig { kind: HardwareKind::Pwm(pwm), ..device.clone() };
+        let level = self.controller.level(&name).unwrap_or_default();
+        self.lines.release(&name);
+        let mut opened = self.lines.drive(&name, &with(new), level);
+        let is_refused = opened.is_err();
+        if let Err(error) = &opened {
+            log::warn!("device {name} keeps its frequency: {error}");
+            self.pins.pulse_configs.insert(line, before);
+            opened = self.lines.drive(&name, &with(old), level);
+        }
+        if let Err(error) = opened {
+            self.controller.line_lost(now, &name, error);
+        }
+        if is_refused { Err(PinError::NotPermitted) } else { Ok(0) }
+    }
+}

@@ -1,0 +1,230 @@
+//! Runs the health check of a service. A failed check returns a message that says why the service is unhealthy.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_io::Async;
+use solder_base::dbus::{self, Body, Bus, Method};
+use solder_base::{signal::within, system::is_own_address, tls::Trust};
+use solder_client::client::{Endpoint, Security, ask_status};
+
+use super::settings::{HealthCheck, Service};
+use crate::programs::ProgramRunner;
+
+const SYSTEMD: &str = "org.freedesktop.systemd1";
+const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
+
+/// Runs one check. `own_ip` is the address at which other machines reach this board, and `runner` runs check
+/// programs. Heartbeats are handled by the agent, so they always pass here.
+pub(super) async fn check(
+    name: String,
+    service: Service,
+    own_ip: Option<IpAddr>,
+    runner: ProgramRunner,
+) -> Result<(), String> {
+    let timeout = service.timeout;
+    match &service.check {
+        HealthCheck::Off | HealthCheck::Heartbeat => Ok(()),
+        HealthCheck::Port => {
+            let address = service.instance.socket_addr();
+            match address.filter(|address| !may_reach(&service, *address)) {
+                Some(address) => Err(remote_check_error(&address)),
+                None => {
+                    check_port(address.map(|address| address.ip()).or(own_ip), service.instance.port, timeout)
+                        .await
+                }
+            }
+        }
+        HealthCheck::Tcp(endpoint) => {
+            let addresses = allowed_addresses(endpoint, &service).await?;
+            connect(&addresses, timeout).await.map_err(|error| format!("{endpoint}: {error}"))
+        }
+        HealthCheck::Http(endpoint, path) => {
+            let endpoint = endpoint.clone().at(allowed_addresses(endpoint, &service).await?);
+            check_http(endpoint, path, timeout).await
+        }
+        HealthCheck::Unit(unit) => {
+            let state = within(timeout, unit_state(unit)).await.ok_or_else(|| timed_out(timeout))??;
+            match &*state {
+                "active" | "reloading" => Ok(()),
+                state => Err(format!("{unit} is {state}: see `systemctl status {unit}`")),
+            }
+        }
+        HealthCheck::Program(program) => {
+            runner.run(format!("service/{name}"), program.clone(), None).await.map(drop)
+        }
+    }
+}
+
+fn timed_out(timeout: Duration) -> String {
+    format!("no answer in {timeout:?}")
+}
+
+/// Tries the addresses in order until one accepts a TCP connection.
+async fn connect(addresses: &[SocketAddr], timeout: Duration) -> Result<(), String> {
+    let connected = async {
+        let mut last_error = "the name has no address".to_owned();
+        for address in addresses {
+            match Async::<TcpStream>::connect(*address).await {
+                Ok(_) => return Ok(()),
+                Err(error) => last_error = error.kind().to_string(),
+            }
+        }
+        Err(last_error)
+    };
+    within(timeout, connected).await.ok_or_else(|| timed_out(timeout))?
+}
+
+/// Connects to the port at the address that other machines would use, to catch services that only listen on localhost.
+async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Result<(), String> {
+    let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let address = own_ip.map_or(loopback, |own_ip| SocketAddr::new(own_ip, port));
+    let Err(error) = connect(&[address], timeout).await else { return Ok(()) };
+    if address != loopback && connect(&[loopback], timeout).await.is_ok() {
+        Err(format!("it serves 127.0.0.1 only, not {address}: let it listen on all addresses"))
+    } else {
+        Err(format!("{address}: {error}"))
+    }
+}
+
+/// Returns whether the service's check may connect to `address`. A service added by a request may only check this board's
+/// own addresses, so that clients cannot use checks to scan the network.
+fn may_reach(service: &Service, address: SocketAddr) -> bool {
+    service.is_trusted || is_own_address(address.ip())
+}
+
+/// Returns the error for a check of another machine that `may_reach` forbids.
+fn remote_check_error(address: &dyn fmt::Display) -> String {
+    format!(
+        "{address} is not on this board, and only the board's settings file can name a check of another machine: \
+         describe the service there, or give it the check 'off'"
+    )
+}
+
+/// Resolves the target of a check to the addresses that the service may probe.
+async fn allowed_addresses(endpoint: &Endpoint, service: &Service) -> Result<Vec<SocketAddr>, String> {
+    let mut addresses = endpoint.resolve().await.map_err(|error| format!("{endpoint}: {error}"))?;
+    addresses.retain(|address| may_reach(service, *address));
+    if addresses.is_empty() { Err(remote_check_error(endpoint)) } else { Ok(addresses) }
+}
+
+/// Runs an HTTP check. TLS certificates are not verified, because the target is either on this board or named in its
+/// config file.
+async fn check_http(mut endpoint: Endpoint, path: &str, timeout: Duration) -> Result<(), String> {
+    if endpoint.is_tls() {
+        endpoint = endpoint.secured(&Arc::new(Security::new(&Trust::Any, None, None)?));
+    }
+    match ask_status(&endpoint, path, timeout).await {
+        Ok(200..400) => Ok(()),
+        Ok(status) => Err(format!("{endpoint}{path} answers with status {status}")),
+        Err(error) => Err(format!("{endpoint}{path}: {error}")),
+    }
+}
+
+/// Asks systemd for the unit's state, such as `active`, `inactive` or `failed`.
+async fn unit_state(unit: &str) -> Result<String, String> {
+    let state = async {
+        let mut bus = Bus::connect().await?;
+        let get_unit = Method {
+            service: SYSTEMD,
+            path: "/org/freedesktop/systemd1",
+            interface: "org.freedesktop.systemd1.Manager",
+            name: "GetUnit",
+        };
+        let path = match bus.call(get_unit, Body::default().text(unit)).await {
+            Err(dbus::Error::Remote { name, .. }) if name == NO_SUCH_UNIT => {
+                return Ok("not started".to_owned());
+            }
+            reply => reply?.body().text()?,
+        };
+        let get = Method::get_property(SYSTEMD, &path);
+        let property = Body::default().text("org.freedesktop.systemd1.Unit").text("ActiveState");
+        Ok::<_, dbus::Error>(bus.call(get, property).await?.body().variant_text()?)
+    };
+    state.await.map_err(|error| match error {
+        dbus::Error::Connection(error) => format!("systemd cannot be asked about {unit}: {error}"),
+        dbus::Error::Remote { text, .. } => format!("systemd says nothing about {unit}: {text}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        collections::BTreeMap,
+        io::{Read as _, Write as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), String> {
+        let pairs: BTreeMap<String, String> =
+            pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let service = Service::parse(&pairs, is_trusted).expect("right");
+        smol::block_on(check(
+            "web".to_owned(),
+            service,
+            Some(Ipv4Addr::LOCALHOST.into()),
+            ProgramRunner::default(),
+        ))
+    }
+
+    /// Answers one request with this status.
+    fn server(status: &'static str) -> (String, std::thread::JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("bound").port().to_string();
+        let serving = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            let mut request = [0; 1000];
+            let length = stream.read(&mut request).expect("a request");
+            let reply =
+                format!("HTTP/1.1 {status}\r\nLocation: http://192.0.2.1/\r\nContent-Length: 5\r\n\r\nhello");
+            stream.write_all(reply.as_bytes()).expect("it reads");
+            String::from_utf8_lossy(&request[..length]).into_owned()
+        });
+        (port, serving)
+    }
+
+    #[test]
+    fn pages() {
+        for (status, is_good) in [("200 OK", true), ("302 Found", true), ("503 Busy", false)] {
+            let (port, serving) = server(status);
+            let result = checked(&[("port", &port), ("check", "/health")], false);
+            assert_eq!(result.is_ok(), is_good, "{status}: {result:?}");
+            assert!(result.is_ok_and(|()| true) || status.starts_with("503"));
+            assert!(
+                serving.join().expect("one request").starts_with("GET /health HTTP/1.1\r\nHost: localhost:")
+            );
+        }
+    }
+
+    #[test]
+    fn ports() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let port = listener.local_addr().expect("bound").port().to_string();
+        assert_eq!(checked(&[("port", &port)], false), Ok(()));
+        assert_eq!(checked(&[("check", &format!("127.0.0.1:{port}"))], false), Ok(()));
+        // A port that was closed could be another test's now. No test listens at this address.
+        let closed = format!("127.0.0.7:{port}");
+        assert_eq!(checked(&[("check", &closed)], false), Err(format!("{closed}: connection refused")));
+    }
+
+    /// 192.0.2.1 is reserved for documentation, so no board has it. The test sends nothing to it.
+    #[test]
+    fn a_request_cannot_make_this_board_look_elsewhere() {
+        for description in [
+            &[("check", "http://192.0.2.1/")][..],
+            &[("check", "192.0.2.1:80")],
+            &[("address", "192.0.2.1"), ("port", "80")],
+        ] {
+            let error = checked(description, false).expect_err("another machine");
+            assert!(error.contains("is not on this board"), "{error}");
+        }
+    }
+
+    #[test]
+    fn programs() {
+        assert_eq!(checked(&[("check-command", "/bin/true")], true), Ok(()));
+        assert!(checked(&[("check-command", "/bin/false")], true).is_err());
+    }
+}

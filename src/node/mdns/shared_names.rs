@@ -1,0 +1,220 @@
+//! Publishes names that several boards share, each with its own addresses. Uses avahi if it is running, and otherwise
+//! responds to queries directly.
+
+use std::net::{IpAddr, SocketAddr};
+use std::{cell::RefCell, collections::BTreeSet, io, time::Duration};
+
+use async_io::Timer;
+use futures_lite::future::or;
+use log::Level;
+use solder_base::dbus::{Body, Bus, Error};
+use solder_base::signal::{Signal, returning};
+
+use super::avahi::{AVAHI, Avahi, UNSPECIFIED, group_method, new_owner, server_method};
+use super::{Network, announce::DedupLog, packets, sockets::MulticastSockets};
+
+/// The records' TTL. Caches forget a board after this time if it goes offline without a goodbye packet.
+const TTL_S: u32 = 10;
+
+/// The retry delay after a failure, which may be persistent.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Announcements are sent twice, because a packet may be lost (RFC 6762, 8.3).
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
+
+/// DNS class and type codes.
+const CLASS_IN: u16 = 1;
+const TYPE_A: u16 = 1;
+const TYPE_AAAA: u16 = 28;
+
+/// Avahi's flags for a shared record: none are set.
+const SHARED: u32 = 0;
+
+/// Avahi's limit for the records of a group (`entries-per-entry-group-max`).
+const RECORDS_MAX: usize = 32;
+
+/// The names to publish, and the networks to publish them on.
+#[derive(Debug, Default)]
+pub struct SharedNames {
+    desired: RefCell<NameRecords>,
+    changed: Signal,
+    /// The names whose publication has already been logged.
+    logged: RefCell<BTreeSet<String>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NameRecords {
+    pub names: BTreeSet<String>,
+    pub networks: Vec<Network>,
+}
+
+impl SharedNames {
+    /// Replaces the published names, such as `web.local`, and their networks.
+    pub fn set(&self, names: BTreeSet<String>, networks: Vec<Network>) {
+        let desired = NameRecords { names, networks };
+        if *self.desired.borrow() != desired {
+            self.logged.borrow_mut().retain(|name| desired.names.contains(name));
+            self.desired.replace(desired);
+            self.changed.notify();
+        }
+    }
+
+    pub fn desired(&self) -> NameRecords {
+        self.desired.borrow().clone()
+    }
+
+    /// Waits until [SharedNames::set] changes the names or the networks.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Returns `None` if there is nothing to publish.
+    fn non_empty(&self) -> Option<NameRecords> {
+        Some(self.desired()).filter(|desired| !desired.names.is_empty() && !desired.networks.is_empty())
+    }
+
+    /// Logs each name once.
+    fn log_published(&self, desired: &NameRecords) {
+        let addresses: Vec<String> =
+            desired.networks.iter().map(|network| network.address.to_string()).collect();
+        let mut logged = self.logged.borrow_mut();
+        for name in &desired.names {
+            if logged.insert(name.clone()) {
+                log::info!("a service is found in this network as {name}, at {}", addresses.join(" and "));
+            }
+        }
+    }
+}
+
+/// Publishes the names for as long as the future is polled. It is idle while there are no names.
+pub async fn publish_names<T>(names: &SharedNames) -> T {
+    let (mut avahi, logger) = (Avahi::default(), DedupLog::default());
+    loop {
+        while names.non_empty().is_none() {
+            names.changed.notified().await;
+        }
+        match publish_via_avahi(&mut avahi, names).await {
+            Ok(()) => {}
+            Err(Error::Remote { text, .. }) => {
+                logger.log(Level::Warn, format!("avahi does not publish the names of services: {text}"));
+                // Closing the connection makes avahi remove the partly published records.
+                avahi.bus = None;
+                Timer::after(RETRY_DELAY).await;
+                continue;
+            }
+            Err(Error::Connection(_)) => avahi.bus = None,
+        }
+        let responder = async {
+            if let Err(error) = run_responder(names).await {
+                logger.log(Level::Warn, format!("the names of services cannot be found by mDNS: {error}"));
+                Timer::after(RETRY_DELAY).await;
+            }
+        };
+        or(avahi.wait_for_start(), responder).await;
+    }
+}
+
+/// Publishes through avahi. Returns if avahi is not running or exits.
+async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(), Error> {
+    let bus = avahi.connect().await?;
+    if !bus.name_has_owner(AVAHI).await? {
+        return Ok(());
+    }
+    let mut groups: Vec<String> = Vec::new();
+    loop {
+        // Avahi immediately tells other machines that the old records were removed.
+        // Groups are never reused, because avahi delays a group for minutes if it is committed often in a short time.
+        for group in groups.drain(..) {
+            bus.call(group_method(&group, "Free"), Body::default()).await?;
+        }
+        if let Some(desired) = names.non_empty() {
+            add_records(bus, &mut groups, &desired).await?;
+            names.log_published(&desired);
+        }
+        let avahi_exited = async {
+            while new_owner(&bus.next_signal().await?).is_none() {}
+            Ok::<_, Error>(true)
+        };
+        let changed = returning(names.changed.notified(), Ok(false));
+        if or(avahi_exited, changed).await? {
+            return Ok(());
+        }
+    }
+}
+
+/// Publishes the records in as many new groups as are needed, and appends those to `groups`.
+async fn add_records(bus: &mut Bus, groups: &mut Vec<String>, desired: &NameRecords) -> Result<(), Error> {
+    let records_of = |name| desired.networks.iter().map(move |network| (name, network));
+    let records: Vec<(&String, &Network)> = desired.names.iter().flat_map(records_of).collect();
+    for records in records.chunks(RECORDS_MAX) {
+        let group = bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
+        for (name, network) in records {
+            // Interface indexes always fit in an `i32`.
+            let interface = i32::try_from(network.interface).unwrap_or(UNSPECIFIED);
+            let record = Body::default().i32(interface).i32(UNSPECIFIED).u32(SHARED).text(name).u16(CLASS_IN);
+            let record = match network.address {
+                IpAddr::V4(address) => record.u16(TYPE_A).u32(TTL_S).bytes(&address.octets()),
+                IpAddr::V6(address) => record.u16(TYPE_AAAA).u32(TTL_S).bytes(&address.octets()),
+            };
+            bus.call(group_method(&group, "AddRecord"), record).await?;
+        }
+        bus.call(group_method(&group, "Commit"), Body::default()).await?;
+        groups.push(group);
+    }
+    Ok(())
+}
+
+/// Responds to queries without avahi. Returns when there is nothing left to publish.
+async fn run_responder(names: &SharedNames) -> io::Result<()> {
+    while let Some(desired) = names.non_empty() {
+        let sockets = MulticastSockets::open(&desired.networks)?;
+        let announce = |ttl_s| {
+            for network in &desired.networks {
+                sockets.multicast(
+                    network,
+                    &packets::address_response(&desired.names, network.address, ttl_s, None),
+                );
+            }
+        };
+        announce(TTL_S);
+        names.log_published(&desired);
+        let serving = or(serve(&sockets, &desired), async {
+            Timer::after(REPEAT_AFTER).await;
+            announce(TTL_S);
+            std::future::pending().await
+        });
+        let changed = returning(names.changed.notified(), Ok(()));
+        let result = or(serving, changed).await;
+        // Withdraw the names. If the network is down this fails, but then its caches no longer matter.
+        announce(0);
+        result?;
+    }
+    Ok(())
+}
+
+async fn serve(sockets: &MulticastSockets, desired: &NameRecords) -> io::Result<()> {
+    loop {
+        let (query, from) = sockets.receive().await?;
+        let Some(network) = network_of(&desired.networks, from) else { continue };
+        let Some(matched) = packets::match_query(&query, &desired.names, network.address) else { continue };
+        let is_plain_dns = from.port() != super::PORT;
+        let response = packets::address_response(
+            &matched.names,
+            network.address,
+            TTL_S,
+            is_plain_dns.then_some(&query[..]),
+        );
+        if is_plain_dns || matched.is_unicast {
+            sockets.unicast(from, &response);
+        } else {
+            sockets.multicast(network, &response);
+        }
+    }
+}
+
+/// Returns the network that a query came from. If the address matches none, as with two subnets on one link, returns
+/// the first network of that address family.
+fn network_of(networks: &[Network], from: SocketAddr) -> Option<&Network> {
+    let mut same_family = networks.iter().filter(|network| network.address.is_ipv4() == from.is_ipv4());
+    same_family.clone().find(|network| network.contains(from)).or_else(|| same_family.next())
+}

@@ -1,0 +1,111 @@
+//! Browser login: a phone scans a one-time code and exchanges it for its own secret, which is tied to an access token.
+//!
+//! ```text
+//!   https://10.0.0.5:2379/#phone.CODE   shown by `solder access new phone`; single use, valid for ten minutes
+//!        code  -->  secret              the browser stores it in a cookie that scripts cannot read
+//!
+//!   /_solder/access/~code.phone         the hash of the code
+//!   /_solder/access/~browser.phone      the hash of the secret; it has the rights and lifetime of the token `phone`
+//! ```
+//!
+//! Both are stored like access tokens. Early builds of 0.1.0 grant no rights to a name that starts with `~`, unless a
+//! member ID follows.
+
+use std::time::Duration;
+
+use solder_base::types::{CompareValue, KeyRange, LeaseId, TxnOp};
+
+use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, Secret};
+use crate::member::board::secret::random_secret;
+use crate::member::engine::{handle::AuthHandle, token_cache::TokenRecord};
+use crate::member::join::cluster::invitations::InviteError;
+use crate::member::requests::internal_keys::{compare, delete, put};
+use crate::member::threads::token_feed::ACCESS_PREFIX;
+
+/// Long enough to find the phone and to pass the browser's warning.
+pub(super) const CODE_TTL_S: i64 = 600;
+
+/// The name prefix under which the hash of an access token's one-time code is stored.
+const CODE_PREFIX: &str = "~code.";
+
+/// The longest wait for this board's cache of access tokens to reflect its own write.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn browser_key(kind: &str, token_name: &str) -> String {
+    format!("{ACCESS_PREFIX}{kind}{token_name}")
+}
+
+/// Returns operations that delete an access token's browser secret and unused code.
+pub(super) fn delete_browser_ops(token_name: &str) -> [TxnOp; 2] {
+    [BROWSER_PREFIX, CODE_PREFIX]
+        .map(|kind| delete(KeyRange::single(browser_key(kind, token_name).as_bytes())))
+}
+
+impl AuthHandle<'_> {
+    /// Returns the lease of an unused code. Revoke it when deleting the code, because clients would see a lease without
+    /// keys.
+    pub(super) fn code_lease(self, token_name: &str) -> LeaseId {
+        let code = format!("{CODE_PREFIX}{token_name}");
+        self.engine
+            .with_core(|core| core.tokens.tokens().get(&code).map_or(LeaseId::NONE, |tokens| tokens.lease))
+    }
+
+    /// Creates a one-time code for an access token, and the operation that stores it.
+    pub(super) fn new_code(self, token_name: &str, lease: LeaseId) -> (Credential, TxnOp) {
+        let secret = Secret(random_secret());
+        let value = self.secret_record(&secret);
+        let code = Credential { name: token_name.to_owned(), secret };
+        (code, put(browser_key(CODE_PREFIX, token_name), value.encode(), lease))
+    }
+
+    /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is never used.
+    fn secret_record(self, secret: &Secret) -> TokenRecord {
+        let token_name =
+            AccessToken { hash: secret.hash(), rights: Rights { read_only: true, ..Rights::default() } };
+        TokenRecord::new(&token_name, self.engine.identity.cluster)
+    }
+
+    /// Waits until this board would accept a code that it has just stored.
+    pub(super) async fn wait_for_code(self, token_name: &str) {
+        let code = format!("{CODE_PREFIX}{token_name}");
+        self.engine.wait_with_timeout(CACHE_TIMEOUT, |core| core.tokens.tokens().contains_key(&code)).await;
+    }
+
+    /// Exchanges a one-time code for a browser secret. Fails if the code is wrong, used or expired.
+    pub async fn redeem_browser_code(self, code: &Credential) -> Result<Credential, InviteError> {
+        let token_name = &code.name;
+        // Check locally first, so that a wrong code causes no write. The board that created a code knows it
+        // immediately.
+        let used = self.engine.with_core(|core| {
+            let tokens = core.tokens.tokens();
+            let stored = tokens.get(&format!("{CODE_PREFIX}{token_name}"))?;
+            (stored.access.hash == code.secret.hash())
+                .then(|| tokens.get(token_name).map(|used| used.lease))?
+        });
+        let Some(lease) = used else { return Err(invalid_code(token_name)) };
+        let (secret, code_lease) = (Secret(random_secret()), self.code_lease(token_name));
+        let is_unused = compare(
+            &browser_key(CODE_PREFIX, token_name),
+            CompareValue::Value(self.secret_record(&code.secret).encode()),
+        );
+        let [_, delete_code] = delete_browser_ops(token_name);
+        let browser =
+            put(browser_key(BROWSER_PREFIX, token_name), self.secret_record(&secret).encode(), lease);
+        if !self.member.internal_txn(vec![is_unused], vec![delete_code, browser]).await? {
+            return Err(invalid_code(token_name));
+        }
+        self.discard_lease(code_lease).await;
+        log::info!("a browser uses the access {token_name} now");
+        let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
+        self.engine.wait_with_timeout(CACHE_TIMEOUT, |core| core.rights(&credential).is_some()).await;
+        Ok(credential)
+    }
+}
+
+fn invalid_code(token_name: &str) -> InviteError {
+    InviteError::Refused(format!(
+        "this code was used already, or is older than {} minutes: run `solder access revoke {token_name}` and `solder access new \
+         {token_name}` on a board, and scan the new one",
+        CODE_TTL_S / 60
+    ))
+}

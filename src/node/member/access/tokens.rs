@@ -1,0 +1,415 @@
+//! Creates, lists and revokes access tokens. A token is a URL that lets a laptop, a phone or another machine use the
+//! store over HTTPS.
+//!
+//! ```text
+//!   https://10.0.0.5:2379,10.0.0.6:2379/access/laptop#SECRET.PIN
+//!           boards to connect to               name   |      SHA-256 of their CA certificate
+//!                                                     128 bits; only their hash is stored
+//! ```
+//!
+//! Like the first invitation, the first access token makes a standalone board create a CA, because clients must be able
+//! to authenticate the cluster's boards.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_io::Timer;
+use solder_base::types::{
+    Bytes, Command, CompareValue, Error, KeyRange, LeaseId, LeaseRemaining, NodeId, Revision, from_hex, hex,
+};
+use solder_base::{input::Url, signal::within};
+
+use super::browser_login::{CODE_TTL_S, delete_browser_ops};
+use crate::auth::{AccessToken, Credential, Rights, SECRET_BYTES, Secret};
+use crate::member::board::addresses::{addresses, as_host, distinct};
+use crate::member::board::secret::random_secret;
+use crate::member::engine::token_cache::{BOARD_PREFIX, TokenRecord};
+use crate::member::engine::{core::Core, handle::AuthHandle};
+use crate::member::requests::internal_keys::{compare, delete, put};
+use crate::member::{join::cluster::invitations::InviteError, threads::token_feed::ACCESS_PREFIX};
+use crate::peer::TlsIdentity;
+
+/// The most access tokens. It keeps the list short enough for an operator to read.
+const ACCESS_TOKENS_MAX: usize = 1000;
+
+const NAME_BYTES_MAX: usize = 64;
+
+/// How long creating a token waits for the other boards to serve HTTPS. Some of them may be offline.
+const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long shutdown waits for the checkpoint of the tokens' remaining lifetimes.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The delay after each attempt to publish this board's own access token.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// How often the leader checks for expired access tokens.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Hosts in one URL. The client learns the others from the first that answers.
+const HOSTS_MAX: usize = 4;
+
+/// A newly created access token. This is the only time that its secret is available.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewAccessToken {
+    pub url: String,
+    /// A single-use URL that opens the web UI in a browser.
+    pub web_ui_url: String,
+    pub credential: Credential,
+    /// The lifetime as granted; 0: it does not expire.
+    pub ttl_s: i64,
+}
+
+/// An existing access token, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessTokenInfo {
+    pub name: String,
+    pub rights: Rights,
+    /// Its remaining lifetime; `None`: it does not expire.
+    pub remaining_s: Option<i64>,
+}
+
+impl AuthHandle<'_> {
+    /// Creates an access token. With a `ttl_s` of 0 it never expires. Fails if the name is taken or the boards cannot
+    /// get a certificate.
+    pub async fn create_token(
+        self,
+        name: &str,
+        rights: Rights,
+        ttl_s: i64,
+    ) -> Result<NewAccessToken, InviteError> {
+        check_name(name)?;
+        let pin = match self.engine.options.https.pin {
+            Some(pin) => hex(pin),
+            None => {
+                self.check_ca()?;
+                self.member.joining().enable_joining().await?;
+                self.member.joining().fingerprint(TlsIdentity::https_ca_fingerprint)?
+            }
+        };
+        let is_client_token = |name: &&String| !name.starts_with(BOARD_PREFIX);
+        if self.engine.with_core(|core| core.tokens.tokens().keys().filter(is_client_token).count())
+            >= ACCESS_TOKENS_MAX
+        {
+            return Err(InviteError::Refused(format!(
+                "there are {ACCESS_TOKENS_MAX} accesses: end some with `solder access revoke NAME`"
+            )));
+        }
+        let (lease, ttl_s) = self.member.joining().grant_internal_lease(ttl_s).await?;
+        let secret = Secret(random_secret());
+        let value =
+            TokenRecord::new(&AccessToken { hash: secret.hash(), rights }, self.engine.identity.cluster);
+        let value = value.with_ttl(ttl_s);
+        let key = format!("{ACCESS_PREFIX}{name}");
+        let absent = compare(&key, CompareValue::Create(Revision(0)));
+        let old_code_lease = self.code_lease(name);
+        let (code_lease, _) = self.member.joining().grant_internal_lease(CODE_TTL_S).await?;
+        let (code, put_code) = self.new_code(name, code_lease);
+        // An expired token with this name may have left its browser secret behind.
+        let [old_browser, _] = delete_browser_ops(name);
+        let changes = vec![put(key, value.encode(), lease), put_code, old_browser];
+        if !self.member.internal_txn(vec![absent], changes).await? {
+            self.discard_lease(code_lease).await;
+            self.discard_lease(lease).await;
+            return Err(InviteError::Refused(format!(
+                "there is an access {name:?} already: choose another name, or end it with `solder access revoke {name}`"
+            )));
+        }
+        self.discard_lease(old_code_lease).await;
+        self.wait_for_code(name).await;
+        log::info!("made the access {name}");
+        // The first token makes all boards serve HTTPS. Wait for them, so that the URL lists other boards to fail over
+        // to.
+        self.engine.wait_with_timeout(HTTPS_READY_TIMEOUT, |core| core.all_serve_https()).await;
+        let hosts = self.client_hosts();
+        let url = format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(","));
+        let web_ui_url = format!("https://{}/#{}", hosts[0], code.to_token());
+        Ok(NewAccessToken {
+            url,
+            web_ui_url,
+            credential: Credential { name: name.to_owned(), secret },
+            ttl_s,
+        })
+    }
+
+    /// Checks that the cluster has a CA or can create one. A cluster set up with `--initial-cluster` cannot: its
+    /// members authenticate each other in another way, or not at all.
+    fn check_ca(self) -> Result<(), InviteError> {
+        let has_keys =
+            self.engine.board_tls.borrow().as_ref().is_some_and(|tls| tls.ca_fingerprint().is_some());
+        if has_keys || (self.member.membership().is_alone() && self.engine.options.peer_network.is_some()) {
+            Ok(())
+        } else {
+            Err(InviteError::Refused(
+                "the members of this cluster have no CA of their own, which clients could trust: give each --cert-file and \
+                 --key-file, and listen on https:// with --listen-client-urls"
+                    .into(),
+            ))
+        }
+    }
+
+    pub async fn list_tokens(self) -> Result<Vec<AccessTokenInfo>, Error> {
+        self.member.read_barrier().await?;
+        let token = self.engine.with_core(|core| core.tokens.tokens().clone());
+        let mut infos = Vec::new();
+        for (name, token) in token.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX)) {
+            let remaining_s = match token.lease {
+                LeaseId::NONE => None,
+                lease => {
+                    let lease_ttl_s = self.member.leases().remaining_s(lease).await?;
+                    let clock_ttl_s =
+                        token.remaining_s().map(|remaining_s| i64::try_from(remaining_s).unwrap_or(i64::MAX));
+                    Some(clock_ttl_s.map_or(lease_ttl_s, |remaining_s| remaining_s.min(lease_ttl_s)))
+                }
+            };
+            infos.push(AccessTokenInfo { name, rights: token.access.rights, remaining_s });
+        }
+        Ok(infos)
+    }
+
+    /// Returns the name and key prefix of each access token that this member knows.
+    pub fn token_prefixes(self) -> Vec<(String, Bytes)> {
+        let token = self.engine.with_core(|core| core.tokens.tokens().clone());
+        let token = token.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX));
+        token.map(|(name, token)| (name, token.access.rights.prefix)).collect()
+    }
+
+    /// Returns the rights of an access token, or `None` if there is no token with this name.
+    pub async fn token_rights(self, name: &str) -> Result<Option<Rights>, Error> {
+        self.member.read_barrier().await?;
+        let token = self.engine.with_core(|core| core.tokens.tokens().get(name).cloned());
+        Ok(token.map(|token| token.access.rights))
+    }
+
+    /// Revokes an access token on all boards. Returns false if there is no token with this name.
+    pub async fn revoke_token(self, name: &str) -> Result<bool, Error> {
+        self.member.read_barrier().await?;
+        let Some(token) = self.engine.with_core(|core| core.tokens.tokens().get(name).cloned()) else {
+            return Ok(false);
+        };
+        let key = format!("{ACCESS_PREFIX}{name}");
+        let code_lease = self.code_lease(name);
+        let [browser, code] = delete_browser_ops(name);
+        self.member
+            .internal_txn(Vec::new(), vec![delete(KeyRange::single(key.as_bytes())), browser, code])
+            .await?;
+        self.discard_lease(token.lease).await;
+        self.discard_lease(code_lease).await;
+        log::info!("revoked the access {name}");
+        Ok(true)
+    }
+
+    /// Revokes a lease that is no longer needed. Errors are ignored, because the lease expires anyway.
+    pub(super) async fn discard_lease(self, lease: LeaseId) {
+        if !lease.is_none() {
+            let _ = self.engine.propose(&Command::LeaseRevoke { id: lease, only_in: None }).await;
+        }
+    }
+
+    /// Returns the URL of this board's own access token, which local commands use to reach the other boards. Returns
+    /// `None` if the token is not published yet.
+    ///
+    /// The secret is derived from the board's key, so it need not be stored, and using it needs no leader.
+    pub fn own_token_url(self) -> Option<String> {
+        let credential = self.own_credential()?;
+        self.rights(&credential)?;
+        let Credential { name, secret } = credential;
+        let (hosts, pin) = (
+            self.client_hosts().join(","),
+            self.member.joining().fingerprint(TlsIdentity::https_ca_fingerprint).ok()?,
+        );
+        Some(format!("https://{hosts}/access/{name}#{secret}.{pin}"))
+    }
+
+    fn own_credential(self) -> Option<Credential> {
+        let trust = self.engine.board_tls.borrow();
+        let secret = Secret(trust.as_ref()?.derive_secret(b"access to the other boards"));
+        Some(Credential { name: format!("{BOARD_PREFIX}{}", self.member.id()), secret })
+    }
+
+    /// Revokes access tokens that have expired by the wall clock. Their leases last longer if the boards were powered
+    /// off in between.
+    async fn revoke_expired_tokens(self) {
+        let expired = self.engine.with_core(|core| {
+            let token = core.tokens.tokens().iter().filter(|(name, token)| {
+                core.is_leader() && !name.starts_with(BOARD_PREFIX) && token.is_expired()
+            });
+            token.map(|(name, _)| name.clone()).collect::<Vec<_>>()
+        });
+        for name in expired {
+            if let Err(error) = self.revoke_token(&name).await {
+                log::debug!("the access {name} is over, but still listed: {error}");
+            }
+        }
+    }
+
+    /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without a clock resume
+    /// counting from the checkpoint.
+    pub(crate) async fn checkpoint_token_leases(self) {
+        let left = self.engine.with_core(|core| {
+            let now = core.leases.now();
+            let leases =
+                core.tokens.tokens().values().map(|token| token.lease).filter(|lease| !lease.is_none());
+            let left = leases.filter_map(|id| {
+                let (left, _) = core.leases.lessor.time_to_live(id, now).filter(|_| core.is_leader())?;
+                Some(LeaseRemaining {
+                    id,
+                    remaining_s: i64::try_from(left.as_secs()).unwrap_or(i64::MAX).max(1),
+                })
+            });
+            left.collect::<Vec<_>>()
+        });
+        if !left.is_empty() {
+            let record = Command::LeaseCheckpoint { leases: left, only_in: None };
+            within(CHECKPOINT_TIMEOUT, self.engine.propose(&record)).await;
+        }
+    }
+
+    /// Background task that publishes this board's own access token to the other boards. It does so once a client token
+    /// exists, and again when this board's HTTPS key changes.
+    pub(crate) async fn publish_own_token<T>(self) -> T {
+        let me = self.member.id();
+        loop {
+            let needs_publishing = |core: &Core| {
+                let is_published = self.own_credential().is_none_or(|own| core.rights(&own).is_some());
+                core.tokens.has_client_tokens()
+                    && !(is_published && core.tokens.https_key(me) == *self.engine.https_key.borrow())
+            };
+            self.wait_until(needs_publishing).await;
+            if let Some(own) = self.own_credential() {
+                let access = AccessToken { hash: own.secret.hash(), rights: Rights::default() };
+                let value = TokenRecord::new(&access, self.engine.identity.cluster);
+                let value = value.with_https_key(&self.engine.https_key.borrow());
+                let key = format!("{ACCESS_PREFIX}{}", own.name);
+                let result =
+                    self.member.internal_txn(Vec::new(), vec![put(key, value.encode(), LeaseId::NONE)]).await;
+                if let Err(error) = result {
+                    log::debug!("the other boards do not know this board's access yet: {error}");
+                }
+            }
+            Timer::after(RETRY_DELAY).await;
+        }
+    }
+
+    /// Background task that revokes expired access tokens.
+    pub(crate) async fn expire_tokens<T>(self) -> T {
+        loop {
+            self.wait_client_tokens(true).await;
+            self.revoke_expired_tokens().await;
+            Timer::after(EXPIRY_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the hash of each board's HTTPS key in hexadecimal. Omits boards whose key is unknown.
+    pub fn https_keys(self) -> BTreeMap<NodeId, String> {
+        self.engine.with_core(|core| {
+            let members = core.membership().members();
+            let keys = members.map(|id| (id, core.tokens.https_key(id).to_owned()));
+            keys.filter(|(_, key)| !key.is_empty()).collect()
+        })
+    }
+
+    /// Returns the HTTPS addresses of this board, followed by those of other boards.
+    fn client_hosts(self) -> Vec<String> {
+        let port = self.engine.options.https.port;
+        let own = addresses().into_iter().map(|address| format!("{}:{port}", as_host(address)));
+        let others = self.member.membership().others().flat_map(|info| info.client_urls);
+        let others = others.filter_map(|url| Url::https_host(&url));
+        let mut hosts = distinct(own.take(HOSTS_MAX / 2).chain(others));
+        if hosts.is_empty() {
+            hosts.push(format!("localhost:{port}"));
+        }
+        hosts.truncate(HOSTS_MAX);
+        hosts
+    }
+}
+
+/// Restricts the name to characters that are safe in a URL, a bearer token and a key.
+fn check_name(name: &str) -> Result<(), InviteError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
+        Ok(())
+    } else {
+        Err(InviteError::Refused(format!(
+            "{name:?} cannot be the name of an access: use up to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.', for example \
+             laptop"
+        )))
+    }
+}
+
+/// The parts of an access URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessUrl {
+    /// `host:port` of boards.
+    pub hosts: Vec<String>,
+    pub credential: Credential,
+    pub pin: [u8; 32],
+}
+
+impl AccessUrl {
+    /// The error says what is wrong and how to get a valid URL.
+    pub fn parse(text: &str) -> Result<AccessUrl, String> {
+        let url = solder_base::input::clean_url(text);
+        let invalid = |reason: &str| {
+            format!(
+                "this is no URL of an access: {reason}: copy the whole line that `solder access new NAME` prints"
+            )
+        };
+        if url.contains("/join/") {
+            return Err(invalid("it is an invitation, with which a board joins (`sudo solder join`)"));
+        }
+        let rest = url.strip_prefix("https://").ok_or_else(|| invalid("it does not begin with https://"))?;
+        let (location, secrets) =
+            rest.split_once('#').ok_or_else(|| invalid("the part from # on is missing"))?;
+        let (hosts, name) = location.split_once("/access/").ok_or_else(|| invalid("it has no /access/"))?;
+        let is_name = |name: &str| check_name(name.strip_prefix(BOARD_PREFIX).unwrap_or(name)).is_ok();
+        let (secret, pin) = secrets.split_once('.').ok_or_else(|| invalid("its end is missing"))?;
+        let secret: [u8; SECRET_BYTES] =
+            from_hex(secret).ok_or_else(|| invalid("its secret is not complete"))?;
+        let pin = from_hex(pin).ok_or_else(|| invalid("its end is missing"))?;
+        let hosts: Vec<String> =
+            hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
+        if hosts.is_empty() || !is_name(name) {
+            return Err(invalid("it has no host or no name"));
+        }
+        let credential = Credential { name: name.to_owned(), secret: Secret(secret) };
+        Ok(AccessUrl { hosts, credential, pin })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names() {
+        for good in ["laptop", "my.phone-2_b", &"a".repeat(64)] {
+            assert!(check_name(good).is_ok(), "{good}");
+        }
+        for bad in ["", "a b", "a/b", "a:b", "läptop", &"a".repeat(65)] {
+            assert!(check_name(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn urls_as_people_paste_them() {
+        let (secret, pin) = ("0f".repeat(16), "a0".repeat(32));
+        let url = format!("https://10.0.0.5:2379,[fd00::5]:2379/access/laptop#{secret}.{pin}");
+        let parsed = AccessUrl::parse(&url).expect("a good one");
+        assert_eq!(parsed.hosts, ["10.0.0.5:2379", "[fd00::5]:2379"]);
+        assert_eq!((parsed.credential.to_token(), parsed.pin), (format!("laptop.{secret}"), [0xa0; 32]));
+        for typed in [format!(" <{url}>\n"), url.replace('#', "%23"), format!("\"{url}\".")] {
+            assert_eq!(AccessUrl::parse(&typed), Ok(parsed.clone()), "{typed}");
+        }
+        for (typed, reason) in [
+            (url.replace("https", "http"), "https://"),
+            (url.split('#').next().unwrap_or_default().into(), "from # on"),
+            (url[..url.len() - 1].to_owned(), "end is missing"),
+            (url.replace("/access/", "/join/"), "invitation"),
+            (url.replace("laptop", ""), "no name"),
+            ("laptop".into(), "https://"),
+        ] {
+            let error = AccessUrl::parse(&typed).expect_err(&typed);
+            assert!(error.contains(reason) && error.contains("solder access new"), "{typed}: {error}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! The core's background work: lease expiry, catching up slow watchers, and automatic compaction. See also `alarms`.
+
+use std::time::Instant;
+
+use solder_base::types::{Command, Outcome, Revision};
+use solder_core::replica::{Event, RequestResult};
+
+use super::{Core, RequestWaiter, command_name};
+use crate::member::engine::event_loop::{EngineRequest, Proposer};
+use crate::member::engine::revision_times::Freshness;
+use crate::member::threads::oneshot::{ResultSlot, Slot};
+use crate::member::threads::{store_thread::StoreJob, watch_feed::ScanQuery};
+
+impl Core {
+    /// Keeps the lessor promoted while this member is a serving leader, and proposes its due commands, such as revoking
+    /// expired leases.
+    pub(super) fn drive_leases(&mut self) {
+        let term = self.leader_term();
+        if self.leases.set_leader_term(term) {
+            self.submit(RequestWaiter::LeaseBarrier, |request| Event::Read { request });
+        }
+        for command in self.leases.due_commands() {
+            self.propose_lease(command, None);
+        }
+    }
+
+    pub(super) fn propose_lease(&mut self, command: Command, slot: Option<ResultSlot<()>>) {
+        assert!(self.is_supported_by_all(&command), "{command:?} proposed, and somebody does not know it");
+        let data = command.encode();
+        self.submit(RequestWaiter::Lease(command, slot), |request| Event::Propose { request, data });
+    }
+
+    pub(super) fn handle_lease_result(
+        &mut self,
+        command: &Command,
+        slot: Option<ResultSlot<()>>,
+        answer: RequestResult,
+    ) {
+        match &answer {
+            RequestResult::Refused(_) => self.leases.on_rejected(command, false),
+            RequestResult::Applied(Outcome::Rejected(_)) => self.leases.on_rejected(command, true),
+            _ => {}
+        }
+        let result = self.to_result(answer).map(drop);
+        slot.into_iter().for_each(|slot| slot.put(result.clone()));
+    }
+
+    pub(super) fn drive_watches(&mut self) {
+        let now = self.leases.now();
+        if let Some(scan) = self.watches.turn(now) {
+            self.outbox.to_store.push(StoreJob::Query(Box::new(ScanQuery(scan))));
+        }
+    }
+
+    pub(super) fn auto_compact(&mut self, now: Instant) {
+        let is_leader = self.is_leader();
+        let (revision, compacted) = (self.metrics.revision, self.metrics.compacted);
+        let Some(compactor) = &mut self.storage.compactor else { return };
+        if let Some(revision) = compactor.tick(now, revision, is_leader).filter(|at| *at > compacted) {
+            log::debug!("automatic compaction at revision {revision}");
+            self.propose_internal(&Command::Compact { revision });
+        }
+    }
+
+    pub(super) fn record_revision_time(&mut self, now: Instant) {
+        let is_behind = self.leader().is_none()
+            || self.replica.node().is_catching_up()
+            || !self.storage.store_has_space
+            || self.storage.progress.applied.next() < self.storage.progress.replay_until;
+        let freshness = match () {
+            () if is_behind => Freshness::Behind,
+            () if self.is_leader() => Freshness::Leader,
+            () => Freshness::Follower,
+        };
+        self.storage.revision_times.tick(now, self.metrics.revision, freshness);
+    }
+
+    pub(crate) fn revision_time(&mut self, revision: Revision) -> Option<Instant> {
+        // The revision may be newer than the last tick.
+        self.record_revision_time(Instant::now());
+        self.storage.revision_times.time_of(revision)
+    }
+
+    /// Proposes a command for which no client waits.
+    pub(super) fn propose_internal(&mut self, command: &Command) {
+        assert!(self.is_supported_by_all(command), "{command:?} proposed, and somebody does not know it");
+        self.handle_request(EngineRequest::Propose(
+            command.encode(),
+            Proposer::new(command_name(command), Slot::new()),
+        ));
+    }
+}

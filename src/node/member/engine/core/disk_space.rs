@@ -1,0 +1,78 @@
+//! Reports members whose disk is nearly full: in the log, in the status, and in the error for a rejected write.
+//!
+//! The leader pauses replication to such a member, and the others continue without it (see `raft::disk_space`).
+//! An alarm is raised only if the cluster needs that member (see `alarms`).
+
+use std::collections::BTreeSet;
+
+use solder_base::types::{AlarmKind, NodeId};
+use solder_client::rpc::{Condition, conditions::DISK_FULL};
+use solder_core::replica::Event;
+
+use super::Core;
+
+impl Core {
+    pub(super) fn set_database_space(&mut self, has_space: bool) {
+        if self.storage.quota.set_disk_space(has_space) {
+            self.alarms.is_for_full_disk |= !has_space;
+            self.step(Event::DiskSpace(has_space));
+            self.maybe_propose_alarm();
+        }
+    }
+
+    /// Logs when the leader stops or resumes sending entries to a member with a full disk.
+    pub(super) fn log_paused_members(&mut self) {
+        let node = self.replica.node();
+        let paused: BTreeSet<NodeId> = if self.is_leader() {
+            node.membership().members().filter(|id| node.is_peer_paused(*id)).collect()
+        } else {
+            BTreeSet::new()
+        };
+        if paused == self.storage.paused_members {
+            return;
+        }
+        for id in paused.difference(&self.storage.paused_members) {
+            log::warn!("{}", self.paused_condition(*id));
+        }
+        for id in self.storage.paused_members.difference(&paused).filter(|_| self.is_leader()) {
+            log::info!("{} gets what it lacks", self.describe_member(*id));
+        }
+        self.storage.paused_members = paused;
+    }
+
+    pub(super) fn paused_condition(&self, id: NodeId) -> Condition {
+        let details =
+            format!("the disk of {} is full: the others go on without it", self.describe_member(id));
+        self.attribute_to(
+            id,
+            DISK_FULL.with(details, "free some space on that board. It then catches up automatically"),
+        )
+    }
+
+    /// Returns a condition if this board's disk is full. The board may then never receive the entries that a request
+    /// waits for.
+    pub(crate) fn disk_full_condition(&self) -> Option<Condition> {
+        (!self.storage.quota.has_disk_space()).then(|| {
+            let details = format!(
+                "the disk of this board ({}) is full, so it rejects puts and may miss changes",
+                self.options.name
+            );
+            DISK_FULL.with(
+                details,
+                format!(
+                    "free some space on it{}",
+                    if self.has_others() { ", or ask another member" } else { "" }
+                ),
+            )
+        })
+    }
+
+    /// Explains a NOSPACE error: lists the active NOSPACE alarms, or reports this board's full disk.
+    pub(crate) fn explain_no_space(&self) -> Option<String> {
+        let alarms = self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
+        let alarms: Vec<String> = alarms.map(|alarm| self.alarm_condition(alarm).to_string()).collect();
+        (!alarms.is_empty())
+            .then(|| alarms.join("; "))
+            .or_else(|| Some(self.disk_full_condition()?.to_string()))
+    }
+}

@@ -1,0 +1,170 @@
+//! Keeps this member's row and the cluster settings up to date. They are kept in the store, so all members agree on
+//! them.
+//!
+//! ```text
+//!   this member's name, client URLs, level  --> Publish        whenever the member table differs
+//!   the time a founder became a voter       --> Amend          if the table lacks it
+//!   leader: the timeouts, if none are set   --> UpdateCluster  the first board's; later boards adopt them
+//!   leader: the common feature level        --> UpdateCluster  raised once all members have published it
+//!   leader: the founder's settings          --> Autopilot      while it is alone
+//!   leader: the end of cluster formation    --> Autopilot      once all founding boards have joined
+//! ```
+
+use std::time::{Duration, Instant};
+
+use solder_base::types::{ClusterChange, Command, MemberRow};
+use solder_base::{input::Url, logging};
+
+use super::{Core, is_due};
+use crate::member::board::{open_error::check_level, options::Options};
+use crate::member::engine::{client_urls, event_loop::FatalError, replica_options::replica_options};
+
+/// The retry delay for a failed proposal.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+impl Core {
+    /// Proposes the next update, if any. Further updates wait until that one is applied.
+    pub(super) fn publish_updates(&mut self, now: Instant) {
+        let can_propose = self.leader().is_some() && !self.replica.node().is_catching_up();
+        if !can_propose || !is_due(self.peers.published.proposed_at, RETRY_DELAY, now) {
+            return;
+        }
+        let command = self.next_member_update().or_else(|| self.next_cluster_update());
+        #[cfg(feature = "testing")]
+        let command = command.or_else(|| self.probe());
+        if let Some(command) = command {
+            self.peers.published.proposed_at = Some(now);
+            self.propose_internal(&command);
+        }
+    }
+
+    /// Have all members published that they serve clients by https?
+    pub(crate) fn all_serve_https(&self) -> bool {
+        let serves = |row: &MemberRow| row.client_urls.iter().any(|url| Url::https_host(url).is_some());
+        self.membership().members().all(|id| self.member_table.row(id).is_some_and(serves))
+    }
+
+    /// Sets the client URLs at startup, without logging a change.
+    pub(crate) fn init_client_urls(&mut self, configured: &[String]) {
+        let current = self.own_row().map_or(&[][..], |row| &row.client_urls);
+        self.options.client_urls = client_urls::initial_urls(configured, current);
+    }
+
+    /// Changes the client URLs and schedules their publication.
+    pub(crate) fn publish_client_urls(&mut self, urls: Vec<String>) {
+        if self.options.client_urls != urls {
+            log::info!("client URLs of this board, as published to the cluster: {}", urls.join(", "));
+            self.options.client_urls = urls;
+            self.peers.published.proposed_at = None;
+        }
+    }
+
+    /// Changes this member's name and schedules its publication.
+    pub(crate) fn publish_name(&mut self, name: String) {
+        self.options.name = name;
+        self.peers.published.proposed_at = None;
+    }
+
+    fn next_member_update(&self) -> Option<Command> {
+        let member = self.id();
+        if !self.membership().contains(member) {
+            return None;
+        }
+        let Options { name, client_urls, peer_urls, .. } = &self.options;
+        let (level, incarnation) = (Command::supported_level(), self.identity.incarnation);
+        let Some(row) = self.own_row().filter(|row| !row.peer_urls.is_empty()) else {
+            // The data was written before members had rows.
+            return Some(Command::UpdateMember { member, peer_urls: peer_urls.clone() });
+        };
+        if (&row.name, &row.client_urls, row.level, row.incarnation)
+            != (name, client_urls, level, incarnation)
+        {
+            let (name, client_urls) = (name.clone(), client_urls.clone());
+            return Some(Command::Publish { member, name, client_urls, level, incarnation });
+        }
+        self.founder_time_update(row)
+    }
+
+    /// Records the founding time as the time this founder became a voter, unless its row already has a time. Only
+    /// autopilot needs this time.
+    fn founder_time_update(&self, row: &MemberRow) -> Option<Command> {
+        let (me, founded_s) = (self.id(), self.identity.founded_s);
+        let is_needed = self.member_table.cluster.voters_max > 0 && row.since_s == 0;
+        let is_founder = founded_s > 0 && self.is_voter(me);
+        let command = Command::Amend { members: vec![me], since_s: Some(founded_s), board: None };
+        Some(command).filter(|command| is_needed && is_founder && self.is_supported_by_all(command))
+    }
+
+    fn next_cluster_update(&self) -> Option<Command> {
+        if !self.is_leader() {
+            return None;
+        }
+        let stored = &self.member_table.cluster;
+        let own = self.options.timeouts_ms();
+        let is_alone = self.membership().members().count() == 1;
+        let is_stored = stored.timeouts_ms().is_some_and(|stored| !is_alone || stored == own);
+        let timeouts_ms = (!is_stored).then_some(own);
+        let level = Some(self.member_table.level(self.membership())).filter(|level| *level > stored.level);
+        if timeouts_ms.is_some() || level.is_some() {
+            return Some(Command::UpdateCluster(ClusterChange { timeouts_ms, level }));
+        }
+        self.next_autopilot_update()
+    }
+
+    /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry is used as soon as
+    /// all members support it.
+    #[cfg(feature = "testing")]
+    fn probe(&mut self) -> Option<Command> {
+        let is_due =
+            self.is_leader() && !self.peers.published.probed && self.is_supported_by_all(&Command::Probe);
+        self.peers.published.probed |= is_due;
+        is_due.then_some(Command::Probe)
+    }
+
+    /// Returns whether all members support this command. A cluster without a feature level is treated as level 1.
+    pub(crate) fn is_supported_by_all(&self, command: &Command) -> bool {
+        command.level() <= self.member_table.cluster.level.max(1)
+    }
+
+    /// Called when rows of the member table may have changed.
+    ///
+    /// Fails if the cluster uses a feature level that this version does not support. That happens if this member was
+    /// downgraded after it published its level.
+    pub(crate) fn member_table_changed(&mut self) -> Result<(), FatalError> {
+        self.peers.table_dirty = true;
+        self.tokens.wake();
+        logging::set_member_names(self.member_table.names());
+        check_level(self.member_table.cluster.level)
+            .map_err(|error| FatalError::permanent(error.to_string()))?;
+        if self.member_table.cluster.level > self.peers.published.level_logged {
+            self.peers.published.level_logged = self.member_table.cluster.level;
+            log::info!(
+                "the cluster uses feature level {} from now on: every member's build supports it",
+                self.peers.published.level_logged
+            );
+        }
+        self.peers.published.proposed_at = None;
+        if let Some(stored) = self.member_table.cluster.timeouts_ms() {
+            self.adopt_timeouts(stored);
+        }
+        Ok(())
+    }
+
+    /// Adopts the cluster's timeouts, whatever settings this board was started with.
+    fn adopt_timeouts(&mut self, stored: (u32, u32)) {
+        let running = (self.options.heartbeat, self.options.election);
+        let [heartbeat, election] = [stored.0, stored.1].map(|ms| Duration::from_millis(ms.into()));
+        if running == (heartbeat, election) {
+            return;
+        }
+        log::info!(
+            "using the cluster's timeouts, heartbeat {heartbeat:?} and election {election:?}, in place of this board's {:?} and \
+             {:?} (`solder cluster set` changes them for all members)",
+            running.0,
+            running.1
+        );
+        self.options.set_timeouts(heartbeat, election);
+        self.replica.set_timeouts(&replica_options(&self.options, self.id()));
+        self.leases.set_election_timeout(election);
+    }
+}

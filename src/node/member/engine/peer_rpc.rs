@@ -1,0 +1,132 @@
+//! RPCs between members, outside Raft, such as a lease renewal that a follower forwards to the leader. `Question` is
+//! the request message, and `Reply` is its response.
+//!
+//! Incoming requests are queued here, and `requests::leader_requests` serves them. Each outgoing request has an id,
+//! which its response repeats, so that the response reaches the waiting task.
+
+use std::collections::{HashMap, VecDeque};
+use std::{cell::RefCell, mem, rc::Rc, time::Duration};
+
+use futures_lite::future::or;
+use solder_base::signal::{Signal, returning, within};
+use solder_base::types::NodeId;
+use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse, UNSOLICITED};
+
+use super::event_loop::{Engine, EngineRequest};
+use crate::{member::threads::oneshot::Slot, peer::PeerEvent};
+
+/// The maximum number of incoming requests that are queued or in progress, about 1 KB each. Further requests are
+/// dropped, and their senders retry.
+const INCOMING_MAX: usize = 4096;
+
+/// How long to wait for a response before assuming that it was lost.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1000);
+
+/// Incoming requests that are waiting to be handled, and outgoing requests that are waiting for a response.
+#[derive(Default)]
+pub(crate) struct PeerRpcs {
+    /// The sender, the request id and the request.
+    pub(crate) incoming: VecDeque<(NodeId, u64, PeerRequest)>,
+    /// The number of incoming requests that are being served.
+    pub(crate) in_progress: usize,
+    /// Raised when a request is queued.
+    pub(crate) arrived: Rc<Signal>,
+    /// Where to deliver each response, by request id.
+    outgoing: HashMap<u64, Rc<Slot<PeerResponse>>>,
+    next_id: Option<u64>,
+}
+
+impl PeerRpcs {
+    /// Consumes the event if it is a request or a response, and returns whether it did. Unsolicited replies, which have
+    /// the id `UNSOLICITED`, are left for `Core`.
+    pub(crate) fn try_consume(&mut self, event: &mut PeerEvent) -> bool {
+        match event {
+            PeerEvent::Received(PeerMessage::Request { from, number: request_id, request, .. }) => {
+                if self.incoming.len() + self.in_progress < INCOMING_MAX {
+                    self.incoming.push_back((*from, *request_id, request.clone()));
+                    self.arrived.notify();
+                }
+            }
+            PeerEvent::Received(PeerMessage::Response { number: request_id, response, .. })
+                if *request_id != UNSOLICITED =>
+            {
+                let response = mem::replace(response, PeerResponse::NotLeading);
+                if let Some(slot) = self.outgoing.remove(request_id) {
+                    slot.put(response);
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Registers the slot for a response, and returns the request id.
+    fn register_request(&mut self, slot: Rc<Slot<PeerResponse>>) -> u64 {
+        // Start at a random number, because a response to a request from before a restart may still arrive.
+        let request_id = *self.next_id.get_or_insert_with(|| fastrand::u64(UNSOLICITED + 1..));
+        self.next_id = Some(request_id.wrapping_add(1));
+        self.outgoing.insert(request_id, slot);
+        request_id
+    }
+}
+
+/// A guard that unregisters an outgoing request when its task stops waiting for the response.
+struct OutgoingGuard<'a> {
+    rpcs: &'a RefCell<PeerRpcs>,
+    request_id: u64,
+}
+
+impl Drop for OutgoingGuard<'_> {
+    fn drop(&mut self) {
+        self.rpcs.borrow_mut().outgoing.remove(&self.request_id);
+    }
+}
+
+impl Engine {
+    /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a `NotLeading` response.
+    pub(crate) async fn call_peer(&self, to: NodeId, request: PeerRequest) -> Option<PeerResponse> {
+        let slot = Slot::new();
+        let request_id = self.rpcs.borrow_mut().register_request(slot.clone());
+        let _guard = OutgoingGuard { rpcs: &self.rpcs, request_id };
+        let from = self.identity.member;
+        self.submit(EngineRequest::SendToPeer(PeerMessage::Request {
+            from,
+            to,
+            number: request_id,
+            request,
+        }));
+        let response = async { Some(slot.get().await) };
+        let leader = self.with_core(|core| core.leader());
+        let leader_changed = returning(self.wait_until(|core| core.leader() != leader), None);
+        within(RESPONSE_TIMEOUT, or(response, leader_changed))
+            .await?
+            .filter(|reply| *reply != PeerResponse::NotLeading)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_from_before_a_restart_is_for_nobody() {
+        let (mut before, mut after) = (PeerRpcs::default(), PeerRpcs::default());
+        for _ in 0..100 {
+            let late = before.register_request(Slot::new());
+            let request_id = after.register_request(Slot::new());
+            let mut reply = |request_id| {
+                let (from, to) = (NodeId(1), NodeId(2));
+                let message = PeerMessage::Response {
+                    from,
+                    to,
+                    number: request_id,
+                    response: PeerResponse::KeptAlive(None),
+                };
+                assert!(after.try_consume(&mut PeerEvent::Received(message)));
+                after.outgoing.len()
+            };
+            assert_eq!(reply(late), 1, "{late} was asked before");
+            assert_eq!(reply(request_id), 0);
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Founds a cluster of several boards. The founder stores the discovery token, then admits the boards that prove they
+//! know its secret. The cluster accepts no writes until all of them have joined (`engine/core/autopilot`).
+//!
+//! The token's lifetime starts only when all boards have joined, because they may be powered on weeks apart. Until then
+//! the leader periodically logs how many are missing.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use futures_lite::future;
+use solder_base::logging::Reminder;
+use solder_base::types::{AutopilotChange, ClusterRow, Command, Error, LeaseId};
+
+use super::tokens::JoinToken;
+use crate::member::board::options::Formation;
+use crate::member::engine::core::Core;
+use crate::member::engine::handle::{JoiningHandle, Member};
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// How often to check whether all boards have joined.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often the token's lease is renewed while the cluster waits.
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The delay before the first warning. Boards that are powered on together have joined by then.
+const WARN_AFTER: Duration = Duration::from_secs(1);
+
+/// The ids of discovery tokens are longer than those of invitations.
+const DISCOVERY_ID_BYTES: usize = 32;
+
+impl JoiningHandle<'_> {
+    /// Stores the token and the cluster size, retrying until other boards can join. Does nothing if they already can.
+    pub async fn start_formation(self, formation: &Formation, secret: [u8; 16]) {
+        loop {
+            match self.try_start_formation(formation, secret).await {
+                Ok(()) => return,
+                Err(error) => log::debug!("the cluster cannot be founded yet: {error}"),
+            }
+            Timer::after(RETRY_DELAY).await;
+        }
+    }
+
+    /// Whether founding has begun but the token is not stored yet, so that no board can join.
+    pub(super) fn starts_formation(self) -> bool {
+        self.engine.with_core(|core| core.member_table.cluster.forming) == ClusterRow::FORMING_NOT_READY
+    }
+
+    async fn try_start_formation(self, formation: &Formation, secret: [u8; 16]) -> Result<(), Error> {
+        self.member.read_barrier().await?;
+        if !self.starts_formation() {
+            return Ok(());
+        }
+        if self.token(&formation.token).await?.is_none() {
+            let ttl_s = self.engine.options.founding_ttl_s;
+            // Propose this internally. Client commands wait for the other boards, which need this token to join.
+            let lease = LeaseId(fastrand::i64(1..));
+            self.engine.propose(&Command::LeaseGrant { id: lease, ttl_s }).await?;
+            self.store_token(&formation.token, &JoinToken::from_secret(secret), lease).await?;
+        }
+        self.engine.propose(&Command::Autopilot(formation_change(formation.size))).await?;
+        Ok(())
+    }
+
+    /// Returns the number of missing boards and the expected total. Returns `None` if this member is not the leader or
+    /// no board is missing.
+    fn missing_boards(self) -> Option<(u32, u32)> {
+        let missing = |core: &mut Core| core.missing_boards().filter(|_| core.is_leader());
+        self.engine.with_core(missing).filter(|_| !self.starts_formation())
+    }
+
+    fn is_formed(self) -> bool {
+        self.engine.with_core(|core| core.has_cluster_state() && core.missing_boards().is_none())
+    }
+
+    /// Renews the leases of discovery tokens. This writes no Raft entry unless the leader has changed.
+    async fn renew_discovery_tokens(self) -> Result<(), Error> {
+        for stored in self.tokens().await? {
+            if stored.id.len() == DISCOVERY_ID_BYTES && !stored.lease.is_none() {
+                self.member.leases().keep_alive_internal(stored.lease).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the operator found the cluster with fewer boards than planned. Boards that have already joined remain
+    /// members.
+    pub(crate) async fn set_formation_size(self, size: u32) -> Result<(), Error> {
+        let awaited =
+            self.engine.with_core(|core| core.missing_boards()).filter(|_| !self.starts_formation());
+        let Some((_, most)) = awaited else { return Err(Error::AlreadyFormed) };
+        if !(1..=most).contains(&size) {
+            return Err(Error::OutOfRange { name: "size", given: size, least: 1, most });
+        }
+        self.member.propose(Command::Autopilot(formation_change(size))).await.map(drop)
+    }
+}
+
+/// Keeps the token alive while boards are missing; does nothing once the cluster is founded.
+pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
+    let ttl = Duration::from_secs(member.engine.options.founding_ttl_s.unsigned_abs());
+    let (started_at, mut reminder) = (Instant::now(), Reminder::after(WARN_AFTER));
+    let mut renewed_at = None::<Instant>;
+    while !member.joining().is_formed() {
+        Timer::after(CHECK_INTERVAL.min(ttl / 4)).await;
+        let Some((missing, size)) = member.joining().missing_boards() else { continue };
+        if reminder.is_due(missing, started_at.elapsed()) {
+            log::warn!(
+                "waiting for {missing} more of {size} boards; until then writes are not accepted: start the missing boards, or \
+                 others in their place, with this board's discovery URL or one that `solder invite` prints here; `solder \
+                 cluster set --size {}` continues without them",
+                size - missing
+            );
+        }
+        if renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL.min(ttl / 4)) {
+            renewed_at = Some(Instant::now());
+            if let Err(error) = member.joining().renew_discovery_tokens().await {
+                log::debug!("the token of this cluster was not renewed: {error}");
+            }
+        }
+    }
+    future::pending().await
+}
+
+fn formation_change(size: u32) -> AutopilotChange {
+    AutopilotChange { forming: Some(size), ..AutopilotChange::default() }
+}

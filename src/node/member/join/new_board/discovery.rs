@@ -1,0 +1,275 @@
+//! Joins through a discovery service. The board registers, then either founds the cluster or sends join requests to the
+//! other registered boards.
+//!
+//! The `decision` module decides which board founds the cluster, and `search` sends the join requests.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::decision::next_step;
+use super::discovery_client::{DiscoveryClient, DiscoveryError};
+use super::retry::{AttemptResult, JoinState, NO_ADDRESS, WaitReason};
+use super::search::Candidate;
+use crate::member::board::{
+    addresses::{primary_address, source_address_for, urls_for_name},
+    options::{Bootstrap, Formation},
+};
+use crate::member::join::{
+    FounderState, JoinOutcome, JoinStep, RegisteredBoard, Registrations, registration_id,
+};
+use crate::peer::TlsIdentity;
+
+const ALREADY_FOUNDED: &str = "this board founded the cluster of this token before, and has lost its data: clear its whole data \
+     directory, tls/ in it too, and start it with a URL that `solder invite` prints on another member; if there is no other \
+     member, make a new token";
+
+impl JoinState<'_> {
+    pub(super) async fn join_by_discovery(
+        &mut self,
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, String> {
+        let id = registration_id(&self.options.url.secret, &self.options.url.token, &identity.key_hash());
+        let mut registrations = match self.service().registrations().await {
+            Ok(registrations) => registrations,
+            Err(error) => return self.join_without_service(error, identity).await,
+        };
+        if next_step(&registrations, &id, identity.has_certificate()) == JoinStep::Register {
+            let Some(urls) = self.urls_for_service().await else {
+                return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
+            };
+            let rejection = match self.register(&registrations, &id, &urls).await? {
+                Ok(()) => None,
+                Err(DiscoveryError::Permanent(message)) => Some(message),
+                Err(error) => return self.join_without_service(error, identity).await,
+            };
+            registrations = match self.service().registrations().await {
+                Ok(registrations) => registrations,
+                Err(error) => return self.join_without_service(error, identity).await,
+            };
+            match rejection {
+                // A rejection matters only if the token still has a free slot. If other boards filled it first, they
+                // can admit this board.
+                Some(message)
+                    if next_step(&registrations, &id, identity.has_certificate()) == JoinStep::Register =>
+                {
+                    let message = format!("{message}{}", foreign_note(&registrations.foreign));
+                    return self.join_without_service(DiscoveryError::Permanent(message), identity).await;
+                }
+                Some(message) => log::debug!("{message}"),
+                None => log::info!(
+                    "registered with the discovery service: {} of {} boards",
+                    registrations.boards.len().min(registrations.size as usize),
+                    registrations.size
+                ),
+            }
+        }
+        self.verify_own(&registrations, &id).await?;
+        match next_step(&registrations, &id, identity.has_certificate()) {
+            JoinStep::FoundCluster(me) => {
+                self.found_cluster(me, registrations.size, identity).map(AttemptResult::Done)
+            }
+            JoinStep::AlreadyFounded => Err(ALREADY_FOUNDED.into()),
+            JoinStep::WaitForMore => {
+                Ok(AttemptResult::Retry(WaitReason::ForeignRegistrations, explain_foreign(&registrations)))
+            }
+            JoinStep::Join(others) => {
+                let others: Vec<RegisteredBoard> = others.into_iter().cloned().collect();
+                match self.join_candidates(self.candidates(&others), identity).await? {
+                    AttemptResult::Retry(_, message) => {
+                        let message = format!("{message}{}", foreign_note(&registrations.foreign));
+                        Ok(self.explain_wait(registrations.boards.first(), message).await)
+                    }
+                    done => Ok(done),
+                }
+            }
+            JoinStep::Register => Ok(AttemptResult::Retry(
+                WaitReason::Service,
+                "the discovery service has lost this board's registration".into(),
+            )),
+        }
+    }
+
+    fn service(&self) -> &DiscoveryClient<'_> {
+        self.service.as_ref().expect("the URL names a service")
+    }
+
+    /// Persists the registration before sending it, because the power may fail in between. If the service already has
+    /// this ID and this is the board's first attempt, another board registered it, and the record is rolled back.
+    async fn register(
+        &mut self,
+        registrations: &Registrations,
+        id: &str,
+        urls: &[String],
+    ) -> Result<Result<(), DiscoveryError>, String> {
+        let was_registered = self.origin.has_registered(&self.options.url.token);
+        self.save_registration(registrations, id)?;
+        let is_new = match self.service().register(id, self.options.name, urls).await {
+            Ok(is_new) => is_new,
+            Err(error) => return Ok(Err(error)),
+        };
+        if !is_new && !was_registered {
+            self.origin.clear_registration(self.options.key_dir)?;
+        }
+        Ok(Ok(()))
+    }
+
+    /// Persists that this board has registered, along with the other registered boards.
+    fn save_registration(&mut self, registrations: &Registrations, id: &str) -> Result<(), String> {
+        let others: Vec<&RegisteredBoard> =
+            registrations.boards.iter().filter(|board| board.id != id).collect();
+        self.origin.save_registration(self.options.key_dir, &self.options.url.token, &others)
+    }
+
+    /// Checks that this board itself made the registration under its ID. Otherwise two boards could each consider
+    /// themselves first and found two clusters. If the response to the registration was lost, the address identifies
+    /// it.
+    async fn verify_own(&mut self, registrations: &Registrations, id: &str) -> Result<(), String> {
+        let Some(own) = registrations.boards.iter().find(|board| board.id == id) else { return Ok(()) };
+        let is_ours = self.origin.has_registered(&self.options.url.token)
+            || self.urls_for_service().await.is_some_and(|urls| own.has_any_url(&urls));
+        if is_ours {
+            return self.save_registration(registrations, id);
+        }
+        Err(format!(
+            "another board has registered with this board's key, as {} at {}: this card is a copy of that one's; clear this board's \
+             whole data directory, tls/ in it too, and start it again",
+            own.name,
+            own.urls.first().map(ToString::to_string).unwrap_or_default()
+        ))
+    }
+
+    /// Returns candidate URLs for the registered boards: the URLs that they registered (which may be stale), the hosts
+    /// of the discovery URL, and their host names. Guessing is safe, because a candidate must prove that it knows the
+    /// secret.
+    fn candidates(&self, others: &[RegisteredBoard]) -> Vec<Candidate> {
+        let urls = || others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
+        let hosts = self.options.url.member_hosts();
+        let by_name = others.iter().flat_map(|board| {
+            let port = board.urls.iter().find(|url| url.is_tls).map(|url| url.port);
+            port.map_or_else(Vec::new, |port| urls_for_name(&board.name, port))
+        });
+        urls()
+            .cloned()
+            .map(Candidate::given)
+            .chain(hosts.into_iter().chain(by_name).map(Candidate::guessed))
+            .collect()
+    }
+
+    /// Tries to join after the service failed, using the boards that it listed earlier and the hosts of the discovery
+    /// URL. The service's error is not fatal while any of them may still admit this board.
+    async fn join_without_service(
+        &mut self,
+        error: DiscoveryError,
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, String> {
+        let others = self.origin.others(&self.options.url.token);
+        let errors = match self.search(self.candidates(&others), identity).await? {
+            Ok(begun) => return Ok(AttemptResult::Done(begun)),
+            Err(errors) => errors,
+        };
+        let (message, is_final) = match error {
+            DiscoveryError::Permanent(message) => (message, errors.transient.is_empty()),
+            DiscoveryError::Unreachable(message) => {
+                let advice = "check that its host is running and in this network";
+                (format!("the discovery service cannot be reached: {message}: {advice}"), false)
+            }
+        };
+        let names = Vec::from_iter(others.iter().map(|board| &*board.name)).join(", ");
+        let details = match (others.is_empty(), errors.summary()) {
+            (true, details) if details.is_empty() => details,
+            (true, details) => format!("; and no member at the URL's hosts admits this board: {details}"),
+            (false, _) => {
+                format!("; and none of the boards that had registered ({names}) admits this one now")
+            }
+        };
+        let message = message + &details;
+        if is_final { Err(message) } else { Ok(AttemptResult::Retry(WaitReason::Service, message)) }
+    }
+
+    /// Explains why no member has admitted this board yet. Until a second board has joined, only the founder can admit
+    /// it.
+    async fn explain_wait(&self, founder: Option<&RegisteredBoard>, message: String) -> AttemptResult {
+        let Some(founder) = founder else { return AttemptResult::Retry(WaitReason::Members, message) };
+        let name = &founder.name;
+        let has_our_address = self.urls_for_service().await.is_some_and(|urls| founder.has_any_url(&urls));
+        let text = if has_our_address {
+            format!(
+                "{name} registered first and so founds this cluster, but it had this board's address and another key: if this board \
+                 has lost its data and the cluster has no other member, this token is of no use: make a new one with `solder \
+                 discovery new` for all boards; otherwise no member can be reached: {message}"
+            )
+        } else {
+            format!(
+                "waiting for board {name}, which founds this cluster, or for another member to admit this board: {message}; switch \
+                 {name} on, or, if its data is lost, make a new token with `solder discovery new` for all boards"
+            )
+        };
+        AttemptResult::Retry(WaitReason::Founder, text)
+    }
+
+    /// Returns this board's URLs as the service's host would see them. If the service runs on this machine, the outward
+    /// address replaces loopback.
+    async fn urls_for_service(&self) -> Option<Vec<String>> {
+        let reach = self.options.reach;
+        for host in self.service().hosts {
+            let addresses = host.resolve().await.unwrap_or_default();
+            let local_ip = addresses.iter().find_map(|address| source_address_for(address.ip()));
+            if let Some(address) = local_ip.filter(|address| !address.is_loopback()).or_else(primary_address)
+            {
+                return Some(reach.urls(address));
+            }
+        }
+        reach.has_fixed_urls().then(|| reach.urls(IpAddr::V4(Ipv4Addr::LOCALHOST)))
+    }
+
+    /// This board registered first, so it founds the cluster.
+    fn found_cluster(
+        &self,
+        me: &RegisteredBoard,
+        size: u32,
+        identity: &mut TlsIdentity,
+    ) -> Result<JoinOutcome, String> {
+        let options = self.options;
+        let formation = Formation {
+            token: options.url.token.clone(),
+            size,
+            key: identity.key_hash(),
+            hardware_id: options.hardware.fingerprint(options.reach.port()),
+        };
+        FounderState { formation: formation.clone(), secret: options.url.secret }.save(options.key_dir)?;
+        identity.found_cluster()?;
+        let peer_urls = me.urls.iter().map(ToString::to_string).collect();
+        log::info!("this board founds the cluster, which waits for {size} boards");
+        let start = Bootstrap::Discovery(formation);
+        Ok(JoinOutcome { name: options.name.into(), peer_urls, start, hints: Vec::new() })
+    }
+}
+
+/// Returns a note about foreign registrations to append to an error, or an empty string if there are none.
+fn foreign_note(foreign: &[RegisteredBoard]) -> String {
+    match foreign.len() {
+        0 => String::new(),
+        count => format!(
+            "; besides, {count} others have registered with this token, either with another secret than this board's URL has or \
+             as etcd members"
+        ),
+    }
+}
+
+/// Explains why this board does not found the cluster yet, although it was the first to register with its secret.
+fn explain_foreign(registrations: &Registrations) -> String {
+    let Registrations { size, boards, foreign } = registrations;
+    let advice = match registrations.required_to_found() {
+        needed if needed <= *size as usize => {
+            format!(
+                "this board founds the cluster once {needed} boards with its URL have registered ({} so far)",
+                boards.len()
+            )
+        }
+        _ => "make a new token with `solder discovery new`".to_owned(),
+    };
+    format!(
+        "{} others have registered with this token, either with another secret than this board's URL has or as etcd members; if \
+         they belong to this cluster, start this board with their complete URL; if not, {advice}",
+        foreign.len()
+    )
+}

@@ -1,0 +1,193 @@
+//! The retry loop that gets a member ID for a board without data. Joining through a discovery service is in
+//! `discovery`.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_base::logging::Reminder;
+
+use super::search::{Candidate, SearchErrors};
+use super::{callers::CallerListener, discovery_client::DiscoveryClient};
+use crate::mdns;
+use crate::member::board::{
+    addresses::mdns_source_addresses,
+    hardware::Hardware,
+    options::{Bootstrap, PeerNetwork},
+};
+use crate::member::join::{Discovery, JoinUrl, KeyOrigin};
+use crate::peer::{JoinClient, PeerUrl, TlsIdentity};
+
+/// The initial and the later retry delay. The first is short, so that boards that are powered on together form a
+/// cluster quickly.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
+
+/// A board that wants to become a member.
+pub struct JoinOptions<'a> {
+    pub url: &'a JoinUrl,
+    pub name: &'a str,
+    /// The name is a default, so the cluster may change it.
+    pub is_default_name: bool,
+    pub reach: &'a PeerNetwork,
+    pub client_urls: &'a [String],
+    pub hardware: &'a Hardware,
+    /// The directory that holds the board's keys.
+    pub key_dir: &'a Path,
+    /// Called after each failed attempt with a description of what the board is waiting for.
+    pub on_wait: &'a dyn Fn(&str),
+}
+
+/// The result of a successful join: what the new member needs to start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JoinOutcome {
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub start: Bootstrap,
+    /// Peer URLs of members at admission. The board knows no other member until one connects to it.
+    pub hints: Vec<PeerUrl>,
+}
+
+/// Retries until this board has a member ID or hits a permanent error. The error is one line that says what happened
+/// and what to do.
+pub async fn join_cluster(
+    options: JoinOptions<'_>,
+    identity: &mut TlsIdentity,
+) -> Result<JoinOutcome, String> {
+    let service = match &options.url.discovery {
+        Discovery::Service { hosts } => Some(DiscoveryClient::new(hosts, options.url)),
+        _ => None,
+    };
+    let origin = KeyOrigin::open(options.key_dir, options.hardware)?;
+    let callers = match options.url.discovery {
+        Discovery::Members { .. } => CallerListener::bind(options.reach),
+        _ => CallerListener::default(),
+    };
+    let mut state = JoinState { service, client: JoinClient::new()?, options: &options, origin, callers };
+    let (begun, mut reminder) = (Instant::now(), Reminder::after(RETRY_DELAYS[1]));
+    loop {
+        let (reason, message) = match state.attempt(identity).await? {
+            AttemptResult::Done(begun) => return Ok(begun),
+            AttemptResult::Retry(reason, message) => (reason, message),
+        };
+        (options.on_wait)(&message);
+        let waited = begun.elapsed();
+        if reminder.is_due(reason, waited) {
+            log::warn!("waiting to join the cluster{}: {message}", format_waited(waited));
+        }
+        let is_early = waited < 10 * RETRY_DELAYS[1];
+        Timer::after(RETRY_DELAYS[usize::from(!is_early)]).await;
+    }
+}
+
+/// Formats the time waited for a log message. Returns an empty string during the first minute.
+fn format_waited(waited: Duration) -> String {
+    match waited.as_secs() / 60 {
+        0 => String::new(),
+        minutes @ 1..120 => format!(", for {minutes} min now"),
+        minutes => format!(", for {} h now", minutes / 60),
+    }
+}
+
+/// The state that is kept between join attempts.
+pub(super) struct JoinState<'a> {
+    pub(super) options: &'a JoinOptions<'a>,
+    /// Set if the URL names a discovery service.
+    pub(super) service: Option<DiscoveryClient<'a>>,
+    pub(super) client: JoinClient,
+    pub(super) origin: KeyOrigin,
+    callers: CallerListener,
+}
+
+/// The result of one attempt.
+pub(super) enum AttemptResult {
+    Done(JoinOutcome),
+    /// The attempt must be retried. Holds what the board is waiting for, and an explanation for the user.
+    Retry(WaitReason, String),
+}
+
+/// What the board is waiting for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum WaitReason {
+    Network,
+    Service,
+    ForeignRegistrations,
+    Founder,
+    Members,
+}
+
+/// Advice for the first board of a cluster, if it has lost its data and was given its own invitation.
+const ONLY_SELF_ADVICE: &str = "the URL names only this board, which has no data: if its cluster has other members, one of them \
+     usually connects within minutes; if none does, run `solder invite` on one of them, and use that URL here";
+
+pub(super) const NO_ADDRESS: &str = "this board has no network address yet";
+
+impl JoinState<'_> {
+    async fn attempt(&mut self, identity: &mut TlsIdentity) -> Result<AttemptResult, String> {
+        match &self.options.url.discovery {
+            Discovery::Service { .. } => self.join_by_discovery(identity).await,
+            Discovery::Members { hosts, .. } => {
+                let others = hosts.iter().filter(|url| !self.callers.is_own(url)).cloned();
+                let mut candidates: Vec<Candidate> = others.map(Candidate::given).collect();
+                candidates.extend(self.callers.candidates());
+                let advice = if candidates.is_empty() {
+                    ONLY_SELF_ADVICE
+                } else {
+                    "check that boards of the cluster are running and in this network"
+                };
+                Ok(match self.join_candidates(candidates, identity).await? {
+                    AttemptResult::Retry(reason, message) => {
+                        AttemptResult::Retry(reason, format!("{message}; {advice}"))
+                    }
+                    done => done,
+                })
+            }
+            Discovery::Mdns { .. } => self.join_by_mdns(identity).await,
+            Discovery::AnnounceOnly => Err("--discovery=mdns names no cluster to join".into()),
+        }
+    }
+
+    async fn join_by_mdns(&self, identity: &mut TlsIdentity) -> Result<AttemptResult, String> {
+        let sources = mdns_source_addresses();
+        if sources.is_empty() {
+            return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
+        }
+        match mdns::browse(&sources).await {
+            Ok(found) if found.is_empty() => Ok(AttemptResult::Retry(
+                WaitReason::Members,
+                "no member in this network answers by mDNS".into(),
+            )),
+            Ok(found) => {
+                // Any host can claim by mDNS to be a member.
+                let candidates =
+                    found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect();
+                self.join_candidates(candidates, identity).await
+            }
+            Err(error) => {
+                let message = format!("cannot search the local network by mDNS: {error}");
+                Ok(AttemptResult::Retry(WaitReason::Network, message))
+            }
+        }
+    }
+
+    pub(super) async fn join_candidates(
+        &self,
+        candidates: Vec<Candidate>,
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, String> {
+        let errors = match self.search(candidates, identity).await? {
+            Ok(begun) => return Ok(AttemptResult::Done(begun)),
+            Err(errors) => errors,
+        };
+        let no_other_errors = errors.transient.is_empty() && errors.untrusted_guesses.is_empty();
+        match errors {
+            // A trust error is fatal only if no other candidate could still admit this board.
+            SearchErrors { trust_error: Some(message), .. } if no_other_errors => Err(message),
+            errors => {
+                let message = errors.summary();
+                let message =
+                    if message.is_empty() { "no member's address is known yet".to_owned() } else { message };
+                Ok(AttemptResult::Retry(WaitReason::Members, message))
+            }
+        }
+    }
+}

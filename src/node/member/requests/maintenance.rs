@@ -1,0 +1,150 @@
+//! etcd's maintenance requests: snapshots, defragmentation, alarms, leadership transfer and status.
+
+use std::rc::Rc;
+
+use solder_base::signal::within;
+use solder_base::types::{AlarmKind, AlarmRequest, Command, Error, NodeId, Outcome, Term};
+use solder_core::snapshot::{self, SnapshotCursor, SnapshotScope};
+
+use crate::member::engine::event_loop::{Engine, EngineRequest};
+use crate::member::engine::handle::MaintenanceHandle;
+use crate::member::threads::{oneshot::StoreReply, pins::HistoryPin, store_thread::StoreJob};
+
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// The response to etcd's status request.
+pub struct Status {
+    pub db_size_bytes: u64,
+    pub db_in_use_bytes: u64,
+    pub quota_bytes: u64,
+    pub leader: Option<NodeId>,
+    pub raft_index: u64,
+    pub applied_index: u64,
+    pub term: Term,
+    pub is_learner: bool,
+    pub alarms: Vec<(NodeId, AlarmKind)>,
+}
+
+impl MaintenanceHandle<'_> {
+    /// Releases unused disk space, and returns when that is done. Writes continue in the meantime. The error is a
+    /// message for the operator.
+    pub async fn defragment(self) -> Result<(), String> {
+        if self.engine.is_stopping() {
+            return Err(Error::NoLeader.to_string());
+        }
+        let reply = StoreReply::new();
+        self.engine.submit(EngineRequest::Store(StoreJob::Defragment(reply.clone())));
+        reply.get().await.unwrap_or_else(|error| Err(error.to_string()))
+    }
+
+    /// Checks whether `proof` was made with this cluster's CA key (`CaBackup::proof`). Returns `None` if this member does
+    /// not have the key.
+    pub fn verify_ca_proof(self, proof: &[u8]) -> Option<bool> {
+        let cluster = self.engine.identity.cluster;
+        self.engine.board_tls.borrow().as_ref().and_then(|tls| tls.verify_ca_proof(cluster, proof))
+    }
+
+    /// Starts a snapshot of the current store, to be read in chunks. Include keys that are hidden from clients only
+    /// after `verify_ca_proof` has returned true.
+    pub async fn snapshot(self, content: SnapshotScope) -> Result<SnapshotReader, Error> {
+        let begin = self.engine.query(move |store_thread| {
+            let cursor = SnapshotCursor::begin_with(store_thread.store(), content)?;
+            let pin = store_thread.pin(cursor.pinned());
+            Ok(PinnedSnapshotCursor { cursor, pin })
+        });
+        let remaining = begin.await?;
+        let remaining_bytes = remaining.cursor.remaining_bytes();
+        Ok(SnapshotReader { engine: self.engine.clone(), remaining: Some(remaining), remaining_bytes })
+    }
+
+    /// Returns the alarm that was changed, if any.
+    pub async fn change_alarm(self, request: AlarmRequest) -> Result<Option<AlarmRequest>, Error> {
+        match self.member.propose(Command::Alarm(request)).await?.outcome {
+            Outcome::Alarm { touched, .. } => Ok(touched),
+            outcome => unreachable!("an alarm led to {outcome:?}"),
+        }
+    }
+
+    pub async fn alarms(self) -> Result<Vec<(NodeId, AlarmKind)>, Error> {
+        self.member.read_barrier().await?;
+        Ok(self.engine.with_core(|core| core.active_alarms()))
+    }
+
+    /// Transfers leadership and waits until `to` is the leader. Fails with `NotLeader` unless this member is the
+    /// leader.
+    pub async fn transfer_leadership(self, to: NodeId) -> Result<(), Error> {
+        if !self.engine.with_core(|core| core.is_leader()) {
+            return Err(Error::NotLeader);
+        }
+        if !self.engine.with_core(|core| core.is_voter(to)) {
+            return Err(Error::BadLeaderTransferee);
+        }
+        if to == self.member.id() {
+            return Ok(());
+        }
+        self.engine.request(|slot| EngineRequest::TransferLeader(Some(to), slot)).await?;
+        // The transfer ends after one election timeout. Another election may follow, which any member can win.
+        let timeout = 2 * self.engine.with_core(|core| core.options.election);
+        let elected = self.engine.wait_until(|core| core.leader() == Some(to));
+        within(timeout, elected).await.ok_or(Error::TransferTimeout)
+    }
+
+    pub async fn status(self) -> Result<Status, Error> {
+        Ok(self.engine.with_core(|core| {
+            let (node, metrics) = (core.replica.node(), core.metrics());
+            Status {
+                db_size_bytes: metrics.db_file_bytes,
+                db_in_use_bytes: metrics.db_used_bytes,
+                quota_bytes: metrics.quota_bytes,
+                leader: node.leader(),
+                raft_index: node.commit().0,
+                applied_index: core.storage.progress.applied.0,
+                term: node.term(),
+                is_learner: core.is_learner(core.id()),
+                alarms: core.active_alarms(),
+            }
+        }))
+    }
+}
+
+/// A snapshot that is being read.
+pub struct SnapshotReader {
+    engine: Rc<Engine>,
+    /// `None` after an error, or if a `next` future was dropped.
+    remaining: Option<PinnedSnapshotCursor>,
+    remaining_bytes: u64,
+}
+
+struct PinnedSnapshotCursor {
+    cursor: SnapshotCursor,
+    pin: HistoryPin,
+}
+
+impl SnapshotReader {
+    /// An estimate of the bytes that are still to come; 0 only at the end.
+    pub fn remaining_bytes(&self) -> u64 {
+        self.remaining_bytes
+    }
+
+    /// Returns the next chunk of at most 32 KiB, or `None` once the snapshot is complete.
+    ///
+    /// Fails with `Timeout` if the reader was idle for so long that its pin expired. The reader is unusable after an
+    /// error, or after a call whose future was dropped.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        loop {
+            let mut remaining = self.remaining.take().ok_or(Error::Timeout)?;
+            let read = self.engine.query(move |store_thread| {
+                store_thread.touch(&remaining.pin)?;
+                let chunk = snapshot::next_chunk(store_thread.store(), &mut remaining.cursor, CHUNK_BYTES)?;
+                Ok((chunk, remaining))
+            });
+            let (chunk, remaining) = read.await?;
+            self.remaining_bytes = remaining.cursor.remaining_bytes();
+            self.remaining = Some(remaining);
+            // In heavily compacted history, a chunk can be empty although more data follows.
+            if chunk.as_ref().is_none_or(|chunk| !chunk.is_empty()) {
+                return Ok(chunk);
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Obtains this board's HTTPS certificate from the cluster's CA, and renews it before it expires.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use async_io::Timer;
+use rustls::ServerConfig;
+use solder_base::system::host_name;
+use solder_base::tls::{Clock, ServerTlsSettings};
+use solder_base::types::{Bytes, hex};
+use solder_client::rpc::conditions::HTTPS_NO_CERTIFICATE;
+
+use crate::member::board::addresses::{addresses, distinct};
+use crate::member::engine::handle::CertificateHandle;
+use crate::peer::{HttpsCertRequest, HttpsIdentity, TlsIdentity};
+
+/// How often to check the board's names and the certificate's expiry. The check sends no packets.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The minimum interval between attempts to replace a certificate that only strict clients reject. The signing voter
+/// may run version 0.1, which would issue the same kind again.
+const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The loopback names, which every certificate includes.
+const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
+
+impl CertificateHandle<'_> {
+    /// Keeps the HTTPS certificate up to date, and calls `install` with each new TLS configuration.
+    pub async fn maintain_https_certificate<T>(self, mut install: impl FnMut(Arc<ServerConfig>)) -> T {
+        let clock = Clock(SystemTime::now);
+        let mut installed_names: Option<Vec<String>> = None;
+        let mut requested_at = None;
+        let mut last_warning = None;
+        loop {
+            let has_ca = self.engine.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate);
+            let (names, now_s) = (self.certificate_names(), clock.now().as_secs());
+            let found = if has_ca {
+                let is_installed = installed_names.as_ref() == Some(&names);
+                self.refresh_certificate(names.clone(), now_s, is_installed, &mut requested_at).await
+            } else {
+                Err("its cluster has no CA: `solder access new NAME` makes one for a board that no list of members names; \
+                              otherwise give --cert-file and --key-file"
+                    .into())
+            };
+            match found {
+                Ok(Some(config)) => {
+                    install(config);
+                    installed_names = Some(names);
+                    self.member.health().clear(HTTPS_NO_CERTIFICATE);
+                }
+                Ok(None) => {}
+                Err(why) => {
+                    let text = format!("this board has no certificate for https: {why}");
+                    if last_warning.as_ref() != Some(&text) {
+                        log::warn!("{text}");
+                        last_warning = Some(text.clone());
+                    }
+                    self.member.health().report(
+                        HTTPS_NO_CERTIFICATE.with(
+                            text,
+                            "check that a voter is online, and that this board's disk is not full",
+                        ),
+                    );
+                }
+            }
+            Timer::after(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the names and addresses that clients may use to reach this board.
+    fn certificate_names(self) -> Vec<String> {
+        let host = host_name();
+        let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
+        let own = [short(&host), host.to_ascii_lowercase(), short(&self.member.name())];
+        let named = own.iter().flat_map(|name| {
+            if name.contains('.') { vec![name.clone()] } else { vec![name.clone(), format!("{name}.local")] }
+        });
+        let addresses = addresses().into_iter().map(|address| address.to_string());
+        let is_valid = |name: &String| rustls::pki_types::ServerName::try_from(name.as_str()).is_ok();
+        distinct(named.chain(addresses).chain(LOOPBACK_NAMES.map(str::to_owned)).filter(is_valid))
+    }
+
+    /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at` is the time of the last
+    /// signing request.
+    async fn refresh_certificate(
+        self,
+        names: Vec<String>,
+        now_s: u64,
+        is_installed: bool,
+        requested_at: &mut Option<Instant>,
+    ) -> Result<Option<Arc<ServerConfig>>, String> {
+        let dir = self.engine.tls_dir();
+        let opened = smol::unblock(move || {
+            let listener = HttpsIdentity::open(&dir)?;
+            let is_valid = listener.is_current_for(&names, now_s);
+            let board = TlsIdentity::open(&dir)?.filter(TlsIdentity::has_ca_key);
+            Ok::<_, String>((listener, is_valid, board, names))
+        });
+        let (mut listener, is_valid, board, names) = opened.await?;
+        let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
+        let is_up_to_date = is_valid && (listener.has_authority_key_id() || !may_upgrade);
+        if is_up_to_date && is_installed {
+            return Ok(None);
+        }
+        if !is_up_to_date {
+            *requested_at = Some(Instant::now());
+            match self.sign_certificate(board, listener.request(names, now_s)).await {
+                Ok(certificate) => {
+                    listener =
+                        smol::unblock(move || listener.install_certificate(&certificate).map(|()| listener))
+                            .await?;
+                }
+                Err(why) if is_valid => {
+                    log::debug!("the certificate for https is not replaced yet: {why}");
+                    if is_installed {
+                        return Ok(None);
+                    }
+                }
+                Err(why) => return Err(why),
+            }
+        }
+        let (chain, key) = listener.chain_and_key().ok_or("it was lost")?;
+        *self.engine.https_key.borrow_mut() = hex(listener.key_hash());
+        self.engine.with_core(|core| core.tokens.wake());
+        let policy = self.engine.options.https.policy;
+        ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy }
+            .config(Clock(SystemTime::now))
+            .map(Some)
+    }
+
+    /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a voter.
+    async fn sign_certificate(
+        self,
+        board: Option<TlsIdentity>,
+        request: HttpsCertRequest,
+    ) -> Result<Bytes, String> {
+        match board {
+            Some(board) => smol::unblock(move || board.issue_https_certificate(&request)).await,
+            None => self.engine.with_peers(|peers| Ok(peers.request_https_certificate(request)))?.await,
+        }
+    }
+}

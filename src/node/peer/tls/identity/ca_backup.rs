@@ -1,0 +1,141 @@
+//! The CA backup file that `snapshot save --with-authority` writes next to a snapshot.
+//!
+//! ```text
+//!   FILE.authority  0600
+//!
+//!   # Keep this file secret: anyone who has it can admit boards to the cluster.
+//!   cluster: 8e9e05c52164694d
+//!   -----BEGIN CERTIFICATE-----    ca.crt
+//!   -----BEGIN PRIVATE KEY-----    ca.key
+//!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 reads only the first two
+//!   -----BEGIN PRIVATE KEY-----    https-ca.key
+//! ```
+//!
+//! PEM ignores text before the first BEGIN (RFC 7468, 5.2). Here that text names the cluster whose snapshots the file
+//! belongs to. The CA is not in the snapshot itself, because a snapshot holds only the store, which every member has,
+//! including learners.
+
+use std::{fs, io, path::Path};
+
+use rcgen::KeyPair;
+use ring::hmac;
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
+use solder_base::types::{Bytes, ClusterId};
+use solder_base::{system::write_atomic, tls::pem};
+
+use super::files::{FILE_BYTES_MAX, parse_key};
+use super::{CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, check_ca_key, fingerprint};
+
+const HEADER: &str = "# Keep this file secret: anyone who has it can admit boards to the cluster.";
+
+const CLUSTER_PREFIX: &str = "cluster: ";
+
+/// A backup of a cluster's CA certificates and keys.
+pub struct CaBackup {
+    cluster: ClusterId,
+    ca: CertificateDer<'static>,
+    key: KeyPair,
+    https: Option<HttpsAuthority>,
+}
+
+impl CaBackup {
+    /// Copies the CA of `cluster` from a member's key directory. Also returns the hash of the member's own key. All
+    /// errors of this type are one line that names the file.
+    pub fn from_key_dir(dir: &Path, cluster: ClusterId) -> Result<(CaBackup, Bytes), String> {
+        let identity = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
+        match identity.map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https)) {
+            Some((key_hash, Some(ca), Some(key), https)) => {
+                Ok((CaBackup { cluster, ca, key, https }, key_hash))
+            }
+            _ => Err(format!(
+                "{} has no CA key: in a cluster that boards join by a URL, its voters have it",
+                dir.display()
+            )),
+        }
+    }
+
+    /// Reads a file that `write` has written.
+    pub fn read(path: &Path) -> Result<CaBackup, String> {
+        let bytes = fs::metadata(path).and_then(|metadata| {
+            if metadata.len() > FILE_BYTES_MAX {
+                Err(io::Error::other(format!("it has {} bytes", metadata.len())))
+            } else {
+                fs::read(path)
+            }
+        });
+        let bytes = bytes.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
+        CaBackup::parse(&bytes)
+            .map_err(|problem| format!("{} is not a copy of a CA: {problem}", path.display()))
+    }
+
+    fn parse(bytes: &[u8]) -> Result<CaBackup, String> {
+        let text = String::from_utf8_lossy(bytes);
+        let id = text.lines().find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
+        let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
+        let cluster = ClusterId(id.ok_or("it does not name its cluster")?);
+        let ca =
+            CertificateDer::from_pem_slice(bytes).map_err(|error| format!("its certificate: {error}"))?;
+        let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes));
+        let key = key.map_err(|error| format!("its key: {error}"))?;
+        check_ca_key(&ca, &key)?;
+        let mut pairs = CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
+        let https = pairs.nth(1).map(|(ca, key)| {
+            let ca = ca.map_err(|error| format!("its CA for https: {error}"))?;
+            let key = parse_key(key).map_err(|error| format!("its CA for https: {error}"))?;
+            check_ca_key(&ca, &key).map(|()| HttpsAuthority { ca, key: Some(key) })
+        });
+        Ok(CaBackup { cluster, ca, key, https: https.transpose()? })
+    }
+
+    /// Writes the file atomically and durably, readable for this user alone.
+    pub fn write(&self, path: &Path) -> Result<(), String> {
+        let encode =
+            |ca: &[u8], key: &KeyPair| pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der());
+        let mut text = format!("{HEADER}\n{CLUSTER_PREFIX}{}\n{}", self.cluster, encode(&self.ca, &self.key));
+        if let Some(HttpsAuthority { ca, key: Some(key) }) = &self.https {
+            text += &encode(ca, key);
+        }
+        write_atomic(path, &text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+    }
+
+    /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway, so a member may
+    /// include invitations in its snapshot. The proof reveals nothing about the key and has no other use.
+    pub fn proof(&self) -> Bytes {
+        Bytes::from(hmac::sign(&proof_key(&self.key), &proof_message(self.cluster)).as_ref())
+    }
+
+    /// The cluster of this CA.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// SHA-256 of the CA certificate, as in invitation URLs.
+    pub fn ca_fingerprint(&self) -> Bytes {
+        fingerprint(&self.ca)
+    }
+
+    /// Makes the keys of a board that founds a cluster with this CA. The folder must not exist yet.
+    pub fn found_cluster(&self, dir: &Path) -> Result<(), String> {
+        let identity = TlsIdentity::open_or_create(dir)?;
+        identity.dir.write_key(CA_KEY, &self.key)?;
+        identity.dir.write_certificate(CA_CERTIFICATE, &self.ca)?;
+        self.https.as_ref().map_or(Ok(()), |https| https.save(&identity.dir))?;
+        TlsIdentity::open(dir)?.unwrap_or(identity).found_cluster()
+    }
+}
+
+impl TlsIdentity {
+    /// Tells whether `CaBackup::proof` made this proof. `None`: this board does not have the CA key.
+    pub fn verify_ca_proof(&self, cluster: ClusterId, proof: &[u8]) -> Option<bool> {
+        let key = self.ca_key.as_ref()?;
+        Some(hmac::verify(&proof_key(key), &proof_message(cluster), proof).is_ok())
+    }
+}
+
+fn proof_key(ca_key: &KeyPair) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, ca_key.serialized_der())
+}
+
+fn proof_message(cluster: ClusterId) -> Vec<u8> {
+    format!("solder snapshot with invitations: {cluster}").into_bytes()
+}

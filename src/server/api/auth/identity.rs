@@ -1,0 +1,163 @@
+//! Identifies the client of a request when authentication is enabled.
+//!
+//! ```text
+//!   Authorization: Basic ..             an access token, or a user's name and password
+//!   Authorization: .., Bearer ..        an access token or a login token
+//!   Grpc-Metadata-Token: ..             an access token or a login token, from etcd clients
+//!   Cookie: ..                          an access token or a login token, from the web UI
+//!   Sec-WebSocket-Protocol: Bearer, ..  an access token or a login token, from scripts in browsers
+//!   (none)                              the user named in the client certificate
+//! ```
+//!
+//! A client without a valid credential is identified as `Caller::Unauthenticated` instead of being rejected. Some calls need
+//! no credential, and each kind of call has its own error.
+
+use solder_base::tls::Subject;
+use solder_base::types::{AuthError, ROOT};
+use solder_client::rpc::AuthUserChangePasswordRequest;
+use solder_node::auth::{is_basic, parse_basic, parse_bearer};
+use solder_node::member::{CONSOLE, Login};
+
+use super::cookie::user_token;
+use super::permission::{Caller, UserSession, authorization, credential, send_unauthorized};
+use crate::api::codec::{ApiError, Code};
+use crate::api::{Api, routes::Route};
+use crate::http::{Closed, Exchange, Requester};
+
+impl Api {
+    /// Identifies the client, and serves the request for as long as the client has permission.
+    pub(crate) async fn authenticate_and_serve(
+        &self,
+        route: Route,
+        exchange: &mut Exchange<'_>,
+    ) -> Result<(), Closed> {
+        let caller = self.authenticate(&route, &exchange.requester()).await;
+        match &caller {
+            // Access tokens do not depend on users or on the auth revision.
+            Caller::Access(_) => self.member.authorize(None),
+            Caller::Unauthenticated(error) if needs_login(&route, exchange) => {
+                return send_unauthorized(&route, exchange, &as_401(error)).await;
+            }
+            _ => {}
+        }
+        if route.is_authorized_once() {
+            return self.serve(route, &caller, exchange).await;
+        }
+        self.serve_until_revoked(route, &caller, exchange).await
+    }
+
+    pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
+        let header = authorization(requester);
+        let header = header.as_deref();
+        if let Some(caller) = credential(route, header, requester).and_then(|given| self.access_caller(given))
+        {
+            return caller;
+        }
+        let Some(header) = header else {
+            let token = user_token(requester).filter(|_| matches!(route, Route::WebUi(_)));
+            return match token {
+                // When the login expires, the web UI asks for the password again.
+                Some(token) => self.verify_token(token).await.map_or_else(unauthenticated, user),
+                None => self.certificate_login(requester),
+            };
+        };
+        if let Some(digits) = header.strip_prefix(CONSOLE.as_bytes()) {
+            return self.console_login(route, digits.trim_ascii(), requester).await;
+        }
+        let login = if is_basic(header) {
+            self.password_login(header).await
+        } else {
+            match parse_bearer(header) {
+                Some(token) => self.verify_token(token).await,
+                None => Err(AuthError::InvalidToken.into()),
+            }
+        };
+        match login {
+            Ok(login) => user(login),
+            Err(error) => {
+                self.log_wrong_credential(requester);
+                unauthenticated(error)
+            }
+        }
+    }
+
+    /// Recovers from a lost root password. A local client that proves it can write this board's data directory may set
+    /// a new password, and do nothing else.
+    async fn console_login(&self, route: &Route, digits: &[u8], requester: &Requester<'_>) -> Caller {
+        let sets_password =
+            matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthUserChangePasswordRequest>());
+        let is_local = requester.peer().is_loopback() && !requester.is_forwarded();
+        if !sets_password || !is_local || !self.member.auth().verify_console_proof(digits).await {
+            return unauthenticated(AuthError::InvalidToken.into());
+        }
+        log::warn!("a password is set on this board by a client that can write its data");
+        let auth_revision = self.member.auth().users().revision;
+        user(Login { user: ROOT.to_owned(), auth_revision })
+    }
+
+    async fn password_login(&self, header: &[u8]) -> Result<Login, ApiError> {
+        let (user, password) = parse_basic(header).ok_or(AuthError::InvalidToken)?;
+        match self.check_password(&user, password).await {
+            Ok(auth_revision) => Ok(Login { user, auth_revision }),
+            // Keep the message of a failed login, but use status 401, which makes browsers prompt again.
+            Err(error) if error == AuthError::WrongPassword.into() => {
+                Err(ApiError { code: Code::Unauthenticated, ..error })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Authenticates the user named in a certificate that `--trusted-ca-file` covers. A member's certificate never
+    /// counts as a user, because anyone with a board's SD card could then act as that user.
+    fn certificate_login(&self, requester: &Requester<'_>) -> Caller {
+        let Some(certificate) = requester.client_certificate() else {
+            return unauthenticated(no_credential());
+        };
+        let subject = Subject::parse(&certificate);
+        let subject = subject.filter(|subject| {
+            !self.member.auth().is_member_identity(&subject.key_hash, &subject.common_name)
+        });
+        let users = self.member.auth().users();
+        match subject.filter(|subject| users.users.contains_key(&subject.common_name)) {
+            Some(Subject { common_name, .. }) => {
+                user(Login { user: common_name, auth_revision: users.revision })
+            }
+            None => {
+                let reason = "the common name of this client's certificate is that of no user, or the certificate is a member's";
+                unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))
+            }
+        }
+    }
+}
+
+fn user(login: Login) -> Caller {
+    Caller::User(Box::new(UserSession::new(login)))
+}
+
+fn unauthenticated(error: ApiError) -> Caller {
+    Caller::Unauthenticated(Box::new(error))
+}
+
+fn no_credential() -> ApiError {
+    let reason = "authentication is enabled: use `--user NAME:PASSWORD`, `curl -u`, or an access made by `solder access new`";
+    ApiError::from(AuthError::UserNameEmpty).because(reason)
+}
+
+/// Returns whether the route rejects unauthenticated clients up front. The monitoring endpoints are open over plain
+/// HTTP, as in etcd, but never over HTTPS.
+fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
+    match route {
+        Route::Key(_) | Route::Services(_) | Route::SelfInfo(_) | Route::WebUi(_) => true,
+        Route::Call(_) | Route::UnknownCall | Route::PublicWebUi(_) => false,
+        _ => exchange.is_tls(),
+    }
+}
+
+/// Converts the error for a missing credential to status 401, which makes browsers prompt for a password.
+fn as_401(error: &ApiError) -> ApiError {
+    if error.message == AuthError::UserNameEmpty.to_string() {
+        ApiError { explanation: error.explanation.clone(), ..AuthError::InvalidToken.into() }
+    } else {
+        error.clone()
+    }
+}

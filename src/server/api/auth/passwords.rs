@@ -1,0 +1,194 @@
+//! Checks users' passwords and issues login tokens. bcrypt takes tens to hundreds of milliseconds, so a dedicated
+//! thread checks one password at a time while other clients are still served.
+//!
+//! ```text
+//!   name, password --> cached? --> too many failed attempts? --> thread: bcrypt --> cached for a few minutes
+//! ```
+
+use std::cell::{OnceCell, RefCell};
+use std::time::{Duration, Instant, SystemTime};
+use std::{net::IpAddr, sync::Arc, thread};
+
+use async_io::Timer;
+use smol::channel::{Receiver, Sender, TrySendError, bounded};
+use solder_base::types::{AuthError, PasswordHash};
+use solder_base::{system, tls::Clock};
+use solder_node::auth::{self, Jwt, LoginLimiter, PasswordCache, password};
+use solder_node::member::{Login, random_secret};
+
+use crate::api::Api;
+use crate::api::codec::{ApiError, Code};
+
+/// The length of the thread's queue. The slowest board needs ten seconds for this many passwords.
+const QUEUE_LEN: usize = 16;
+
+/// Delays the rejection of a rate-limited attempt, so that a password guesser does not slow down other clients.
+const REJECT_DELAY: Duration = Duration::from_millis(100);
+
+const STACK_BYTES: usize = 256 << 10;
+
+type HashJob = Box<dyn FnOnce() + Send>;
+
+pub(crate) struct PasswordChecker {
+    options: auth::Options,
+    /// `None` if the server issues simple tokens instead of JWTs.
+    jwt: Option<Arc<Jwt>>,
+    attempts: RefCell<LoginLimiter>,
+    cache: RefCell<PasswordCache>,
+    /// The queue of the hashing thread, which is started on first use.
+    jobs: OnceCell<Sender<HashJob>>,
+}
+
+impl PasswordChecker {
+    pub(crate) fn new(options: auth::Options) -> PasswordChecker {
+        let jwt = options.jwt.as_ref().map(|keys| Jwt::new(keys).expect("the settings were checked"));
+        PasswordChecker {
+            options,
+            jwt: jwt.map(Arc::new),
+            attempts: RefCell::default(),
+            cache: RefCell::new(PasswordCache::new(random_secret())),
+            jobs: OnceCell::new(),
+        }
+    }
+
+    pub(crate) async fn hash(&self, password: String) -> Result<PasswordHash, ApiError> {
+        let cost = self.options.bcrypt_cost;
+        self.run_on_worker(move || password::hash(&password, cost)).await?.map_err(ApiError::unknown)
+    }
+
+    async fn verify(&self, password: String, hash: Option<PasswordHash>) -> Result<bool, ApiError> {
+        let cost = self.options.bcrypt_cost;
+        self.run_on_worker(move || password::verify(&password, hash.as_ref(), cost)).await
+    }
+
+    async fn run_on_worker<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let stopped =
+            || ApiError::unknown("the thread that checks passwords has ended: restart this board".into());
+        let (done, result) = bounded(1);
+        let job = move || {
+            // The client may have disconnected.
+            let _ = done.try_send(work());
+        };
+        match self.worker()?.try_send(Box::new(job)) {
+            Ok(()) => result.recv().await.map_err(|_| stopped()),
+            Err(TrySendError::Full(_)) => Err(ApiError::TOO_MANY_LOGINS),
+            Err(TrySendError::Closed(_)) => Err(stopped()),
+        }
+    }
+
+    fn worker(&self) -> Result<&Sender<HashJob>, ApiError> {
+        if let Some(jobs) = self.jobs.get() {
+            return Ok(jobs);
+        }
+        let (jobs, queue) = bounded(QUEUE_LEN);
+        let thread = thread::Builder::new().name("passwords".into()).stack_size(STACK_BYTES);
+        let started = thread.spawn(move || run_worker(&queue));
+        started.map_err(|error| ApiError::unknown(format!("passwords cannot be checked: {error}")))?;
+        Ok(self.jobs.get_or_init(|| jobs))
+    }
+}
+
+/// Runs jobs until the server stops. The priority is low, so that clients that are already logged in come first.
+fn run_worker(jobs: &Receiver<HashJob>) {
+    system::lower_priority();
+    while let Ok(job) = jobs.recv_blocking() {
+        job();
+    }
+}
+
+impl Api {
+    /// Issues a login token for a user whose password has been verified.
+    pub(crate) async fn issue_token(&self, login: Login) -> Result<String, ApiError> {
+        let Some(jwt) = self.passwords.jwt.clone() else {
+            return Ok(self.member.auth().issue_login_token(login, self.passwords.options.token_ttl));
+        };
+        let now = now()?;
+        let token =
+            self.passwords.run_on_worker(move || jwt.issue(&login.user, login.auth_revision, now)).await?;
+        token.map_err(ApiError::unknown)
+    }
+
+    /// Returns the login that a token belongs to. Fails if the token is invalid or has expired.
+    pub(crate) async fn verify_token(&self, token: &str) -> Result<Login, ApiError> {
+        let login = match &self.passwords.jwt {
+            Some(jwt) => self.verify_jwt(jwt, token, now()?),
+            None => self.member.auth().verify_login_token(token, self.passwords.options.token_ttl).await,
+        };
+        let login =
+            login.filter(|login| self.member.auth().users().is_login_valid(&login.user, login.auth_revision));
+        login.ok_or_else(|| AuthError::InvalidToken.into())
+    }
+
+    fn verify_jwt(&self, jwt: &Jwt, token: &str, now: Duration) -> Option<Login> {
+        // Verified JWTs share the password cache under the empty name, which no user can have.
+        const TOKENS: &str = "";
+        let (revision, passwords) = (self.member.auth().users().revision, &self.passwords);
+        let is_cached = passwords.cache.borrow().contains(TOKENS, token, revision, Instant::now());
+        let (user, auth_revision) =
+            if is_cached { Jwt::decode_verified(token, now)? } else { jwt.verify(token)? };
+        if !is_cached {
+            passwords.cache.borrow_mut().insert(TOKENS, token, revision, Instant::now());
+        }
+        Some(Login { user, auth_revision })
+    }
+
+    /// Verifies a password, and returns the auth revision at which it was correct.
+    pub(crate) async fn check_password(&self, name: &str, password: String) -> Result<u64, ApiError> {
+        let users = self.member.auth().users();
+        if !users.is_enabled {
+            return Err(AuthError::NotEnabled.into());
+        }
+        let (passwords, client_ip) = (&self.passwords, self.client_ip);
+        if passwords.cache.borrow().contains(name, &password, users.revision, Instant::now()) {
+            return Ok(users.revision);
+        }
+        let wait = passwords.attempts.borrow().retry_after(client_ip, name, Instant::now());
+        if let Some(wait) = wait {
+            Timer::after(REJECT_DELAY).await;
+            return Err(too_many_attempts(client_ip, wait));
+        }
+        let user = users.users.get(name);
+        if user.is_some_and(|user| user.password.is_none()) {
+            return Err(AuthError::NoPassword.into());
+        }
+        let hash = user.and_then(|user| user.password.clone());
+        if !passwords.verify(password.clone(), hash).await? {
+            passwords.attempts.borrow_mut().record_failure(client_ip, name, Instant::now());
+            self.log_wrong_password(name);
+            return Err(AuthError::WrongPassword.into());
+        }
+        passwords.attempts.borrow_mut().record_success(client_ip, name);
+        passwords.cache.borrow_mut().insert(name, &password, users.revision, Instant::now());
+        Ok(users.revision)
+    }
+
+    fn log_wrong_password(&self, name: &str) {
+        if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
+            log::warn!(
+                "a client at {} has given a wrong password for the user {name:?}{suppressed}",
+                self.client_ip
+            );
+        }
+    }
+}
+
+/// Returns the Unix time. Fails if the clock has not been set yet.
+fn now() -> Result<Duration, ApiError> {
+    Clock(SystemTime::now).plausible_time().ok_or_else(|| {
+        let reason = "the clock of this board is before the date of its release, so the time of tokens cannot be checked: set the clock, or log \
+                   in with a password for each request (`--user`, `curl -u`)";
+        ApiError::from(AuthError::InvalidToken).because(reason)
+    })
+}
+
+fn too_many_attempts(client_ip: IpAddr, wait: Duration) -> ApiError {
+    let seconds = wait.as_secs() + 1;
+    ApiError {
+        explanation: Some(format!("too many wrong passwords from {client_ip}: try again in {seconds} s")),
+        retry_after_s: Some(seconds),
+        ..ApiError::new(Code::ResourceExhausted, "etcdserver: too many requests")
+    }
+}

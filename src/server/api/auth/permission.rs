@@ -1,0 +1,399 @@
+//! Authorizes every request. The credential must cover all that the request needs (see `needs`). Otherwise the request
+//! is rejected before it has any effect.
+//!
+//! | client | allowed with authentication disabled | allowed with authentication enabled |
+//! |---|---|---|
+//! | plain HTTP, as in etcd without users | everything | log in |
+//! | plain HTTP through a proxy, no credential | nothing | log in |
+//! | HTTPS with a certificate that `--trusted-ca-file` covers | everything | what the named user may do |
+//! | a user, by password or login token | | what the user's roles permit; everything for the root role |
+//! | an access token | what the token allows, over HTTPS | what the token allows, also over plain HTTP |
+//! | HTTPS, no credential | nothing | log in |
+
+use std::{borrow::Cow, cell::RefCell, fmt, time::Instant};
+
+use solder_base::types::{AuthError, AuthState, Error, KeyRange, LeaseId, ROOT, RangeEnd};
+use solder_client::rpc::AuthenticateRequest;
+use solder_node::auth::{Credential, Need, Rights, is_basic};
+use solder_node::member::Login;
+
+use super::cookie::access_cookie;
+use super::requirements::{Needs, UserRule};
+use crate::api::codec::text::{NO_SNIFF, text_head};
+use crate::api::codec::{ApiError, Code, send_error, send_error_with};
+use crate::api::{Api, key_rules, routes::Route};
+use crate::http::{Closed, Exchange, Requester, ResponseHead};
+
+/// The client of a request.
+pub(crate) enum Caller {
+    /// Needs no credential.
+    Trusted,
+    Access(Box<AccessGrant>),
+    User(Box<UserSession>),
+    /// A client that needs a credential and has not sent a valid one. Holds the error to return.
+    Unauthenticated(Box<ApiError>),
+}
+
+/// A valid access token and its rights.
+pub(crate) struct AccessGrant {
+    pub(crate) credential: Credential,
+    pub(crate) rights: Rights,
+}
+
+pub(crate) struct UserSession {
+    pub(crate) login: Login,
+    /// The ranges that this request reads. The user needs read permission for them until the request ends.
+    reads: RefCell<Vec<KeyRange>>,
+}
+
+/// Describes the client in log messages.
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Caller::Trusted | Caller::Unauthenticated(_) => f.write_str("a client without a credential"),
+            Caller::Access(grant) => write!(f, "the access {}", grant.credential.token_name()),
+            Caller::User(user) => write!(f, "the user {}", user.login.user),
+        }
+    }
+}
+
+impl UserSession {
+    pub(crate) fn new(login: Login) -> UserSession {
+        UserSession { login, reads: RefCell::default() }
+    }
+
+    /// Returns whether the login is still valid and the user may still read all ranges that this request reads.
+    fn is_valid(&self, users: &AuthState) -> bool {
+        let Login { user, auth_revision } = &self.login;
+        users.is_login_valid(user, *auth_revision)
+            && self.reads.borrow().iter().all(|range| users.permits(user, range, false))
+    }
+
+    /// Returns why the user's roles do not cover `needs`, or `None` if they do. It ignores `needs.leases`. The first
+    /// `direct_count` needs come from the request itself, and the rest from the keys of its leases.
+    fn denial_reason(&self, users: &AuthState, needs: &Needs, direct_count: usize) -> Option<String> {
+        let user = &self.login.user;
+        let has_role = |role: &str| users.users.get(user).is_some_and(|found| found.roles.contains(role));
+        let is_denied = match &needs.user_rule {
+            _ if has_role(ROOT) => false,
+            UserRule::NoLogin | UserRule::Login | UserRule::EveryLease => false,
+            UserRule::RootRole => true,
+            UserRule::User(name) => user != name,
+            UserRule::Role(role) => !has_role(role),
+            UserRule::SameAsTokens => {
+                let index = needs.needs.iter().position(|need| !permits(users, user, need))?;
+                let what = match &needs.needs[index] {
+                    // Do not reveal the names of the lease's keys.
+                    Need::Read(_) | Need::Write(_) | Need::Delete(_) if index >= direct_count => {
+                        "the use of all keys of the lease".to_owned()
+                    }
+                    Need::Read(range) => format!("reading {}", describe_range(range)),
+                    Need::Write(range) | Need::Delete(range) => format!("writing {}", describe_range(range)),
+                    Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => "this".to_owned(),
+                };
+                return Some(format!("the roles of the user {user} do not permit {what}"));
+            }
+        };
+        is_denied.then(|| format!("this needs the role root, which the user {user} does not have"))
+    }
+}
+
+fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
+    match need {
+        Need::Authenticated | Need::Mutate => true,
+        Need::Admin | Need::ReadAll => false,
+        // A request with an empty key is rejected later, with the error for that.
+        Need::Read(range) | Need::Write(range) | Need::Delete(range) if range.key.is_empty() => true,
+        Need::Read(range) => users.permits(user, range, false),
+        Need::Write(range) | Need::Delete(range) => users.permits(user, range, true),
+    }
+}
+
+/// Describes a key range for error messages.
+pub(crate) fn describe_range(range: &KeyRange) -> String {
+    let text = |key: &[u8]| format!("{:?}", String::from_utf8_lossy(key));
+    let first = text(&range.key);
+    match range.end() {
+        RangeEnd::Single => first,
+        _ if *range == KeyRange::all() => "all keys".to_owned(),
+        _ if *range == KeyRange::prefix(&range.key) => format!("all keys that begin with {first}"),
+        RangeEnd::Open => format!("all keys from {first} on"),
+        RangeEnd::Before(end) => format!("all keys from {first} to {}", text(end)),
+    }
+}
+
+impl Api {
+    /// Identifies the client while authentication is disabled. Fails if the client needs a credential and has not sent
+    /// a valid one.
+    pub(crate) fn identify_caller(
+        &self,
+        route: &Route,
+        requester: &Requester<'_>,
+    ) -> Result<Caller, ApiError> {
+        if matches!(route, Route::PublicWebUi(_)) {
+            return Ok(Caller::Trusted);
+        }
+        let header = authorization(requester);
+        let header = header.as_deref();
+        // Plain HTTP needs no password. But if a client sends one to `/kv/`, a wrong password must not appear to work.
+        let needs_credential = if requester.is_tls() {
+            requester.client_certificate().is_none()
+        } else {
+            // A proxy's address says nothing about its clients. A public discovery service accepts all of them.
+            let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
+            requester.is_forwarded() && !is_public
+                || matches!(route, Route::Key(_)) && header.is_some_and(is_basic)
+        };
+        if !needs_credential {
+            return Ok(Caller::Trusted);
+        }
+        let credential = credential(route, header, requester);
+        let is_presented = header.is_some() || credential.is_some();
+        if let Some(caller) = credential.and_then(|presented| self.access_caller(presented)) {
+            return Ok(caller);
+        }
+        if is_presented {
+            self.log_wrong_credential(requester);
+        }
+        let error = ApiError::no_credential(is_presented);
+        // etcd clients log in first, so the access token's name and secret may be in the body of this request.
+        let is_login = matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthenticateRequest>());
+        if is_login { Ok(Caller::Unauthenticated(Box::new(error))) } else { Err(error) }
+    }
+
+    /// Returns the caller for an access token, or `None` if the credential is not valid.
+    pub(crate) fn access_caller(&self, credential: Credential) -> Option<Caller> {
+        let rights = self.member.auth().rights(&credential)?;
+        Some(Caller::Access(Box::new(AccessGrant { credential, rights })))
+    }
+
+    pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
+        if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
+            log::warn!(
+                "a client at {} has shown a credential that is wrong or was revoked{suppressed}",
+                requester.peer()
+            );
+        }
+    }
+
+    /// Authorizes a decoded request.
+    pub(crate) async fn authorize_with(
+        &self,
+        caller: &Caller,
+        needs: impl FnOnce() -> Needs,
+    ) -> Result<(), ApiError> {
+        match caller {
+            Caller::Trusted => Ok(()),
+            // Boxed, because most requests never come here.
+            _ => Box::pin(self.authorize(caller, needs())).await,
+        }
+    }
+
+    /// Authorizes a request that has a single need.
+    pub(crate) fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = Result<(), ApiError>> {
+        self.authorize(caller, Needs::of(need))
+    }
+
+    /// Decides whether `identify_caller` may make a request with these needs.
+    pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> Result<(), ApiError> {
+        let is_unmapped = needs.is_unmapped;
+        let result = match caller {
+            Caller::Trusted => Ok(()),
+            Caller::Access(grant) => self.authorize_access(grant, needs).await,
+            // Boxed, because most requests never come here.
+            Caller::User(user) => Box::pin(self.authorize_user(user, needs)).await,
+            Caller::Unauthenticated(_) if needs.user_rule == UserRule::NoLogin => Ok(()),
+            Caller::Unauthenticated(error) => Err(ApiError::clone(error)),
+        };
+        match caller {
+            Caller::User(_) | Caller::Unauthenticated(_) if is_unmapped => {
+                result.map_err(|error| error.unmapped("auth"))
+            }
+            _ => result,
+        }
+    }
+
+    async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> Result<(), ApiError> {
+        if grant.rights.is_unrestricted() {
+            return Ok(());
+        }
+        self.check_token_limits(grant, &needs)?;
+        let Needs { mut needs, leases, .. } = needs;
+        needs.extend(self.lease_needs(&leases).await?);
+        let name = grant.credential.token_name();
+        match needs.iter().find(|need| !grant.rights.allows(need)) {
+            None if !needs.is_empty() => {
+                key_rules::check_reserved(self, &format!("the access {name}"), &needs).await
+            }
+            denied => Err(ApiError::denied(name, &grant.rights, denied)),
+        }
+    }
+
+    /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is reserved for other
+    /// clients, and some keys limit the size of their values.
+    fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> Result<(), ApiError> {
+        let name = grant.credential.token_name();
+        if needs.has_oversized_value {
+            return Err(ApiError::from(AuthError::Denied).because(key_rules::explain_oversized(name)));
+        }
+        if !needs.uses_quota || self.member.health().allows_restricted_writes() {
+            return Ok(());
+        }
+        let reason = format!(
+            "nine tenths of the store's quota are used, and the rest is not for accesses with limits, as {name} has them: delete keys, \
+             or raise --quota-backend-bytes"
+        );
+        Err(ApiError::from(Error::NoSpace).because(reason))
+    }
+
+    /// Authorizes a put including its value, for handlers that read the value after they have authorized the key.
+    pub(crate) async fn authorize_put(
+        &self,
+        caller: &Caller,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), ApiError> {
+        self.authorize(caller, Needs::for_put(&key.into()).merge(key_rules::value_needs(key, value))).await
+    }
+
+    /// Returns the needs for the keys of the leases that a request reads or ends.
+    async fn lease_needs(&self, leases: &[(LeaseId, bool)]) -> Result<Vec<Need>, ApiError> {
+        let mut needs = Vec::new();
+        for (lease, writes) in leases {
+            // Boxed, because this future is part of every watch's future, although a watch never gets here.
+            let keys = Box::pin(self.member.leases().keys(*lease, !writes)).await?;
+            let need = |key| {
+                if *writes { Need::Write(KeyRange::single(key)) } else { Need::Read(KeyRange::single(key)) }
+            };
+            needs.extend(keys.into_iter().map(need));
+        }
+        Ok(needs)
+    }
+
+    /// Authorizes against the users and roles that this board currently knows. If they change before a write is
+    /// applied, the write is rejected at that point.
+    async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> Result<(), ApiError> {
+        let is_root = self.member.auth().users().is_root(&user.login.user);
+        let mut direct_count = needs.needs.len();
+        match needs.user_rule {
+            _ if is_root => {}
+            UserRule::SameAsTokens => {
+                let leases = std::mem::take(&mut needs.leases);
+                needs.needs.extend(self.lease_needs(&leases).await?);
+            }
+            UserRule::EveryLease => {
+                let leases: Vec<_> =
+                    self.member.leases().list().await?.into_iter().map(|id| (id, false)).collect();
+                let needs_of_leases = self.lease_needs(&leases).await?;
+                needs = Needs { needs: needs_of_leases, ..Needs::default() };
+                direct_count = 0;
+            }
+            _ => {}
+        }
+        let users = self.member.auth().users();
+        if !users.is_login_valid(&user.login.user, user.login.auth_revision) {
+            return Err(AuthError::InvalidToken.into());
+        }
+        if let Some(reason) = user.denial_reason(&users, &needs, direct_count) {
+            return Err(ApiError::from(AuthError::Denied).because(reason));
+        }
+        if !is_root {
+            key_rules::check_reserved(self, &format!("the user {}", user.login.user), &needs.needs).await?;
+        }
+        let reads = needs.needs.into_iter().filter_map(|need| match need {
+            Need::Read(range) => Some(range),
+            _ => None,
+        });
+        user.reads.borrow_mut().extend(reads);
+        self.member.authorize(Some(users.revision));
+        Ok(())
+    }
+
+    /// Waits until the client's credential becomes invalid, or no longer permits what this request reads.
+    pub(crate) async fn wait_for_revocation(&self, caller: &Caller) {
+        match caller {
+            Caller::Access(grant) => {
+                self.member.auth().wait_rights_changed(&grant.credential, &grant.rights).await;
+            }
+            Caller::User(user) => self.member.auth().wait_while_users(|users| user.is_valid(users)).await,
+            Caller::Trusted | Caller::Unauthenticated(_) => std::future::pending().await,
+        }
+    }
+}
+
+/// Returns the client's credential header. In order of precedence: the token header of etcd clients, `Authorization`,
+/// or the token in a WebSocket handshake.
+pub(crate) fn authorization<'x>(requester: &Requester<'x>) -> Option<Cow<'x, [u8]>> {
+    let header = requester.header("grpc-metadata-token").or_else(|| requester.header("authorization"));
+    let from_websocket = || requester.websocket_token().map(|token| [b"Bearer ", token].concat().into());
+    header.map(Cow::from).or_else(from_websocket)
+}
+
+/// Returns the access token that a request carries. Requests from the web UI carry it in a cookie.
+pub(crate) fn credential(
+    route: &Route,
+    header: Option<&[u8]>,
+    requester: &Requester<'_>,
+) -> Option<Credential> {
+    match (header, route) {
+        (Some(header), _) => Credential::from_header(header),
+        (None, Route::WebUi(_)) => access_cookie(requester),
+        (None, _) => None,
+    }
+}
+
+/// Rejects a client without a valid credential, in the route's format. On most routes, browsers then prompt for one.
+pub(crate) async fn send_unauthorized(
+    route: &Route,
+    exchange: &mut Exchange<'_>,
+    error: &ApiError,
+) -> Result<(), Closed> {
+    match route {
+        Route::Call(_) | Route::UnknownCall => send_error(exchange, error).await,
+        // The web UI explains what to do. The browser's password prompt would only get in the way.
+        Route::WebUi(_) => {
+            let text = match access_cookie(&exchange.requester()) {
+                Some(_) => b"the access of this device has ended\n".as_slice(),
+                None => b"this device is not connected yet\n",
+            };
+            exchange.reply(text_head(error.status()), text).await
+        }
+        _ => {
+            let headers = &[("WWW-Authenticate", "Basic realm=\"solder\""), NO_SNIFF];
+            let head = ResponseHead { headers, ..text_head(error.status()) };
+            send_error_with(exchange, error, head, format!("{}\n", error.text()).as_bytes()).await
+        }
+    }
+}
+
+impl ApiError {
+    pub(crate) fn no_credential(is_presented: bool) -> ApiError {
+        let what = if is_presented {
+            "this credential is wrong, or was revoked"
+        } else {
+            "this address needs a credential"
+        };
+        ApiError::new(Code::Unauthenticated, "etcdserver: invalid auth token").because(format!(
+            "{what}: `solder access new NAME` on a board makes one; then `solder login` here, or `curl -u NAME:SECRET`"
+        ))
+    }
+
+    fn denied(name: &str, rights: &Rights, denied: Option<&Need>) -> ApiError {
+        let keys = || format!("keys that begin with {:?}", String::from_utf8_lossy(&rights.prefix));
+        let allowed = match (rights.read_only, rights.prefix.is_empty()) {
+            (true, true) => "can only read".to_owned(),
+            (true, false) => format!("can only read {}", keys()),
+            (false, _) => format!("can only use {}", keys()),
+        };
+        let advice = match denied {
+            Some(Need::Admin) => ": run this command on a board, or with an access without limits",
+            Some(Need::ReadAll) => {
+                ": a snapshot holds everything, secrets too, so it needs an access without limits. Make one for backups alone: run `solder \
+                 access new backup` on a board"
+            }
+            _ => "",
+        };
+        ApiError::new(Code::PermissionDenied, "etcdserver: permission denied")
+            .because(format!("the access {name} {allowed}{advice}"))
+    }
+}

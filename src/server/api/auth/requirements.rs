@@ -1,0 +1,122 @@
+//! Describes the permissions that a request needs, including its nested operations. `permission` checks them.
+
+use std::fmt;
+
+use solder_base::types::{Bytes, KeyRange, LeaseId};
+use solder_node::auth::Need;
+
+use crate::api::key_rules;
+
+/// All permissions that one request needs.
+#[derive(Debug, Default)]
+pub(crate) struct Needs {
+    pub(crate) needs: Vec<Need>,
+    /// Leases whose keys the request reads (false) or writes (true). Ending a lease counts as writing its keys.
+    pub(crate) leases: Vec<(LeaseId, bool)>,
+    pub(crate) user_rule: UserRule,
+    /// The request stores data, so the quota reserve applies to limited access tokens.
+    pub(crate) uses_quota: bool,
+    /// The request writes a value that exceeds the length limit of its key.
+    pub(crate) has_oversized_value: bool,
+    /// etcd does not map this call's authorization errors to gRPC codes.
+    pub(crate) is_unmapped: bool,
+}
+
+/// The requirement for etcd users, where it differs from the requirement for access tokens.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) enum UserRule {
+    #[default]
+    SameAsTokens,
+    /// Any client is allowed, even without a login.
+    NoLogin,
+    Login,
+    RootRole,
+    /// The user must be allowed to read the keys of all leases.
+    EveryLease,
+    /// The client must be this user, or have the root role.
+    User(String),
+    /// The user must have this role or the root role.
+    Role(String),
+}
+
+impl Needs {
+    pub(crate) fn of(need: Need) -> Needs {
+        Needs { needs: vec![need], ..Needs::default() }
+    }
+
+    /// For calls that only operators may make.
+    pub(crate) fn manage() -> Needs {
+        Needs::of(Need::Admin).for_users(UserRule::RootRole)
+    }
+
+    pub(crate) fn read(key: &Bytes, range_end: &Bytes) -> Needs {
+        Needs::of(Need::Read(KeyRange { key: key.clone(), range_end: range_end.clone() }))
+    }
+
+    /// What a put to this key needs, whatever its value is. See also `key_rules::value_needs`.
+    pub(crate) fn for_put(key: &Bytes) -> Needs {
+        let mut needs = Needs::of(Need::Write(KeyRange::single(key.clone())));
+        needs.needs.extend(key_rules::extra_need(key));
+        needs
+    }
+
+    pub(crate) fn and(mut self, need: Need) -> Needs {
+        self.needs.push(need);
+        self
+    }
+
+    /// Adds a lease whose keys the request reads. Set `writes` if the request can affect when those keys are deleted.
+    pub(crate) fn with_lease(mut self, id: i64, writes: bool) -> Needs {
+        if id != 0 {
+            self.leases.push((LeaseId(id), writes));
+        }
+        self
+    }
+
+    pub(crate) fn for_users(self, user_rule: UserRule) -> Needs {
+        Needs { user_rule, ..self }
+    }
+
+    pub(crate) fn using_quota(self) -> Needs {
+        Needs { uses_quota: true, ..self }
+    }
+
+    pub(crate) fn unmapped(self) -> Needs {
+        Needs { is_unmapped: true, ..self }
+    }
+
+    /// Adds the needs of a nested operation.
+    pub(crate) fn merge(mut self, part: Needs) -> Needs {
+        self.needs.extend(part.needs);
+        self.leases.extend(part.leases);
+        self.uses_quota |= part.uses_quota;
+        self.has_oversized_value |= part.has_oversized_value;
+        self
+    }
+}
+
+/// Formats the needs for the table of all calls: first for access tokens, then any difference for users.
+impl fmt::Display for Needs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all =
+            |range: &KeyRange| if *range == KeyRange::all() { "all keys" } else { "the request's keys" };
+        let need = |need: &Need| match need {
+            Need::Authenticated => "nothing more".to_owned(),
+            Need::Read(range) => format!("read {}", all(range)),
+            Need::Write(range) | Need::Delete(range) => format!("write {}", all(range)),
+            Need::Mutate => "write something".to_owned(),
+            Need::Admin => "manage".to_owned(),
+            Need::ReadAll => "read everything".to_owned(),
+        };
+        f.write_str(&self.needs.iter().map(need).collect::<Vec<_>>().join(" and "))?;
+        f.write_str(match &self.user_rule {
+            UserRule::SameAsTokens => "",
+            UserRule::NoLogin => "; users: no login",
+            UserRule::Login => "; users: a login",
+            UserRule::RootRole => "; users: the role root",
+            UserRule::EveryLease => "; users: read the keys of all leases",
+            UserRule::User(_) => "; users: be this user",
+            UserRule::Role(_) => "; users: have this role",
+        })
+    }
+}

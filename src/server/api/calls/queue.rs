@@ -1,0 +1,162 @@
+//! The code that `Lock` and `Campaign` share: join a queue of keys, wait to reach its front (the client's "turn"), and
+//! clean up if the client gives up.
+
+use futures_lite::future::or;
+use smol::lock::Semaphore;
+use solder_base::signal::finished;
+use solder_base::types::{Bytes, LeaseId, Revision};
+use solder_node::recipes::{self, AcquireError, Contender};
+
+use super::{Api, ApiError, HandlerError, HandlerResult, Need, Needs, Responder};
+use crate::api::codec::Interruption;
+
+/// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does not renew it.
+const DEFAULT_TTL_S: i64 = 60;
+
+/// The maximum number of waiting calls. Each one holds a connection, two watches and its own state: 5 KB. Every
+/// handover also reads the rows of the queue, which is slow on a small board if the queue is long.
+const WAITERS_MAX: usize = 1024;
+
+/// Limits the number of calls that are waiting for a lock or an election.
+pub(crate) struct WaiterLimit(Semaphore);
+
+impl Default for WaiterLimit {
+    fn default() -> WaiterLimit {
+        WaiterLimit(Semaphore::new(WAITERS_MAX))
+    }
+}
+
+/// Returns the permissions needed to join a queue: its keys are compared, and one of them is written.
+pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
+    let keys = recipes::queue_range(name);
+    Needs::of(Need::Read(keys.clone())).and(Need::Write(keys)).with_lease(lease, true).using_quota()
+}
+
+/// A client's entry in a lock or election queue.
+pub(crate) struct QueueEntry<'a> {
+    api: &'a Api,
+    pub(crate) position: Contender,
+    pub(crate) lease: LeaseId,
+    /// The server granted the lease. If the call fails, the client never learns its ID, so the server revokes it.
+    is_implicit_lease: bool,
+}
+
+/// How the wait ends.
+enum WaitOutcome {
+    First(Result<Revision, AcquireError>),
+    Interrupted(Interruption),
+    /// The client's timeout expired, or the client requires a leader and there is none.
+    Expired(ApiError),
+}
+
+impl Api {
+    /// Joins the queue of `name`. If `lease` is 0, grants a new lease for the entry.
+    pub(crate) async fn enqueue(
+        &self,
+        name: &[u8],
+        lease: i64,
+        value: Bytes,
+    ) -> Result<QueueEntry<'_>, ApiError> {
+        let is_implicit_lease = lease == 0;
+        let lease = if is_implicit_lease {
+            self.member.leases().grant(LeaseId::NONE, DEFAULT_TTL_S).await.map_err(ApiError::from_write)?.0
+        } else {
+            LeaseId(lease)
+        };
+        match Contender::enqueue(&self.member, name, lease, value).await {
+            Ok(position) => Ok(QueueEntry { api: self, position, lease, is_implicit_lease }),
+            Err(error) => {
+                if is_implicit_lease {
+                    self.revoke_implicit_lease(lease).await;
+                }
+                Err(ApiError::from_write(error))
+            }
+        }
+    }
+
+    async fn revoke_implicit_lease(&self, lease: LeaseId) {
+        if let Err(error) = self.member.leases().revoke(lease).await {
+            log::debug!("lease {lease} of a call that has failed ends in {DEFAULT_TTL_S} s: {error}");
+        }
+    }
+}
+
+impl QueueEntry<'_> {
+    /// Waits until this entry is first in the queue, and returns the revision for the response header.
+    /// `deleted_error` is the error to return if the entry's key is deleted before then.
+    pub(crate) async fn wait(
+        &self,
+        deleted_error: ApiError,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult<Revision> {
+        let result = self.wait_until_first(deleted_error, responder).await;
+        if result.is_err() && self.is_implicit_lease {
+            Box::pin(self.api.revoke_implicit_lease(self.lease)).await;
+        }
+        result
+    }
+
+    async fn wait_until_first(
+        &self,
+        deleted_error: ApiError,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult<Revision> {
+        let outcome = match Box::pin(self.position.try_acquire()).await.transpose() {
+            Some(first) => WaitOutcome::First(first),
+            None => {
+                let Some(_waiting) = self.api.waiters.0.try_acquire() else {
+                    Box::pin(self.leave()).await;
+                    return Err(ApiError::TOO_MANY_WAITERS.into());
+                };
+                self.race(responder).await
+            }
+        };
+        match outcome {
+            WaitOutcome::First(Ok(revision)) => Ok(revision),
+            WaitOutcome::First(Err(AcquireError::KeyDeleted)) => Err(deleted_error.into()),
+            WaitOutcome::First(Err(AcquireError::Error(error))) => Err(error.into()),
+            // Keep the entry, so that the client can retry on another member with the same lease and keep its position.
+            WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::STOPPED.into()),
+            WaitOutcome::Expired(refusal) => {
+                // Leaving the queue is a write, which needs a leader.
+                if self.api.member.health().has_leader() {
+                    Box::pin(self.leave()).await;
+                }
+                Err(refusal.into())
+            }
+            WaitOutcome::Interrupted(Interruption::Disconnect) => {
+                Box::pin(self.leave()).await;
+                Err(HandlerError::Closed)
+            }
+        }
+    }
+
+    async fn race(&self, responder: &mut Responder<'_, '_>) -> WaitOutcome {
+        let mut deadline = responder.deadline.expiry(self.api);
+        let first = Box::pin(async { WaitOutcome::First(self.position.acquire().await) });
+        let interrupted = async { WaitOutcome::Interrupted(responder.interrupted().await) };
+        let expired = async { WaitOutcome::Expired(finished(&mut deadline).await) };
+        or(first, or(interrupted, expired)).await
+    }
+
+    /// Leaves the queue, so that later waiters do not have to wait for the lease to expire.
+    async fn leave(&self) {
+        if let Err(error) = self.position.cancel().await {
+            log::debug!("a key of a client that no longer waits stays until its lease ends: {error}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_waiting_calls_is_bounded() {
+        let limit = WaiterLimit::default();
+        let mut waiting: Vec<_> = (0..WAITERS_MAX).filter_map(|_| limit.0.try_acquire()).collect();
+        assert!(waiting.len() == WAITERS_MAX && limit.0.try_acquire().is_none());
+        waiting.pop();
+        assert!(limit.0.try_acquire().is_some());
+    }
+}

@@ -1,0 +1,109 @@
+//! The request headers that make the server end a request while the client is still waiting. `Grpc-Timeout` sets a
+//! deadline. `Grpc-Metadata-hasleader` ends a stream when there is no leader.
+
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use futures_lite::future::{or, pending};
+use solder_base::types::Error;
+
+use super::errors::{ApiError, Code};
+use crate::{api::Api, http::Requester};
+
+/// The deadline and the leader requirement from a request's headers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Deadline {
+    /// The client would rather try another member than use one without a leader.
+    pub(crate) requires_leader: bool,
+    expires_at: Option<Instant>,
+}
+
+impl Deadline {
+    pub(crate) fn from_headers(requester: &Requester<'_>) -> Result<Deadline, ApiError> {
+        let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
+        let timeout = timeout.map(|text| {
+            let invalid = || {
+                let message = format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text));
+                ApiError::new(Code::InvalidArgument, message)
+            };
+            parse_timeout(text).ok_or_else(invalid)
+        });
+        let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
+        // etcd clients send this metadata to require a leader.
+        let requires_leader = requester.header("grpc-metadata-hasleader") == Some(b"true");
+        // A timeout that overflows the clock counts as no timeout.
+        Ok(Deadline {
+            requires_leader,
+            expires_at: timeout.and_then(|time| Instant::now().checked_add(time)),
+        })
+    }
+
+    /// Returns whether the request has a timeout. Most requests have none.
+    pub(crate) fn has_timeout(self) -> bool {
+        self.expires_at.is_some()
+    }
+
+    /// Returns after the client's timeout.
+    pub(crate) async fn timeout(self) -> ApiError {
+        match self.expires_at {
+            Some(until) => drop(Timer::at(until).await),
+            None => pending().await,
+        }
+        ApiError::from_write(Error::Timeout)
+    }
+
+    /// Returns a future that completes when a stream or a waiting call has to end. Returns `None` if the request has
+    /// neither header, so that it needs no allocation.
+    pub(crate) fn expiry(self, api: &Api) -> Option<Pin<Box<dyn Future<Output = ApiError> + '_>>> {
+        let leader_lost = async move {
+            if self.requires_leader {
+                api.member.health().wait_leader_lost().await
+            } else {
+                pending().await
+            }
+            ApiError::from(Error::NoLeader)
+        };
+        (self.requires_leader || self.has_timeout()).then(|| {
+            Box::pin(or(leader_lost, self.timeout())) as Pin<Box<dyn Future<Output = ApiError> + '_>>
+        })
+    }
+}
+
+/// Parses a gRPC timeout, which is a number and a unit: `5S`, `100m`.
+fn parse_timeout(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    let nanoseconds: u64 = match unit {
+        b'H' => 3_600_000_000_000,
+        b'M' => 60_000_000_000,
+        b'S' => 1_000_000_000,
+        b'm' => 1_000_000,
+        b'u' => 1000,
+        b'n' => 1,
+        _ => return None,
+    };
+    let number: i64 = str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(match u64::try_from(number) {
+        Ok(number) => Duration::from_nanos(number.saturating_mul(nanoseconds)),
+        // A negative timeout has already expired.
+        Err(_) => Duration::from_nanos(1),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_as_in_grpc() {
+        let good = [("5S", 5000), ("100m", 100), ("2M", 120_000), ("1H", 3_600_000), ("7000u", 7), ("0m", 0)];
+        for (text, ms) in good {
+            assert_eq!(parse_timeout(text.as_bytes()), Some(Duration::from_millis(ms)), "{text}");
+        }
+        assert!(parse_timeout(b"99999999999999H").is_some_and(|time| time > Duration::from_secs(1 << 30)));
+        assert_eq!(parse_timeout(b"-5S"), Some(Duration::from_nanos(1)));
+        for bad in ["", "S", "5", "5s", "5 S", "1.5S", "99999999999999999999S"] {
+            assert_eq!(parse_timeout(bad.as_bytes()), None, "{bad}");
+        }
+    }
+}

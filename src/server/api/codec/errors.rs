@@ -1,0 +1,523 @@
+//! API errors. This file maps each error to its gRPC code, its HTTP status and etcd's message. No other file contains
+//! numeric status codes.
+
+use std::{borrow::Cow, time::Duration};
+
+use solder_base::types::{AuthError, Error, append_reason, limits};
+use solder_client::rpc::{self, ParseError};
+use solder_node::member::InviteError;
+
+use crate::http::{BodyError, Closed};
+
+/// HTTP statuses for responses that do not come from a `ApiError`.
+pub(crate) mod status {
+    pub(crate) const OK: u16 = 200;
+    pub(crate) const ACCEPTED: u16 = 202;
+    pub(crate) const CREATED: u16 = 201;
+    pub(crate) const MOVED_PERMANENTLY: u16 = 301;
+    pub(crate) const NOT_MODIFIED: u16 = 304;
+    pub(crate) const BAD_REQUEST: u16 = 400;
+    pub(crate) const UNAUTHORIZED: u16 = 401;
+    pub(crate) const FORBIDDEN: u16 = 403;
+    pub(crate) const NOT_FOUND: u16 = 404;
+    pub(crate) const METHOD_NOT_ALLOWED: u16 = 405;
+    pub(crate) const PRECONDITION_FAILED: u16 = 412;
+    pub(crate) const UNSUPPORTED_MEDIA_TYPE: u16 = 415;
+    pub(crate) const UNAVAILABLE: u16 = 503;
+}
+
+/// gRPC's codes. They display as in the label `grpc_code` of etcd's metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+pub(crate) enum Code {
+    #[display("OK")]
+    Ok = 0,
+    Canceled = 1,
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    DataLoss = 15,
+    Unauthenticated = 16,
+}
+
+impl Code {
+    /// As grpc-gateway's `HTTPStatusFromCode`.
+    pub(crate) fn status(self) -> u16 {
+        match self {
+            Code::Ok => status::OK,
+            Code::Canceled => 499,
+            Code::Unknown | Code::Internal | Code::DataLoss => 500,
+            Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => status::BAD_REQUEST,
+            Code::DeadlineExceeded => 504,
+            Code::NotFound => status::NOT_FOUND,
+            Code::PermissionDenied => status::FORBIDDEN,
+            Code::ResourceExhausted => 429,
+            Code::Unimplemented => 501,
+            Code::Unavailable => status::UNAVAILABLE,
+            Code::Unauthenticated => status::UNAUTHORIZED,
+        }
+    }
+}
+
+/// An API error: the reason why a request was rejected or failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) code: Code,
+    /// etcd's message, if etcd has one for this error. Clients match on it.
+    pub(crate) message: Cow<'static, str>,
+    /// The cause and the fix, for people. It is sent in a separate field, which etcd clients ignore.
+    pub(crate) explanation: Option<String>,
+    /// The time after which the same request may succeed, where it is known.
+    pub(crate) retry_after_s: Option<u64>,
+    /// The member error that this was converted from, if any.
+    pub(crate) cause: Option<Error>,
+}
+
+impl ApiError {
+    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
+        ApiError { code, message: message.into(), explanation: None, retry_after_s: None, cause: None }
+    }
+
+    const fn from_static(code: Code, message: &'static str) -> ApiError {
+        ApiError {
+            code,
+            message: Cow::Borrowed(message),
+            explanation: None,
+            retry_after_s: None,
+            cause: None,
+        }
+    }
+
+    pub(crate) const METHOD_NOT_ALLOWED: ApiError =
+        ApiError::from_static(Code::Unimplemented, "Method Not Allowed");
+    pub(crate) const NOT_FOUND: ApiError = ApiError::from_static(Code::NotFound, "Not Found");
+    pub(crate) const UNIMPLEMENTED: ApiError =
+        ApiError::from_static(Code::Unimplemented, "not implemented by this version of solder");
+    pub(crate) const WRONG_CA: ApiError = ApiError::from_static(
+        Code::PermissionDenied,
+        "nothing was saved: the key in that data directory belongs to no member of the saved cluster: name the data directory \
+         of a member with --with-authority=DIR",
+    );
+    pub(crate) const NO_CA_KEY: ApiError = ApiError::from_static(
+        Code::FailedPrecondition,
+        "this member has no CA key, so it cannot save the cluster's invitations: name a voter with --endpoints",
+    );
+    pub(crate) const BAD_MEMBER_URLS: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+    pub(crate) const NO_SETTINGS: ApiError = ApiError::from_static(
+        Code::InvalidArgument,
+        "there is no setting to change: give heartbeatInterval, electionTimeout (in milliseconds), voters, replaceAfter (in \
+         seconds), maxLearners or size",
+    );
+    pub(crate) const DOWNGRADE_FORMAT: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
+    pub(crate) const DOWNGRADE_TARGET: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
+    pub(crate) const DOWNGRADE_NONE: ApiError =
+        ApiError::from_static(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
+    pub(crate) const MALFORMED_BODY: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "the chunks of the body are malformed");
+    pub(crate) const BUSY: ApiError =
+        ApiError::from_static(Code::Unavailable, "too many requests have large bodies: try again later");
+    pub(crate) const BAD_ESCAPE: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "the path has a % without two hex digits");
+    pub(crate) const BAD_REVISION: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "rev is not a revision");
+    pub(crate) const BAD_ETAG: ApiError = ApiError::from_static(
+        Code::InvalidArgument,
+        "If-Match has something else than entity tags such as \"7\"",
+    );
+
+    pub(crate) const SESSION_EXPIRED: ApiError =
+        ApiError::from_static(Code::Unknown, "mutex: session is expired");
+    pub(crate) const NOT_LEADER: ApiError = ApiError::from_static(Code::Unknown, "election: not leader");
+    pub(crate) const NO_LEADER: ApiError = ApiError::from_static(Code::Unknown, "election: no leader");
+    pub(crate) const MISSING_LEADER: ApiError =
+        ApiError::from_static(Code::Unknown, "\"leader\" field must be provided");
+    pub(crate) const TOO_MANY_WAITERS: ApiError = ApiError::from_static(
+        Code::Unavailable,
+        "too many calls wait for their turn on this board: ask another one",
+    );
+    pub(crate) const STOPPED: ApiError =
+        ApiError::from_static(Code::Unavailable, "etcdserver: server stopped");
+
+    pub(crate) const BAD_CLUSTER_SIZE: ApiError =
+        ApiError::from_static(Code::InvalidArgument, "size is not a whole number from 1 to 9");
+    pub(crate) const REMOTE_TOKEN_DENIED: ApiError = ApiError::from_static(
+        Code::PermissionDenied,
+        "discovery tokens are made only for clients on this board itself: ask at a loopback address, or start the board with \
+         --discovery-public",
+    );
+    pub(crate) const CROSS_SITE_TOKEN: ApiError = ApiError::from_static(
+        Code::PermissionDenied,
+        "web pages of other sites cannot make discovery tokens",
+    );
+    pub(crate) const TOO_MANY_LOGINS: ApiError = ApiError::from_static(
+        Code::ResourceExhausted,
+        "etcdserver: too many requests: this board checks one password at a time: try again later",
+    );
+    pub(crate) const TOKENS_BUSY: ApiError =
+        ApiError::from_static(Code::Unavailable, "too many discovery tokens are being made: try again later");
+
+    /// The limit on tokens is reached.
+    pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
+        let days = limits::DISCOVERY_TTL_S / 86_400;
+        let message = format!(
+            "there are {limit} discovery tokens, and no more are allowed: each expires {days} days after it was made"
+        );
+        ApiError::new(Code::Unavailable, message)
+    }
+
+    /// A remote client has reached its rate limit for discovery tokens. It may create the next token after `wait`.
+    pub(crate) fn token_rate_limited(wait: Duration) -> ApiError {
+        let seconds = (wait + Duration::from_millis(999)).as_secs();
+        let (limit, minutes) = (limits::DISCOVERY_BURST_MAX, seconds.div_ceil(60));
+        let message = format!(
+            "{limit} discovery tokens were made from this address: another can be made in {minutes} minutes"
+        );
+        ApiError { retry_after_s: Some(seconds), ..ApiError::new(Code::ResourceExhausted, message) }
+    }
+
+    /// A request that is larger than etcd's gRPC server would accept, counted without base64.
+    pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> ApiError {
+        let message = format!("grpc: received message larger than max ({bytes} vs. {bytes_max})");
+        ApiError::new(Code::ResourceExhausted, message)
+    }
+
+    pub(crate) fn unknown_parameter(name: &str, allowed: &[&str]) -> ApiError {
+        let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
+        let message = format!("unknown parameter {name:?}: there are {allowed}");
+        ApiError::new(Code::InvalidArgument, message)
+    }
+
+    pub(crate) fn bad_boolean(name: &str, value: &str) -> ApiError {
+        let message = format!("{name}: {value:?} is neither true nor false");
+        ApiError::new(Code::InvalidArgument, message)
+    }
+
+    /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map these errors to
+    /// gRPC codes in locks, elections and some operator calls.
+    pub(crate) fn unmapped(self, prefix: &str) -> ApiError {
+        let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
+        ApiError {
+            message: format!("{prefix}: {rest}").into(),
+            code: Code::Unknown,
+            explanation: None,
+            ..self
+        }
+    }
+
+    /// Adds an explanation for people: the cause and the fix.
+    pub(crate) fn because(self, reason: impl Into<String>) -> ApiError {
+        ApiError { explanation: Some(reason.into()), ..self }
+    }
+
+    /// Removes the explanation. In etcd, the errors of streams have no extra fields.
+    pub(crate) fn without_explanation(self) -> ApiError {
+        ApiError { explanation: None, ..self }
+    }
+
+    /// A local failure with a Solder-specific message.
+    pub(crate) fn unknown(message: String) -> ApiError {
+        ApiError::new(Code::Unknown, message)
+    }
+
+    /// Converts the error of a write. Unlike a read, a write that timed out may still take effect, so etcd reports
+    /// the two timeouts differently.
+    pub(crate) fn from_write(error: Error) -> ApiError {
+        match error {
+            Error::Timeout => ApiError::from_static(Code::DeadlineExceeded, "context deadline exceeded"),
+            error => error.into(),
+        }
+    }
+
+    /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
+    /// report that the candidate has won.
+    pub(crate) fn candidate_deleted() -> ApiError {
+        ApiError::NOT_LEADER.because("the candidate's key is gone: its lease has ended, or it has resigned")
+    }
+
+    /// Converts an error for the lock and election services. There, etcd passes on the message but not the code.
+    /// Solder keeps the codes that make clients retry on another member.
+    pub(crate) fn for_lock_service(self) -> ApiError {
+        match self.code {
+            Code::Unavailable | Code::DeadlineExceeded => self,
+            _ => ApiError { code: Code::Unknown, ..self },
+        }
+    }
+
+    pub(crate) fn status(&self) -> u16 {
+        self.code.status()
+    }
+
+    /// Returns whether a missing leader could be the cause.
+    pub(crate) fn may_lack_leader(&self) -> bool {
+        matches!(self.code, Code::DeadlineExceeded | Code::Unavailable)
+            || self.cause == Some(Error::NotLeader)
+    }
+
+    /// The message and its explanation in one line.
+    pub(crate) fn text(&self) -> Cow<'_, str> {
+        match &self.explanation {
+            Some(reason) => append_reason(&self.message, reason).into(),
+            None => Cow::Borrowed(&self.message),
+        }
+    }
+
+    /// The response body of a failed unary call.
+    pub(crate) fn body(&self) -> Vec<u8> {
+        self.json(self.message.to_string())
+    }
+
+    /// The last line of a failed stream.
+    pub(crate) fn stream_line(&self) -> Vec<u8> {
+        [b"{\"error\":", &self.json(String::new())[..], b"}"].concat()
+    }
+
+    /// `cause` repeats the message in the field where older clients look for it.
+    fn json(&self, error: String) -> Vec<u8> {
+        let failure = rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
+        let mut json = rpc::encode(&failure);
+        if let Some(reason) = &self.explanation {
+            json.pop();
+            rpc::key(&mut json, "\"explanation\":");
+            rpc::text(&mut json, reason);
+            json.push(b'}');
+        }
+        json
+    }
+}
+
+impl From<Error> for ApiError {
+    fn from(error: Error) -> ApiError {
+        ApiError { cause: Some(error.clone()), ..ApiError::new(error_code(&error), error.to_string()) }
+    }
+}
+
+fn error_code(error: &Error) -> Code {
+    match error {
+        Error::Auth(error) => auth_error_code(*error),
+        Error::PrivateKeys => Code::PermissionDenied,
+        Error::EmptyKey
+        | Error::KeyTooLong { .. }
+        | Error::KeyNotFound
+        | Error::ValueProvided
+        | Error::LeaseProvided
+        | Error::TooManyOps
+        | Error::DuplicateKey
+        | Error::RequestTooLarge
+        | Error::BadTimeouts { .. }
+        | Error::OutOfRange { .. } => Code::InvalidArgument,
+        Error::Compacted(_) | Error::FutureRevision | Error::LeaseTtlTooLarge => Code::OutOfRange,
+        Error::NoSpace | Error::TooManyLeases | Error::TooManyAlarms | Error::TooManyRequests => {
+            Code::ResourceExhausted
+        }
+        Error::Corrupt => Code::DataLoss,
+        Error::LeaseNotFound | Error::MemberNotFound => Code::NotFound,
+        Error::LeaseExists
+        | Error::NotLeader
+        | Error::MemberExists
+        | Error::PeerUrlExists
+        | Error::NameTaken
+        | Error::InviteRequired
+        | Error::TooManyLearners
+        | Error::MemberRemoved(_)
+        | Error::NotLearner
+        | Error::LearnerNotReady
+        | Error::NotCapable
+        | Error::AlreadyFormed
+        | Error::BadLeaderTransferee => Code::FailedPrecondition,
+        Error::NoLeader
+        | Error::NotReady
+        | Error::StillForming { .. }
+        | Error::IsLearner
+        | Error::LeaderChanged
+        | Error::Timeout
+        | Error::TransferTimeout
+        | Error::MembershipBusy
+        | Error::UnhealthyCluster => Code::Unavailable,
+        // etcd has no mapping for this error.
+        Error::NotEnoughStartedMembers => Code::Unknown,
+    }
+}
+
+fn auth_error_code(error: AuthError) -> Code {
+    match error {
+        AuthError::UserNameEmpty
+        | AuthError::RoleNameEmpty
+        | AuthError::PermissionNotGiven
+        | AuthError::InvalidChange
+        | AuthError::WrongPassword
+        | AuthError::OldRevision => Code::InvalidArgument,
+        AuthError::RootUserMissing
+        | AuthError::RootRoleMissing
+        | AuthError::UserExists
+        | AuthError::UserNotFound
+        | AuthError::RoleExists
+        | AuthError::RoleNotFound
+        | AuthError::RoleNotGranted
+        | AuthError::PermissionNotGranted
+        | AuthError::NotEnabled => Code::FailedPrecondition,
+        AuthError::InvalidToken => Code::Unauthenticated,
+        AuthError::Denied => Code::PermissionDenied,
+        AuthError::TooManyUsers => Code::ResourceExhausted,
+        // etcd has no mapping for this error.
+        AuthError::NoPassword => Code::Unknown,
+    }
+}
+
+impl From<AuthError> for ApiError {
+    fn from(error: AuthError) -> ApiError {
+        Error::from(error).into()
+    }
+}
+
+impl From<InviteError> for ApiError {
+    fn from(error: InviteError) -> ApiError {
+        match error {
+            InviteError::Refused(reason) => ApiError::new(Code::FailedPrecondition, reason),
+            InviteError::Failed(error) => ApiError::from_write(error),
+        }
+    }
+}
+
+impl From<rpc::proto::Malformed> for ApiError {
+    fn from(error: rpc::proto::Malformed) -> ApiError {
+        ApiError::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
+    }
+}
+
+impl From<ParseError> for ApiError {
+    fn from(error: ParseError) -> ApiError {
+        ApiError::new(Code::InvalidArgument, error.to_string())
+    }
+}
+
+/// Why a handler failed: an API error to send to the client, or a connection that is closed or has to be closed.
+#[derive(Debug)]
+pub(crate) enum HandlerError {
+    Api(ApiError),
+    Closed,
+}
+
+pub(crate) type HandlerResult<T = ()> = Result<T, HandlerError>;
+
+impl HandlerError {
+    /// Converts a failure to read the response of a write that was already applied. The code becomes `Unknown`, because
+    /// the usual codes would make clients repeat the write.
+    pub(crate) fn after_write(self) -> HandlerError {
+        let HandlerError::Api(ApiError { message, .. }) = self else { return self };
+        ApiError::unknown(format!("the write was applied, but its response could not be read: {message}"))
+            .into()
+    }
+
+    /// Changes the refusal, if there is one.
+    pub(crate) fn map(self, change: impl FnOnce(ApiError) -> ApiError) -> HandlerError {
+        match self {
+            HandlerError::Api(error) => HandlerError::Api(change(error)),
+            HandlerError::Closed => HandlerError::Closed,
+        }
+    }
+}
+
+impl<R: Into<ApiError>> From<R> for HandlerError {
+    fn from(error: R) -> HandlerError {
+        HandlerError::Api(error.into())
+    }
+}
+
+impl From<BodyError> for HandlerError {
+    fn from(error: BodyError) -> HandlerError {
+        match error {
+            BodyError::Closed => HandlerError::Closed,
+            BodyError::TooLarge { .. } => Error::RequestTooLarge.into(),
+            BodyError::Malformed => ApiError::MALFORMED_BODY.into(),
+            BodyError::Busy => ApiError::BUSY.into(),
+        }
+    }
+}
+
+impl From<Closed> for HandlerError {
+    fn from(_: Closed) -> HandlerError {
+        HandlerError::Closed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn codes_statuses_and_texts() {
+        let cases = [
+            (Error::EmptyKey.into(), 3, 400, "etcdserver: key is not provided"),
+            (
+                Error::Compacted(solder_base::types::Revision(7)).into(),
+                11,
+                400,
+                "etcdserver: mvcc: required revision has been compacted",
+            ),
+            (Error::NoSpace.into(), 8, 429, "etcdserver: mvcc: database space exceeded"),
+            (Error::Corrupt.into(), 15, 500, "etcdserver: corrupt cluster"),
+            (
+                Error::StillForming { missing: 1, size: 3 }.into(),
+                14,
+                503,
+                "etcdserver: not ready: waiting for 1 more of 3 boards",
+            ),
+            (Error::LeaseNotFound.into(), 5, 404, "etcdserver: requested lease not found"),
+            (Error::LeaseExists.into(), 9, 400, "etcdserver: lease already exists"),
+            (Error::Timeout.into(), 14, 503, "etcdserver: request timed out"),
+            (ApiError::from_write(Error::Timeout), 4, 504, "context deadline exceeded"),
+            (ApiError::from_write(Error::NoSpace), 8, 429, "etcdserver: mvcc: database space exceeded"),
+            (ApiError::METHOD_NOT_ALLOWED, 12, 501, "Method Not Allowed"),
+            (
+                ApiError::too_large(2200017, 2097152),
+                8,
+                429,
+                "grpc: received message larger than max (2200017 vs. 2097152)",
+            ),
+        ];
+        for (error, code, status, text) in cases {
+            let error: ApiError = error;
+            assert_eq!((error.code as i32, error.status(), &*error.message), (code, status, text));
+        }
+    }
+
+    #[test]
+    fn bodies() {
+        let error = ApiError::from(Error::EmptyKey);
+        let text = "etcdserver: key is not provided";
+        let body = format!(r#"{{"error":"{text}","code":3,"message":"{text}"}}"#);
+        assert_eq!(String::from_utf8(error.body()), Ok(body));
+        let line = format!(r#"{{"error":{{"code":3,"message":"{text}"}}}}"#);
+        assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
+        // The explanation follows the fields that clients match on.
+        let error = ApiError { explanation: Some("1 of 3 \"voters\"".into()), ..error };
+        let body =
+            format!(r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#);
+        assert_eq!(String::from_utf8(error.body()), Ok(body));
+        let line =
+            format!(r#"{{"error":{{"code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}}}"#);
+        assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
+        assert_eq!(error.text(), format!("{text}: 1 of 3 \"voters\""));
+    }
+
+    #[test]
+    fn a_failure_after_a_write_does_not_invite_a_retry() {
+        for error in [Error::NoLeader, Error::Timeout, Error::NotReady, Error::TooManyRequests] {
+            let HandlerError::Api(refusal) = HandlerError::from(error).after_write() else {
+                panic!("it has a message")
+            };
+            assert_eq!((refusal.code, refusal.status()), (Code::Unknown, 500));
+            assert!(refusal.message.starts_with("the write was applied"), "{}", refusal.message);
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Wire formats: decodes requests, and encodes responses as JSON objects, message streams, plain text or errors.
+
+mod deadline;
+mod errors;
+#[cfg(feature = "grpc")]
+mod grpc;
+pub(crate) mod query;
+mod responder;
+mod streaming;
+pub(crate) mod text;
+
+pub(crate) use self::deadline::Deadline;
+pub(crate) use self::errors::{ApiError, Code, HandlerError, HandlerResult, status};
+#[cfg(feature = "grpc")]
+pub(crate) use self::grpc::GrpcCall;
+pub(crate) use self::responder::{Interruption, Responder, send_error, send_error_with};
+pub(crate) use self::streaming::{PartPosition, StreamingCall, UNBUFFERED};

@@ -1,0 +1,65 @@
+//! Plain-text and JSON responses for the endpoints outside etcd's RPCs.
+
+use std::fmt::Display;
+
+use crate::api::Api;
+use crate::api::codec::{HandlerError, HandlerResult, send_error_with, status};
+use crate::http::{Closed, Exchange, ResponseHead};
+
+pub(crate) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
+pub(crate) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
+
+/// The head of a successful JSON response outside of etcd's calls.
+pub(crate) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> ResponseHead<'a> {
+    ResponseHead { status: status::OK, content_type: "application/json", headers }
+}
+
+/// Sends JSON that must not be cached.
+pub(crate) async fn send_json(exchange: &mut Exchange<'_>, json: impl Display) -> HandlerResult {
+    Ok(exchange.reply(json_head(&[NO_STORE, NO_SNIFF]), json.to_string().as_bytes()).await?)
+}
+
+/// The head of a plain-text response.
+pub(crate) fn text_head(status: u16) -> ResponseHead<'static> {
+    ResponseHead { status, content_type: "text/plain; charset=utf-8", headers: &[NO_SNIFF] }
+}
+
+/// Sends the error in `result`, if any, as one line of text.
+pub(crate) async fn send_if_error(
+    api: &Api,
+    result: HandlerResult,
+    exchange: &mut Exchange<'_>,
+) -> Result<(), Closed> {
+    match result {
+        Err(HandlerError::Api(error)) => {
+            let error = api.explain(error);
+            let text = format!("{}\n", error.text());
+            send_error_with(exchange, &error, text_head(error.status()), text.as_bytes()).await
+        }
+        Ok(()) => Ok(()),
+        Err(HandlerError::Closed) => Err(Closed),
+    }
+}
+
+pub(crate) async fn not_found(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+    exchange.reply(text_head(status::NOT_FOUND), b"404 page not found\n").await
+}
+
+pub(crate) async fn method_not_allowed(exchange: &mut Exchange<'_>, allow: &str) -> Result<(), Closed> {
+    let head =
+        ResponseHead { headers: &[("Allow", allow), NO_SNIFF], ..text_head(status::METHOD_NOT_ALLOWED) };
+    exchange.reply(head, b"Method Not Allowed\n").await
+}
+
+pub(crate) async fn redirect(exchange: &mut Exchange<'_>, mut location: String) -> Result<(), Closed> {
+    if let Some(query) = exchange.query() {
+        location.push('?');
+        location.push_str(query);
+    }
+    let head = ResponseHead {
+        status: status::MOVED_PERMANENTLY,
+        content_type: "",
+        headers: &[("Location", &location)],
+    };
+    exchange.reply(head, b"").await
+}

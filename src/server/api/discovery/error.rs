@@ -1,0 +1,104 @@
+//! Discovery errors, with the messages and codes of etcd's v2 API. The body must be JSON, or etcd reports "bad
+//! discovery endpoint".
+
+use std::borrow::Cow;
+
+use solder_base::types::Error;
+
+use super::{ApiError, Closed, Exchange, ResponseHead, Token, document, status};
+
+/// The errors of etcd's v2 API that can occur here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum V2ErrorKind {
+    KeyNotFound,
+    Exists,
+    ReadOnly,
+    Method,
+    InvalidIndex,
+    InvalidField,
+    InvalidForm,
+    /// A temporary error. etcd retries if the request was a read.
+    Internal,
+}
+
+/// An error response of the discovery service.
+#[derive(Debug)]
+pub(super) struct V2Error {
+    kind: V2ErrorKind,
+    cause: Cow<'static, str>,
+    /// The token's index, or 0 if it is not known.
+    index: u64,
+}
+
+/// Why a discovery handler failed: it rejected the request, or the connection closed.
+#[derive(derive_more::From)]
+pub(super) enum DiscoveryError {
+    #[from]
+    Rejected(V2Error),
+    Closed,
+}
+
+impl V2ErrorKind {
+    pub(super) fn with_cause(self, cause: impl Into<Cow<'static, str>>) -> V2Error {
+        V2Error { kind: self, cause: cause.into(), index: 0 }
+    }
+
+    /// Returns the HTTP status, and etcd's error code and message.
+    fn describe(self) -> (u16, u64, &'static str) {
+        match self {
+            V2ErrorKind::KeyNotFound => (status::NOT_FOUND, 100, "Key not found"),
+            V2ErrorKind::Exists => (status::PRECONDITION_FAILED, 105, "Key already exists"),
+            V2ErrorKind::ReadOnly => (status::FORBIDDEN, 107, "Root is read only"),
+            V2ErrorKind::Method => (status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed"),
+            V2ErrorKind::InvalidIndex => {
+                (status::BAD_REQUEST, 203, "The given index in POST form is not a number")
+            }
+            V2ErrorKind::InvalidField => (status::BAD_REQUEST, 209, "Invalid field"),
+            V2ErrorKind::InvalidForm => (status::BAD_REQUEST, 210, "Invalid POST form"),
+            V2ErrorKind::Internal => (status::UNAVAILABLE, 300, "Raft Internal Error"),
+        }
+    }
+}
+
+impl V2Error {
+    pub(super) fn key_not_found(token: &Token, name: &str, index: u64) -> V2Error {
+        V2ErrorKind::KeyNotFound.with_cause(format!("/{token}/{name}")).at_index(index)
+    }
+
+    pub(super) fn at_index(self, index: u64) -> V2Error {
+        V2Error { index, ..self }
+    }
+
+    pub(super) async fn reply(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+        let (status, code, message) = self.kind.describe();
+        let body = document::failure(code, message, &self.cause, self.index);
+        let index = self.index.to_string();
+        let headers = [("X-Etcd-Index", &*index), ("Allow", "GET, HEAD, PUT")];
+        let header_count = if self.kind == V2ErrorKind::Method { 2 } else { 1 };
+        exchange
+            .reply(
+                ResponseHead { status, content_type: "application/json", headers: &headers[..header_count] },
+                &body,
+            )
+            .await
+    }
+}
+
+/// Errors from the store or from Raft are temporary. They get a 5xx status, because etcd retries only after those.
+impl From<ApiError> for DiscoveryError {
+    fn from(error: ApiError) -> DiscoveryError {
+        V2ErrorKind::Internal.with_cause(error.message).into()
+    }
+}
+
+impl From<Error> for DiscoveryError {
+    fn from(error: Error) -> DiscoveryError {
+        ApiError::from(error).into()
+    }
+}
+
+impl From<Closed> for DiscoveryError {
+    fn from(_: Closed) -> DiscoveryError {
+        DiscoveryError::Closed
+    }
+}

@@ -1,0 +1,18 @@
+//! Encodes text as a QR code. The response is the matrix of dark and light modules, which the web UI draws.
+
+use qrcode::{Color, EcLevel, QrCode};
+use serde_json::json;
+
+use super::{Exchange, HandlerResult, bad_request, body, send_json};
+
+/// `{"text":".."}` becomes `{"rows":["1110..",..]}`.
+pub(super) async fn encode(exchange: &mut Exchange<'_>) -> HandlerResult {
+    let request = body(exchange).await?;
+    let text = request["text"].as_str().unwrap_or_default();
+    let code = QrCode::with_error_correction_level(text, EcLevel::L)
+        .map_err(|_| bad_request("the text is too long for a code"))?;
+    let colors = code.to_colors();
+    let row = |row: &[Color]| row.iter().map(|module| module.select('1', '0')).collect::<String>();
+    let rows: Vec<String> = colors.chunks(code.width()).map(row).collect();
+    send_json(exchange, json!({ "rows": rows })).await
+}

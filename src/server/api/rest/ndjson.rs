@@ -1,0 +1,123 @@
+//! Encodes a key and its value as one line of JSON, for people and shell scripts.
+//!
+//! ```text
+//! {"key":"boards/a","value":"on","rev":7}
+//! {"key_b64":"/wA=","value_b64":"AAE=","rev":8}          base64 where the bytes are not text
+//! {"key":"boards/a","rev":9}                             a deletion, in a watch
+//! ```
+
+use std::iter::once;
+
+use solder_client::rpc;
+use solder_core::store::RecordRef;
+
+/// The size of the chunks into which a large text value is split.
+const CHUNK_BYTES: usize = 32 << 10;
+
+/// Like `write`, but returns the line in chunks, for a value that is too large to copy in memory.
+pub(crate) fn chunks<'a>(record: &RecordRef<'a>) -> Box<dyn Iterator<Item = Vec<u8>> + 'a> {
+    let (mut prefix, text) = (Vec::new(), std::str::from_utf8(record.value).ok());
+    prefix.push(b'{');
+    write_bytes(&mut prefix, record.key, "\"key\":", "\"key_b64\":");
+    rpc::key(&mut prefix, if text.is_some() { "\"value\":\"" } else { "\"value_b64\":\"" });
+    let mut suffix = b"\",\"rev\":".to_vec();
+    rpc::integer(&mut suffix, false, record.rev.main.0.unsigned_abs());
+    suffix.push(b'}');
+    match text {
+        Some(text) => Box::new(once(prefix).chain(text_chunks(text)).chain(once(suffix))),
+        None => Box::new(once(prefix).chain(rpc::base64_pieces(record.value)).chain(once(suffix))),
+    }
+}
+
+/// Encodes a long string as JSON in chunks, without the quotes.
+fn text_chunks(mut rest: &str) -> impl Iterator<Item = Vec<u8>> {
+    std::iter::from_fn(move || {
+        if rest.is_empty() {
+            return None;
+        }
+        let limit = rest.len().min(CHUNK_BYTES);
+        let end = (0..=limit).rev().find(|&end| rest.is_char_boundary(end)).unwrap_or(limit);
+        let (chunk, tail) = rest.split_at(end);
+        rest = tail;
+        let mut out = Vec::with_capacity(chunk.len() + 2);
+        rpc::text(&mut out, chunk);
+        out.pop();
+        out.remove(0);
+        Some(out)
+    })
+}
+
+pub(crate) fn write(record: &RecordRef<'_>, out: &mut Vec<u8>) {
+    out.push(b'{');
+    write_bytes(out, record.key, "\"key\":", "\"key_b64\":");
+    if !record.tombstone {
+        write_bytes(out, record.value, "\"value\":", "\"value_b64\":");
+    }
+    rpc::key(out, "\"rev\":");
+    rpc::integer(out, false, record.rev.main.0.unsigned_abs());
+    out.push(b'}');
+}
+
+fn write_bytes(out: &mut Vec<u8>, bytes: &[u8], as_text: &str, as_base64: &str) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => {
+            rpc::key(out, as_text);
+            rpc::text(out, text);
+        }
+        Err(_) => {
+            rpc::key(out, as_base64);
+            rpc::base64(out, bytes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::LARGE_VALUE_BYTES;
+    use solder_base::types::{KeyRev, LeaseId, Revision};
+    use solder_core::store::RevRecord;
+
+    #[test]
+    fn pieces_are_one_line() {
+        let text = "ä\n\"🦀".repeat(LARGE_VALUE_BYTES / 4);
+        let bytes = vec![0xff; LARGE_VALUE_BYTES + 1];
+        for value in [&b"short"[..], text.as_bytes(), &bytes] {
+            let record = RevRecord {
+                rev: KeyRev::new(7, 0),
+                key: b"a".into(),
+                value: value.into(),
+                create: Revision(7),
+                version: 1,
+                lease: LeaseId::NONE,
+                tombstone: false,
+            };
+            let mut whole = Vec::new();
+            write(&record.as_record(), &mut whole);
+            let pieces: Vec<Vec<u8>> = chunks(&record.as_record()).collect();
+            assert!(pieces.concat() == whole, "{} bytes", value.len());
+            assert!(pieces.iter().all(|chunk| chunk.len() <= 6 * CHUNK_BYTES));
+        }
+    }
+
+    #[test]
+    fn lines() {
+        let line = |key: &[u8], value: &[u8], tombstone| {
+            let record = RevRecord {
+                rev: KeyRev::new(7, 0),
+                key: key.into(),
+                value: value.into(),
+                create: Revision(7),
+                version: 1,
+                lease: LeaseId::NONE,
+                tombstone,
+            };
+            let mut out = Vec::new();
+            write(&record.as_record(), &mut out);
+            String::from_utf8(out).unwrap()
+        };
+        assert_eq!(line(b"/a\n", b"", false), r#"{"key":"/a\n","value":"","rev":7}"#);
+        assert_eq!(line(b"\xff\0", b"\0\x01\x80", false), r#"{"key_b64":"/wA=","value_b64":"AAGA","rev":7}"#);
+        assert_eq!(line(b"a", b"", true), r#"{"key":"a","rev":7}"#);
+    }
+}

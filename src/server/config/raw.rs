@@ -1,0 +1,195 @@
+//! Merges flags, environment variables, the config file and the board profile. The result is one unparsed value per
+//! key, with its source.
+
+use std::{collections::BTreeMap, fs, io::ErrorKind, path::PathBuf};
+
+use solder_base::input;
+
+use super::file::{self, FileEntry, Section, TableKind};
+use super::keys::{KEYS, Key};
+use super::suggest::{nearest, suggestion};
+use super::{Flags, HostInfo, Profile, role::ServerRole};
+
+/// The source of a value.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+pub(super) enum ValueSource {
+    #[display("default")]
+    Default,
+    #[display("board {name}")]
+    Profile { name: String },
+    #[display("{} line {line}", path.display())]
+    File { path: PathBuf, line: usize },
+    #[display("{name}")]
+    Variable { name: String },
+    #[display("--{name}")]
+    Flag { name: &'static str },
+}
+
+impl ValueSource {
+    /// Formats the source as the prefix of an error message.
+    pub(super) fn error_prefix(&self, key: &str) -> String {
+        match self {
+            ValueSource::Default => format!("default of --{key}"),
+            ValueSource::Profile { name } => format!("board {name}: {key}"),
+            ValueSource::File { path, line } => format!("{}: line {line}: {key}", path.display()),
+            ValueSource::Variable { name } => name.clone(),
+            ValueSource::Flag { name } => format!("--{name}"),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct RawValue {
+    /// The value without surrounding whitespace and quotation marks.
+    pub(super) text: String,
+    pub(super) as_written: String,
+    pub(super) source: ValueSource,
+}
+
+impl RawValue {
+    fn new(as_written: &str, source: ValueSource) -> RawValue {
+        RawValue { text: input::unquote(as_written).into(), as_written: as_written.into(), source }
+    }
+}
+
+/// The raw settings from all sources, merged by precedence but not yet parsed.
+#[derive(Debug, Default)]
+pub(super) struct RawSettings {
+    /// Only keys that were set.
+    values: BTreeMap<&'static str, RawValue>,
+    pub(super) role: ServerRole,
+    pub(super) profile: Option<Profile>,
+    /// Empty if there is no config file.
+    pub(super) config_file: PathBuf,
+    /// The entries of the config file's device and service tables.
+    pub(super) tables: Vec<FileEntry>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl RawSettings {
+    /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
+    pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, String> {
+        let overrides = RawSettings::from_flags_and_env(flags, host);
+        let warnings = variable_warnings(host);
+        let mut raw = RawSettings { role: flags.role, warnings, ..RawSettings::default() };
+        if let Some(path) = config_file(&overrides, host)? {
+            raw.add_file(path)?;
+        }
+        raw.values.extend(overrides);
+        raw.add_profile(host)?;
+        Ok(raw)
+    }
+
+    /// Returns the values from environment variables and flags. Flags take precedence.
+    pub(super) fn from_flags_and_env(flags: &Flags, host: &HostInfo) -> BTreeMap<&'static str, RawValue> {
+        let mut overrides = BTreeMap::new();
+        for key in KEYS {
+            for name in key.names() {
+                let variable = Key::env_name(name);
+                // As in etcd, an empty variable is ignored.
+                let text = host.environment.get(&variable);
+                if let Some(text) = text.filter(|text| !input::unquote(text).is_empty()) {
+                    overrides.insert(key.name, RawValue::new(text, ValueSource::Variable { name: variable }));
+                }
+            }
+            for name in key.names() {
+                if let Some(text) = flags.values.get(name) {
+                    overrides.insert(key.name, RawValue::new(text, ValueSource::Flag { name }));
+                }
+            }
+        }
+        overrides
+    }
+
+    fn add_file(&mut self, path: PathBuf) -> Result<(), String> {
+        let error = |message: String| format!("{}: {message}", path.display());
+        let file = fs::read(&path).map_err(|cause| {
+            let advice =
+                if cause.kind() == ErrorKind::PermissionDenied { ": run this with sudo" } else { "" };
+            error(format!("cannot read the configuration file: {cause}{advice}"))
+        })?;
+        let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
+            file::parse_entries(&file).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
+        for FileEntry { key: name, text, line, .. } in settings {
+            let known = || KEYS.iter().flat_map(Key::names);
+            let unknown = || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
+            let key = Key::find(&name).ok_or_else(|| error(unknown()))?;
+            if key.name == "config-file" {
+                return Err(error(format!("line {line}: a configuration file cannot name another one")));
+            }
+            let source = ValueSource::File { path: path.clone(), line };
+            self.values.insert(key.name, RawValue::new(&text, source));
+        }
+        (self.config_file, self.tables) = (path, tables);
+        Ok(())
+    }
+
+    /// Adds the profile's values for keys that were not set otherwise.
+    fn add_profile(&mut self, host: &HostInfo) -> Result<(), String> {
+        let Some(board) = self.values.get("board") else { return Ok(()) };
+        let found = Profile::find(&board.text, host);
+        self.profile = found.map_err(|error| format!("{}: {error}", board.source.error_prefix("board")))?;
+        let Some(profile) = &self.profile else { return Ok(()) };
+        for (key, entry) in &profile.entries {
+            let value = RawValue::new(&entry.text, ValueSource::Profile { name: profile.name.clone() });
+            self.values.entry(key.name).or_insert(value);
+        }
+        Ok(())
+    }
+
+    /// The value of this key, or its default.
+    pub(super) fn value(&self, name: &str) -> RawValue {
+        let key = Key::find(name).unwrap_or_else(|| panic!("no key is called {name}"));
+        let default = || self.role.default_value(key.name).or(key.spec().map(|spec| spec.default));
+        let explicit = self.values.get(key.name).cloned();
+        explicit.unwrap_or_else(|| RawValue::new(default().unwrap_or_default(), ValueSource::Default))
+    }
+
+    /// The devices or services that the file describes, by their names.
+    pub(super) fn sections(&self, kind: TableKind) -> Vec<Section<'_>> {
+        let path = &self.config_file;
+        let mut sections: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
+        for entry in &self.tables {
+            if let Some(table) = entry.table.as_ref().filter(|table| table.kind == kind) {
+                sections.entry(&table.name).or_default().push(entry);
+            }
+        }
+        sections.into_iter().map(|(name, entries)| Section { path, kind, name, entries }).collect()
+    }
+
+    /// All keys that were set.
+    pub(super) fn explicit_values(&self) -> impl Iterator<Item = (&'static Key, &RawValue)> {
+        KEYS.iter().filter_map(|key| Some((key, self.values.get(key.name)?)))
+    }
+}
+
+/// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, if there is one.
+fn config_file(
+    overrides: &BTreeMap<&'static str, RawValue>,
+    host: &HostInfo,
+) -> Result<Option<PathBuf>, String> {
+    if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
+        let path = if text.is_empty() { Err("empty".to_owned()) } else { host.resolve_path(text) };
+        return path.map(Some).map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));
+    }
+    let directory = host.environment.get("CONFIGURATION_DIRECTORY");
+    let directory = directory.and_then(|list| list.split(':').next()).filter(|first| !first.is_empty());
+    Ok(directory.map(|first| PathBuf::from(first).join("solder.toml")).filter(|path| path.exists()))
+}
+
+/// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other programs may use them.
+/// Also warns about `ETCD_` variables, which Solder ignores, and names the `SOLDER_` equivalent of each.
+fn variable_warnings(host: &HostInfo) -> Vec<String> {
+    let known: Vec<String> = KEYS.iter().flat_map(Key::names).map(Key::env_name).collect();
+    let suffixes = || known.iter().filter_map(|name| name.strip_prefix("SOLDER_"));
+    let unknown = || host.environment.keys().filter(|name| !known.contains(name));
+    let misspelled = unknown().filter_map(|name| {
+        let best = nearest(name.to_ascii_uppercase().strip_prefix("SOLDER_")?, suffixes())?;
+        Some(format!("{name} is unknown: did you mean SOLDER_{best}?"))
+    });
+    let for_etcd = unknown().filter_map(|name| {
+        let ours = format!("SOLDER_{}", name.strip_prefix("ETCD_")?);
+        known.contains(&ours).then(|| format!("{name} is not read: the variable is called {ours} here"))
+    });
+    misspelled.chain(for_etcd).collect()
+}

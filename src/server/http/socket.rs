@@ -1,0 +1,263 @@
+//! A client's socket, plain or TLS. It also tracks the connection's phase and progress, which `sweeper` uses to enforce
+//! timeouts.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, IoSlice};
+use std::task::{Context, Poll};
+use std::{future::poll_fn, net::TcpStream, time::Duration};
+
+use async_io::Async;
+use rustix::buffer::spare_capacity;
+use rustix::io::{read, retry_on_intr};
+use rustix::net::{self, SendFlags, Shutdown};
+use solder_base::budget::BudgetPermit;
+
+use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
+use super::tls::{HandshakeWorker, TlsSession};
+
+/// What a connection waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The rest of a head.
+    Head,
+    /// The next request.
+    Idle,
+    /// The rest of a body.
+    Body,
+    /// The client, which must read more of the response.
+    Write,
+    /// The client, which should close its side after the final response.
+    Linger,
+    /// The handler, which is processing the request.
+    Busy,
+    /// The handler waits for an event to send, or for the client to leave.
+    Waiting,
+    /// HTTP/2: each stream has its own state.
+    #[cfg_attr(not(feature = "grpc"), expect(dead_code))]
+    Streams,
+}
+
+impl Phase {
+    /// How long the client may take. `None`: the connection does not wait for the client.
+    pub(super) fn timeout(self, limits: &Limits) -> Option<Duration> {
+        match self {
+            Phase::Head => Some(limits.head_timeout),
+            Phase::Idle => Some(limits.idle_timeout),
+            Phase::Body | Phase::Write => Some(limits.body_timeout),
+            Phase::Linger => Some(LINGER_TIMEOUT),
+            Phase::Busy | Phase::Waiting | Phase::Streams => None,
+        }
+    }
+
+    /// Can the connection end now without losing a response?
+    pub(super) fn is_interruptible(self) -> bool {
+        matches!(self, Phase::Head | Phase::Idle | Phase::Waiting)
+    }
+}
+
+/// A client's socket with its timeout state. The connection's task and the sweeper share it.
+pub(super) struct ClientSocket {
+    stream: Async<TcpStream>,
+    tls: RefCell<Option<TlsSession>>,
+    phase: Cell<Phase>,
+    /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not read the clock.
+    since_ms: Cell<Option<u64>>,
+    /// The bytes transferred since `since_ms`. Counted only in the `Body` and `Write` phases.
+    phase_bytes: Cell<usize>,
+    /// The memory reservation for a large body or response. Data that it covers is not counted again as unsent data
+    /// when the client reads slowly.
+    share: RefCell<Option<BudgetPermit>>,
+    /// True while this connection's unsent response data counts against `Limits::unsent_bytes_max`.
+    pub(super) has_unsent: Cell<bool>,
+    /// The total bytes transferred. `last_sample` is the sweeper's last sample of it, taken while others waited for `share`.
+    total_bytes: Cell<u64>,
+    last_sample: Cell<Option<ProgressSample>>,
+}
+
+#[derive(Clone, Copy)]
+struct ProgressSample {
+    bytes: u64,
+    at_ms: u64,
+}
+
+impl ClientSocket {
+    pub(super) fn new(stream: Async<TcpStream>) -> ClientSocket {
+        ClientSocket {
+            stream,
+            tls: RefCell::new(None),
+            phase: Cell::new(Phase::Head),
+            since_ms: Cell::new(None),
+            phase_bytes: Cell::new(0),
+            share: RefCell::new(None),
+            has_unsent: Cell::new(false),
+            total_bytes: Cell::new(0),
+            last_sample: Cell::new(None),
+        }
+    }
+
+    /// Replaces the memory reservation. Call this with `None` before waiting for another share.
+    pub(super) fn hold_memory(&self, share: Option<BudgetPermit>) {
+        self.last_sample.set(None);
+        // Drop the old share after the borrow has ended, because dropping it wakes other tasks.
+        drop(self.share.replace(share));
+    }
+
+    pub(super) fn has_share(&self) -> bool {
+        self.share.borrow().is_some()
+    }
+
+    /// Returns true if other requests wait for this connection's memory and the client transfers too little data.
+    pub(super) fn is_too_slow(&self, now_ms: u64, limits: &Limits) -> bool {
+        let is_contended = self.share.borrow().as_ref().is_some_and(BudgetPermit::has_waiters);
+        if !is_contended || !matches!(self.phase(), Phase::Body | Phase::Write) {
+            self.last_sample.set(None);
+            return false;
+        }
+        let now = ProgressSample { bytes: self.total_bytes.get(), at_ms: now_ms };
+        let before = self.last_sample.get().unwrap_or(now);
+        let has_elapsed = u128::from(now_ms - before.at_ms) >= limits.body_timeout.as_millis();
+        self.last_sample.set(Some(if has_elapsed { now } else { before }));
+        has_elapsed && now.bytes - before.bytes < CONTENDED_PROGRESS_BYTES_MIN
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.phase.get()
+    }
+
+    pub(super) fn set_phase(&self, phase: Phase) {
+        if self.phase.replace(phase) != phase {
+            self.since_ms.set(None);
+            self.phase_bytes.set(0);
+        }
+    }
+
+    /// Records transferred bytes, and restarts the timeout after enough progress. The timeout for a head never
+    /// restarts, because it covers the whole head.
+    fn record_progress(&self, bytes: usize) {
+        self.total_bytes.set(self.total_bytes.get() + bytes as u64);
+        if !matches!(self.phase(), Phase::Body | Phase::Write) {
+            return;
+        }
+        self.phase_bytes.set(self.phase_bytes.get() + bytes);
+        if self.phase_bytes.get() >= PROGRESS_BYTES_MIN {
+            self.phase_bytes.set(0);
+            self.since_ms.set(None);
+        }
+    }
+
+    /// How long the connection has been in this phase, as far as the sweeper has seen.
+    pub(super) fn waited_ms(&self, now_ms: u64) -> u64 {
+        let since_ms = self.since_ms.get().unwrap_or(now_ms);
+        self.since_ms.set(Some(since_ms));
+        now_ms.saturating_sub(since_ms)
+    }
+
+    /// Shuts down both directions, which wakes any task that is waiting on the socket.
+    pub(super) fn abort(&self) {
+        self.shut_down(Shutdown::Both);
+    }
+
+    /// Wakes a task that waits for the client, as if the client had closed its side. Responses are still sent.
+    pub(super) fn shutdown_read(&self) {
+        self.shut_down(Shutdown::Read);
+    }
+
+    /// Shuts down the write direction, so that the client sees the end of the response.
+    pub(super) fn shutdown_write(&self) {
+        if let Some(session) = &mut *self.tls.borrow_mut() {
+            session.close(self.stream.get_ref());
+        }
+        self.shut_down(Shutdown::Write);
+    }
+
+    /// Fails only if the client has already disconnected.
+    fn shut_down(&self, how: Shutdown) {
+        let _ = net::shutdown(&self.stream, how);
+    }
+
+    /// Returns once there may be something to read.
+    pub(super) async fn readable(&self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_readable(cx)).await
+    }
+
+    pub(super) async fn writable(&self) -> io::Result<()> {
+        poll_fn(|cx| self.poll_writable(cx)).await
+    }
+
+    pub(super) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext) {
+            return Poll::Ready(Ok(()));
+        }
+        self.stream.poll_readable(cx)
+    }
+
+    pub(super) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.poll_writable(cx)
+    }
+
+    /// Reads into the spare capacity of `buffer`. Returns 0 if the client has closed its side.
+    pub(super) fn try_read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        assert!(buffer.len() < buffer.capacity(), "no room in {} bytes", buffer.capacity());
+        if self.is_tls() {
+            let start = buffer.len();
+            buffer.resize(buffer.capacity(), 0);
+            let read = self.try_read_slice(&mut buffer[start..]);
+            buffer.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
+            return read;
+        }
+        let bytes = retry_on_intr(|| read(&self.stream, spare_capacity(buffer)))?;
+        self.record_progress(bytes);
+        Ok(bytes)
+    }
+
+    /// Like `try_read`, but reads into a slice.
+    pub(super) fn try_read_slice(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = match &mut *self.tls.borrow_mut() {
+            Some(session) => session.read(self.stream.get_ref(), buffer)?,
+            None => retry_on_intr(|| read(&self.stream, &mut *buffer))?,
+        };
+        self.record_progress(bytes);
+        Ok(bytes)
+    }
+
+    /// With TLS, `try_flush` must follow.
+    pub(super) fn try_write(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let bytes = match &mut *self.tls.borrow_mut() {
+            Some(session) => session.write(self.stream.get_ref(), parts)?,
+            // NOSIGNAL avoids SIGPIPE, regardless of how the process handles that signal.
+            None => retry_on_intr(|| match parts {
+                [part] => net::send(&self.stream, part, SendFlags::NOSIGNAL),
+                _ => net::sendmsg(&self.stream, parts, &mut Default::default(), SendFlags::NOSIGNAL),
+            })?,
+        };
+        self.record_progress(bytes);
+        Ok(bytes)
+    }
+
+    /// Sends encrypted bytes that the socket did not take yet.
+    pub(super) fn try_flush(&self) -> io::Result<()> {
+        self.tls.borrow_mut().as_mut().map_or(Ok(()), |session| session.flush(self.stream.get_ref()))
+    }
+
+    pub(super) fn is_tls(&self) -> bool {
+        self.tls.borrow().is_some()
+    }
+
+    pub(super) fn client_certificate(&self) -> Option<Vec<u8>> {
+        self.tls.borrow().as_ref()?.client_certificate()
+    }
+
+    /// Peeks at the client's first byte without consuming it. Returns `None` if the client has closed its side.
+    pub(super) async fn peek_byte(&self) -> io::Result<Option<u8>> {
+        let mut first = [0];
+        let peeked = self.stream.peek(&mut first).await?;
+        Ok((peeked > 0).then_some(first[0]))
+    }
+
+    /// Performs the TLS handshake. All later I/O is encrypted.
+    pub(super) async fn accept_tls(&self, worker: &HandshakeWorker) -> io::Result<()> {
+        let session = TlsSession::accept(&self.stream, worker).await?;
+        *self.tls.borrow_mut() = Some(session);
+        Ok(())
+    }
+}

@@ -1,0 +1,74 @@
+//! Decides what happens to a board's existing data when it is started with a join URL.
+//!
+//! ```text
+//!   already a member of that cluster, as far as it knows   serves; the URL only supplies member addresses
+//!   a single-board cluster with an unused store            deletes the store, and joins
+//!   anything else                                          serves; ignores the URL, and warns with the reason
+//! ```
+
+use solder_client::rpc::{Condition, conditions::DISCOVERY_IGNORED};
+use solder_node::member::join::{JoinUrl, KeyOrigin};
+use solder_node::member::{Claim, StoreUse, find_store_use};
+use solder_node::peer::TlsIdentity;
+
+use crate::config::Settings;
+
+/// What a board with existing data does about the join URL.
+pub(super) enum DataDecision {
+    Serve,
+    /// The unused store has been deleted, and the board joins the cluster.
+    Join,
+    /// The board ignores the URL, serves its data, and reports this warning.
+    IgnoreUrl(Condition),
+}
+
+/// Makes the decision. If the result is `DataDecision::Join`, the store has already been deleted.
+pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &Claim) -> Result<DataDecision, String> {
+    let tls_dir = &dir_lock.tls_dir();
+    let tls = TlsIdentity::open(tls_dir)?;
+    let token = KeyOrigin::token(tls_dir);
+    if is_own_cluster(url, tls.as_ref(), &token) || settings.force_new_cluster {
+        return Ok(DataDecision::Serve);
+    }
+    let dir = settings.data_dir.display();
+    let has_joined = tls.is_some_and(|tls| tls.has_certificate() && !tls.has_ca_key());
+    let found = match find_store_use(&settings.data_dir, &url.token) {
+        Ok(None) if has_joined => Some(StoreUse::OtherMembers),
+        Ok(found) => found,
+        Err(error) => Some(StoreUse::Standalone(error.to_string())),
+    };
+    let reason = match found {
+        None => {
+            dir_lock.clear().map_err(|error| error.to_string())?;
+            log::warn!(
+                "{dir} had the store of a board alone that no client had written to: it is removed, and this board joins the cluster \
+                 of --discovery"
+            );
+            return Ok(DataDecision::Join);
+        }
+        // The board may have joined this same cluster with an invitation instead of the discovery token.
+        Some(StoreUse::OtherMembers) if url.ca_fingerprint().is_none() && token.is_empty() && has_joined => {
+            return Ok(DataDecision::Serve);
+        }
+        Some(StoreUse::OtherMembers) => "which has, or had, other members".to_owned(),
+        Some(StoreUse::Standalone(what)) => format!("of this board alone: {what}"),
+    };
+    Ok(DataDecision::IgnoreUrl(DISCOVERY_IGNORED.with(
+        format!("--discovery is ignored: {dir} has the data of another cluster, {reason}. This board serves that data, and is no member of the cluster of the URL"),
+        "to keep this data, remove the `discovery` setting. To discard it and join: `sudo solder join --fresh`, or where Solder does not run \
+         as a service, start it with another --data-dir. For others to join this board: `solder invite` here",
+    )))
+}
+
+/// Returns true if the URL belongs to this board's cluster. An invitation is matched by the hash of the CA certificate.
+/// A discovery URL is matched by the token with which the board registered.
+///
+/// The former CA matches too, because a board that was recovered with a new CA still has the old URL in its config.
+fn is_own_cluster(url: &JoinUrl, tls: Option<&TlsIdentity>, token: &str) -> bool {
+    match url.ca_fingerprint() {
+        Some(pin) => tls.is_some_and(|tls| {
+            [tls.ca_fingerprint(), tls.former_ca_fingerprint()].contains(&Some(pin.clone()))
+        }),
+        None => !token.is_empty() && token == url.token,
+    }
+}

@@ -1,0 +1,49 @@
+//! Tunes the resources of the process: the memory allocator, and the limit on open files.
+//!
+//! By default, glibc raises its mmap threshold when a large buffer is freed. Later buffers of that size come from its
+//! heaps, which keep the memory. A board would then hold its peak memory forever. Other C libraries need no tuning.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// File descriptors to allow in addition to client connections, for files, internal sockets and the like.
+const EXTRA_DESCRIPTORS: u64 = 64;
+
+/// Makes glibc return freed memory to the system. Call this before starting other threads.
+///
+/// It also releases the memory that argument parsing used. Otherwise LMDB's page lists would reuse those resident
+/// pages, although the lists stay allocated and are rarely written.
+#[allow(unsafe_code)]
+pub(super) fn tune_allocator() {
+    // A buffer above the mmap threshold gets its own pages, which are returned when it is freed. The trim threshold is
+    // the most free memory that a heap keeps at its end.
+    #[cfg(target_env = "gnu")]
+    for (name, bytes) in [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 512 << 10)] {
+        // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
+        if unsafe { libc::mallopt(name, bytes) } == 0 {
+            log::debug!("the allocator does not take its setting {name}");
+        }
+    }
+    return_free_pages();
+}
+
+/// Returns free heap pages to the system. Called after startup, to release the memory that only startup needed.
+#[allow(unsafe_code)]
+pub(super) fn return_free_pages() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: malloc_trim only releases free pages, under the allocator's own locks.
+    let _ = unsafe { libc::malloc_trim(0) };
+}
+
+/// Raises the limit on open files, because each connection needs a descriptor. The soft limit is usually only 1024.
+pub(super) fn raise_open_file_limit(connections_max: usize) {
+    let needed = connections_max as u64 + EXTRA_DESCRIPTORS;
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let Some(current) = current.filter(|&current| current < needed) else { return };
+    let raised = maximum.map_or(needed, |maximum| maximum.min(needed)).max(current);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
+        log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
+    } else if raised < needed {
+        let connections = raised - EXTRA_DESCRIPTORS;
+        log::warn!("{raised} open files are allowed: at most about {connections} connections");
+    }
+}

@@ -1,0 +1,155 @@
+//! Decides how this board starts: from its existing data, as a member of --initial-cluster, or by joining with a URL.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use solder_client::rpc::Condition;
+use solder_node::member::join::{
+    self, Discovery, FounderState, JoinOptions, JoinOutcome, JoinUrl, KeyOrigin,
+};
+use solder_node::member::{self, Bootstrap, Claim, PeerNetwork, primary_address};
+use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
+
+use super::foreign_data::{self, DataDecision};
+use super::{bootstrap, needs_operator::ServeError, options, waiting::WaitingServer};
+use crate::config::Settings;
+
+/// Everything that the member needs to run.
+pub(super) struct StartupPlan {
+    pub(super) dir_lock: Claim,
+    pub(super) options: member::Options,
+    /// This board's own keys, if it has joined by a URL or admits others.
+    pub(super) trust: Option<TlsIdentity>,
+    pub(super) tls: Option<Tls>,
+    /// The URLs on which it listens for peers.
+    pub(super) listen: Vec<PeerUrl>,
+    /// Set if this board is founding a cluster that the other boards cannot join yet.
+    pub(super) founding: Option<FounderState>,
+    /// Why --discovery is ignored.
+    pub(super) ignored_url: Option<Condition>,
+}
+
+/// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that includes the fix.
+pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Result<StartupPlan, ServeError> {
+    let options = options::member_options(settings);
+    match &settings.reach {
+        Some(reach) => prepare_dynamic(settings, options, reach, waiting),
+        None => prepare_static(settings, options, waiting),
+    }
+}
+
+/// For members of --initial-cluster, which use certificate files or no TLS.
+fn prepare_static(
+    settings: &Settings,
+    mut options: member::Options,
+    waiting: &WaitingServer<'_>,
+) -> Result<StartupPlan, ServeError> {
+    options.start = bootstrap::start_mode(settings, &options, waiting)?;
+    let tls = settings.peer_tls.clone().map(Tls::Files);
+    // Lock the data directory only now, so that a rejected board leaves no directory behind.
+    let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
+    let listen = settings.listen_peer.clone();
+    Ok(StartupPlan { dir_lock, options, trust: None, tls, listen, founding: None, ignored_url: None })
+}
+
+/// For boards that generate their own keys. Falls back to `prepare_static` if the board has no certificate.
+fn prepare_dynamic(
+    settings: &Settings,
+    mut options: member::Options,
+    reach: &PeerNetwork,
+    waiting: &WaitingServer<'_>,
+) -> Result<StartupPlan, ServeError> {
+    let tls_dir = member::tls_dir(&settings.data_dir);
+    let url = settings.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
+    if url.is_none() && !tls_dir.exists() {
+        return prepare_static(settings, options, waiting);
+    }
+    let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
+    let mut has_data = member::has_data(&settings.data_dir);
+    TlsIdentity::recover_renewal(&tls_dir)?;
+    let mut ignored_url = None;
+    if let Some(url) = url.filter(|_| has_data) {
+        match foreign_data::decide(settings, url, &dir_lock)? {
+            DataDecision::Serve => {}
+            DataDecision::Join => has_data = false,
+            DataDecision::IgnoreUrl(reason) => ignored_url = Some(reason),
+        }
+    }
+    let known_peers = match has_data {
+        true if tls_dir.exists() => KeyOrigin::check_member_data(&tls_dir, &options.hardware),
+        true => Vec::new(),
+        false => KeyOrigin::discard_if_cloned(&tls_dir, &options.hardware).map(|()| Vec::new())?,
+    };
+    options.peer_network.iter_mut().for_each(|reach| reach.hints.extend(known_peers.iter().cloned()));
+    if has_data {
+        dir_lock.force_new_cluster(&options).map_err(|error| error.to_string())?;
+        options.force_new_cluster = false;
+    }
+    let mut trust = TlsIdentity::open(&tls_dir)?;
+    let read_founding = |tls: &Option<TlsIdentity>| match tls {
+        Some(tls) => FounderState::read(&tls_dir, tls, &options.hardware, reach.port()),
+        None => Ok(None),
+    };
+    let mut founding = read_founding(&trust)?;
+    if let Some(url) = url.filter(|_| !has_data && founding.is_none()) {
+        let mut tls = TlsIdentity::open_or_create(&tls_dir)?;
+        let joined = join_by_url((settings, waiting), url, reach, &options, &tls_dir, &mut tls)
+            .map_err(ServeError::needs_operator)?;
+        options.replaces.clone_from(&settings.replaces);
+        (options.name, options.peer_urls, options.start) = (joined.name, joined.peer_urls, joined.start);
+        options.peer_network.iter_mut().for_each(|reach| reach.hints.extend(joined.hints.iter().cloned()));
+        trust = Some(tls);
+        founding = read_founding(&trust)?;
+    }
+    if let (Some(founding), Some(tls)) = (&founding, &mut trust) {
+        // A crash may have interrupted the founding before this step.
+        tls.found_cluster()?;
+        options.start = Bootstrap::Discovery(founding.formation.clone());
+        options.peer_urls = reach.urls(primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+    }
+    if !trust.as_ref().is_some_and(TlsIdentity::has_certificate) {
+        drop(dir_lock);
+        return Ok(StartupPlan { ignored_url, ..prepare_static(settings, options, waiting)? });
+    }
+    options.uses_board_keys = true;
+    let (tls, listen) = (Some(Tls::Board(tls_dir)), reach.listen.clone());
+    Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
+}
+
+fn join_by_url(
+    (settings, waiting): (&Settings, &WaitingServer<'_>),
+    url: &JoinUrl,
+    reach: &PeerNetwork,
+    options: &member::Options,
+    tls_dir: &Path,
+    tls: &mut TlsIdentity,
+) -> Result<JoinOutcome, String> {
+    if url.token_is_secret {
+        log::warn!(
+            "the URL of --discovery has no secret after a #, so anyone who has seen it on the network can join this cluster; \
+             `solder discovery new` makes a URL with a secret"
+        );
+    }
+    // With --replace, the old member keeps its name until it is replaced. Until then, this board adds a suffix.
+    let (name, is_default_name) = match &settings.replaces {
+        Some(name) if settings.is_default_name || settings.name == *name => (name, true),
+        Some(name) => {
+            return Err(format!(
+                "both --name={} and --replace={name}: a board that takes the place of another gets its name, so leave out --name",
+                settings.name
+            ));
+        }
+        None => (&settings.name, settings.is_default_name),
+    };
+    let newcomer = JoinOptions {
+        url,
+        name,
+        is_default_name,
+        reach,
+        client_urls: &settings.advertise_client_urls,
+        hardware: &options.hardware,
+        key_dir: tls_dir,
+        on_wait: &|reason| waiting.set_reason(reason),
+    };
+    waiting.serve_during(join::join_cluster(newcomer, tls))
+}
