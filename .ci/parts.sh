@@ -72,6 +72,7 @@ part_rust_lint() {
     # The fuzz targets are a separate workspace. Sharing the target directory reuses the checked dependencies.
     step cargo check --locked --manifest-path fuzz/Cargo.toml
     step env RUSTDOCFLAGS='-D warnings' cargo doc --locked --no-deps
+    step cargo package --locked --workspace --no-verify --allow-dirty --quiet
 }
 
 part_loadgen() {

@@ -34,9 +34,9 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "server/api",
         &[
             // What all handlers share.
-            &["Api", "routes", "CLUSTER_VERSION", "SERVER_VERSION", "LARGE_BYTES"],
-            &["forms"],
-            &["rights"],
+            &["Api", "routes", "CLUSTER_VERSION", "SERVER_VERSION", "LARGE_VALUE_BYTES"],
+            &["codec"],
+            &["auth"],
             &["calls"],
             &["rest", "discovery", "monitoring"],
             &["overview"],
