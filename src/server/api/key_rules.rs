@@ -11,9 +11,10 @@ use solder_control::device::{
 };
 use solder_node::auth::Need;
 
+use super::Api;
 use super::auth::{Caller, Needs, describe_range};
+use super::codec::{ApiError, ApiResult};
 pub(super) use super::devices::put_without_quorum;
-use super::{Api, codec::ApiError};
 
 /// The maximum length of a device command or a wire.
 pub(super) const COMMAND_BYTES_MAX: usize = 256;
@@ -57,7 +58,7 @@ pub(super) fn explain_oversized(name: &str) -> String {
 
 /// Rejects writes to the keys in which boards report on their devices. A limited client may never write those keys,
 /// whatever its other permissions are.
-pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> Result<(), ApiError> {
+pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> ApiResult {
     for need in needs {
         let reserved = match need {
             Need::Write(range) => protected_from_write(range),
@@ -100,7 +101,7 @@ pub(super) fn client_name(api: &Api, caller: &Caller, anonymous: &str) -> String
 }
 
 /// Returns the wires and schedules whose keys start with `prefix`, each with its key.
-pub(super) async fn automations_under(api: &Api, prefix: &[u8]) -> Result<Vec<(Bytes, WireEnds)>, ApiError> {
+pub(super) async fn automations_under(api: &Api, prefix: &[u8]) -> ApiResult<Vec<(Bytes, WireEnds)>> {
     let Some(range) = KeyRange::prefix(prefix).intersection(&KeyRange::prefix(DEVICES.as_bytes())) else {
         return Ok(Vec::new());
     };

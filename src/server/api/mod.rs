@@ -27,6 +27,7 @@
 // Builds without some features leave shared helpers unused. The full build still reports unused code.
 #![cfg_attr(not(all(feature = "gpio", feature = "grpc", feature = "page")), allow(unused))]
 
+mod auth;
 mod calls;
 mod codec;
 #[cfg(feature = "gpio")]
@@ -37,7 +38,6 @@ mod grpc;
 mod key_rules;
 mod monitoring;
 // The two stubs are always compiled, so that every build checks them.
-mod auth;
 #[allow(dead_code)]
 mod no_devices;
 #[allow(dead_code)]
@@ -59,7 +59,7 @@ use futures_lite::future;
 
 use self::auth::{Caller, PasswordChecker, send_unauthorized};
 use self::calls::{CallCounters, HashCache, WaiterLimit};
-use self::codec::{ApiError, Code, send_error, text};
+use self::codec::{ApiError, ApiResult, Code, send_error, text};
 #[cfg(not(feature = "gpio"))]
 use self::no_devices as devices;
 #[cfg(not(feature = "page"))]
@@ -68,7 +68,7 @@ use self::{discovery::TokenRateLimiter, routes::Route};
 use crate::http::{Closed, Exchange, Handler};
 use solder_base::logging::RateLimit;
 use solder_base::types::{
-    Command, Error, KeyRange, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits,
+    Command, Error, KeyRange, LeaseId, Outcome, RangeRequest, Revision, TxnOutcome, TxnRequest, limits,
 };
 use solder_client::rpc;
 use solder_core::store;
@@ -89,7 +89,8 @@ const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// The allowance for the field names, numbers and whitespace of a JSON request, on top of its base64 data.
 const JSON_OVERHEAD_BYTES: usize = 64 << 10;
 
-/// The interval of progress notifications in a watch without events, etcd's `--experimental-watch-progress-notify-interval`.
+/// The interval of progress notifications in a watch without events, etcd's
+/// `--experimental-watch-progress-notify-interval`.
 const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
@@ -198,7 +199,7 @@ impl Api {
             Route::UnknownCall => send_error(exchange, &ApiError::NOT_FOUND).await,
             Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,
             Route::Probe(probe) => Box::pin(monitoring::health::handle(self, probe, exchange)).await,
-            Route::Discovery(place) => Box::pin(discovery::handle(self, caller, place, exchange)).await,
+            Route::Discovery(path) => Box::pin(discovery::handle(self, caller, path, exchange)).await,
             Route::Services(path) => Box::pin(rest::services::handle(self, caller, &path, exchange)).await,
             Route::Devices(path) => Box::pin(devices::handle(self, caller, &path, exchange)).await,
             Route::SelfInfo(path) => Box::pin(rest::self_info::handle(self, caller, &path, exchange)).await,
@@ -302,20 +303,15 @@ impl Api {
     /// Adds an explanation to an error if the cause is known: this member has no leader, the cluster is not founded
     /// yet, voters are missing, or a disk is full.
     fn explain(&self, error: ApiError) -> ApiError {
-        let no_leader = || {
-            error
-                .may_lack_leader()
-                .then(|| Some(self.member.health().explain_blocked()?.to_string()))
-                .flatten()
-        };
+        let health = self.member.health();
+        let no_leader =
+            || if error.may_lack_leader() { Some(health.explain_blocked()?.to_string()) } else { None };
         let other_cause = || match error.cause {
             Some(Error::UnhealthyCluster | Error::NotEnoughStartedMembers | Error::TransferTimeout) => {
-                Some(self.member.health().missing_voters()?.to_string())
+                Some(health.missing_voters()?.to_string())
             }
-            Some(Error::NoSpace) => self.member.health().explain_no_space(),
-            _ if error.code == Code::DeadlineExceeded => {
-                Some(self.member.health().explain_stale()?.to_string())
-            }
+            Some(Error::NoSpace) => health.explain_no_space(),
+            _ if error.code == Code::DeadlineExceeded => Some(health.explain_stale()?.to_string()),
             _ => None,
         };
         let explanation = error.explanation.clone().or_else(no_leader).or_else(other_cause);
@@ -333,15 +329,20 @@ impl Api {
         }
     }
 
+    /// Grants a lease with an ID that the cluster chooses.
+    async fn grant_lease(&self, ttl_s: i64) -> ApiResult<LeaseId> {
+        Ok(self.member.leases().grant(LeaseId::NONE, ttl_s).await.map_err(ApiError::from_write)?.0)
+    }
+
     /// Checks a command, and proposes it.
-    async fn propose(&self, command: Command) -> Result<Applied, ApiError> {
+    async fn propose(&self, command: Command) -> ApiResult<Applied> {
         store::check(&command)?;
         calls::check_size(&command, self.options.request_bytes_max)?;
         self.member.propose(command).await.map_err(ApiError::from_write)
     }
 
     /// Like [`Api::propose`], for a transaction.
-    async fn propose_txn(&self, txn: TxnRequest) -> Result<TxnOutcome, ApiError> {
+    async fn propose_txn(&self, txn: TxnRequest) -> ApiResult<TxnOutcome> {
         match self.propose(Command::Txn(txn)).await?.outcome {
             Outcome::Txn(txn) => Ok(txn),
             outcome => panic!("a txn led to {outcome:?}"),

@@ -5,7 +5,7 @@ use solder_control::device::ChangeSet;
 
 use super::codec::HandlerResult;
 use super::monitoring::metrics::MetricsWriter;
-use super::{Api, ApiError, Caller, Closed, Exchange, text};
+use super::{Api, ApiResult, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}
 
@@ -46,7 +46,7 @@ pub(super) async fn write_metrics(_: &Api, _: &Caller, _: &mut MetricsWriter) {}
 pub(super) struct DeviceFeed {}
 
 impl DeviceFeed {
-    pub(super) async fn start(&self, _: &Api, _: &Caller) -> Result<Vec<(&'static str, String)>, ApiError> {
+    pub(super) async fn start(&self, _: &Api, _: &Caller) -> ApiResult<Vec<(&'static str, String)>> {
         Ok(Vec::new())
     }
 

@@ -64,13 +64,9 @@ pub(crate) enum ProbeCheck {
 }
 
 impl ProbeCheck {
-    pub(super) const LIVEZ: &[ProbeCheck] = &[ProbeCheck::SerializableRead];
-    pub(super) const READYZ: &[ProbeCheck] = &[
-        ProbeCheck::DataCorruption,
-        ProbeCheck::SerializableRead,
-        ProbeCheck::LinearizableRead,
-        ProbeCheck::NonLearner,
-    ];
+    pub(super) const LIVEZ: &[Self] = &[Self::SerializableRead];
+    pub(super) const READYZ: &[Self] =
+        &[Self::DataCorruption, Self::SerializableRead, Self::LinearizableRead, Self::NonLearner];
 
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -107,10 +103,8 @@ pub(super) fn find(path: &str) -> Route {
     let under = |page: &str| {
         path.strip_prefix(page).filter(|rest| rest.is_empty() || rest.starts_with('/')).map(str::to_owned)
     };
-    let found = under("/devices").map(Route::Devices);
-    let found = found
-        .or_else(|| under("/services").map(Route::Services))
-        .or_else(|| under("/self").map(Route::SelfInfo));
+    let found = under("/devices").map(Route::Devices).or_else(|| under("/services").map(Route::Services));
+    let found = found.or_else(|| under("/self").map(Route::SelfInfo));
     let page =
         |path: String| if page::is_public(&path) { Route::PublicWebUi(path) } else { Route::WebUi(path) };
     if let Some(route) = found.or_else(|| under("/page").map(page)) {

@@ -9,8 +9,8 @@
 //!   (none)                              the user named in the client certificate
 //! ```
 //!
-//! A client without a valid credential is identified as `Caller::Unauthenticated` instead of being rejected. Some calls need
-//! no credential, and each kind of call has its own error.
+//! A client without a valid credential is identified as `Caller::Unauthenticated` instead of being rejected. Some calls
+//! need no credential, and each kind of call has its own error.
 
 use solder_base::tls::Subject;
 use solder_base::types::{AuthError, ROOT};
@@ -20,7 +20,7 @@ use solder_node::member::{CONSOLE, Login};
 
 use super::cookie::user_token;
 use super::permission::{Caller, UserSession, authorization, credential, send_unauthorized};
-use crate::api::codec::{ApiError, Code};
+use crate::api::codec::{ApiError, ApiResult, Code};
 use crate::api::{Api, routes::Route};
 use crate::http::{Closed, Exchange, Requester};
 
@@ -49,8 +49,8 @@ impl Api {
     pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
         let header = authorization(requester);
         let header = header.as_deref();
-        if let Some(caller) = credential(route, header, requester).and_then(|given| self.access_caller(given))
-        {
+        let presented = credential(route, header, requester);
+        if let Some(caller) = presented.and_then(|credential| self.access_caller(credential)) {
             return caller;
         }
         let Some(header) = header else {
@@ -95,7 +95,7 @@ impl Api {
         user(Login { user: ROOT.to_owned(), auth_revision })
     }
 
-    async fn password_login(&self, header: &[u8]) -> Result<Login, ApiError> {
+    async fn password_login(&self, header: &[u8]) -> ApiResult<Login> {
         let (user, password) = parse_basic(header).ok_or(AuthError::InvalidToken)?;
         match self.check_password(&user, password).await {
             Ok(auth_revision) => Ok(Login { user, auth_revision }),
@@ -113,15 +113,11 @@ impl Api {
         let Some(certificate) = requester.client_certificate() else {
             return unauthenticated(no_credential());
         };
-        let subject = Subject::parse(&certificate);
-        let subject = subject.filter(|subject| {
-            !self.member.auth().is_member_identity(&subject.key_hash, &subject.common_name)
-        });
+        let is_member = |id: &Subject| self.member.auth().is_member_identity(&id.key_hash, &id.common_name);
+        let subject = Subject::parse(&certificate).filter(|subject| !is_member(subject));
         let users = self.member.auth().users();
         match subject.filter(|subject| users.users.contains_key(&subject.common_name)) {
-            Some(Subject { common_name, .. }) => {
-                user(Login { user: common_name, auth_revision: users.revision })
-            }
+            Some(subject) => user(Login { user: subject.common_name, auth_revision: users.revision }),
             None => {
                 let reason = "the common name of this client's certificate is that of no user, or the certificate is a member's";
                 unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))

@@ -17,7 +17,7 @@ use solder_node::auth::{self, Jwt, LoginLimiter, PasswordCache, password};
 use solder_node::member::{Login, random_secret};
 
 use crate::api::Api;
-use crate::api::codec::{ApiError, Code};
+use crate::api::codec::{ApiError, ApiResult, Code};
 
 /// The length of the thread's queue. The slowest board needs ten seconds for this many passwords.
 const QUEUE_LEN: usize = 16;
@@ -51,12 +51,12 @@ impl PasswordChecker {
         }
     }
 
-    pub(crate) async fn hash(&self, password: String) -> Result<PasswordHash, ApiError> {
+    pub(crate) async fn hash(&self, password: String) -> ApiResult<PasswordHash> {
         let cost = self.options.bcrypt_cost;
         self.run_on_worker(move || password::hash(&password, cost)).await?.map_err(ApiError::unknown)
     }
 
-    async fn verify(&self, password: String, hash: Option<PasswordHash>) -> Result<bool, ApiError> {
+    async fn verify(&self, password: String, hash: Option<PasswordHash>) -> ApiResult<bool> {
         let cost = self.options.bcrypt_cost;
         self.run_on_worker(move || password::verify(&password, hash.as_ref(), cost)).await
     }
@@ -64,7 +64,7 @@ impl PasswordChecker {
     async fn run_on_worker<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, ApiError> {
+    ) -> ApiResult<T> {
         let stopped =
             || ApiError::unknown("the thread that checks passwords has ended: restart this board".into());
         let (done, result) = bounded(1);
@@ -79,7 +79,7 @@ impl PasswordChecker {
         }
     }
 
-    fn worker(&self) -> Result<&Sender<HashJob>, ApiError> {
+    fn worker(&self) -> ApiResult<&Sender<HashJob>> {
         if let Some(jobs) = self.jobs.get() {
             return Ok(jobs);
         }
@@ -101,7 +101,7 @@ fn run_worker(jobs: &Receiver<HashJob>) {
 
 impl Api {
     /// Issues a login token for a user whose password has been verified.
-    pub(crate) async fn issue_token(&self, login: Login) -> Result<String, ApiError> {
+    pub(crate) async fn issue_token(&self, login: Login) -> ApiResult<String> {
         let Some(jwt) = self.passwords.jwt.clone() else {
             return Ok(self.member.auth().issue_login_token(login, self.passwords.options.token_ttl));
         };
@@ -112,7 +112,7 @@ impl Api {
     }
 
     /// Returns the login that a token belongs to. Fails if the token is invalid or has expired.
-    pub(crate) async fn verify_token(&self, token: &str) -> Result<Login, ApiError> {
+    pub(crate) async fn verify_token(&self, token: &str) -> ApiResult<Login> {
         let login = match &self.passwords.jwt {
             Some(jwt) => self.verify_jwt(jwt, token, now()?),
             None => self.member.auth().verify_login_token(token, self.passwords.options.token_ttl).await,
@@ -136,7 +136,7 @@ impl Api {
     }
 
     /// Verifies a password, and returns the auth revision at which it was correct.
-    pub(crate) async fn check_password(&self, name: &str, password: String) -> Result<u64, ApiError> {
+    pub(crate) async fn check_password(&self, name: &str, password: String) -> ApiResult<u64> {
         let users = self.member.auth().users();
         if !users.is_enabled {
             return Err(AuthError::NotEnabled.into());
@@ -167,16 +167,14 @@ impl Api {
 
     fn log_wrong_password(&self, name: &str) {
         if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
-            log::warn!(
-                "a client at {} has given a wrong password for the user {name:?}{suppressed}",
-                self.client_ip
-            );
+            let ip = self.client_ip;
+            log::warn!("a client at {ip} has given a wrong password for the user {name:?}{suppressed}");
         }
     }
 }
 
 /// Returns the Unix time. Fails if the clock has not been set yet.
-fn now() -> Result<Duration, ApiError> {
+fn now() -> ApiResult<Duration> {
     Clock(SystemTime::now).plausible_time().ok_or_else(|| {
         let reason = "the clock of this board is before the date of its release, so the time of tokens cannot be checked: set the clock, or log \
                    in with a password for each request (`--user`, `curl -u`)";

@@ -1,5 +1,5 @@
-//! Authorizes every request. The credential must cover all that the request needs (see `needs`). Otherwise the request
-//! is rejected before it has any effect.
+//! Authorizes every request. The credential must cover all that the request needs (see `requirements`). Otherwise the
+//! request is rejected before it has any effect.
 //!
 //! | client | allowed with authentication disabled | allowed with authentication enabled |
 //! |---|---|---|
@@ -20,7 +20,7 @@ use solder_node::member::Login;
 use super::cookie::access_cookie;
 use super::requirements::{Needs, UserRule};
 use crate::api::codec::text::{NO_SNIFF, text_head};
-use crate::api::codec::{ApiError, Code, send_error, send_error_with};
+use crate::api::codec::{ApiError, ApiResult, Code, send_error, send_error_with};
 use crate::api::{Api, key_rules, routes::Route};
 use crate::http::{Closed, Exchange, Requester, ResponseHead};
 
@@ -125,11 +125,7 @@ pub(crate) fn describe_range(range: &KeyRange) -> String {
 impl Api {
     /// Identifies the client while authentication is disabled. Fails if the client needs a credential and has not sent
     /// a valid one.
-    pub(crate) fn identify_caller(
-        &self,
-        route: &Route,
-        requester: &Requester<'_>,
-    ) -> Result<Caller, ApiError> {
+    pub(crate) fn identify_caller(&self, route: &Route, requester: &Requester<'_>) -> ApiResult<Caller> {
         if matches!(route, Route::PublicWebUi(_)) {
             return Ok(Caller::Trusted);
         }
@@ -169,19 +165,13 @@ impl Api {
 
     pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
         if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
-            log::warn!(
-                "a client at {} has shown a credential that is wrong or was revoked{suppressed}",
-                requester.peer()
-            );
+            let peer = requester.peer();
+            log::warn!("a client at {peer} has shown a credential that is wrong or was revoked{suppressed}");
         }
     }
 
     /// Authorizes a decoded request.
-    pub(crate) async fn authorize_with(
-        &self,
-        caller: &Caller,
-        needs: impl FnOnce() -> Needs,
-    ) -> Result<(), ApiError> {
+    pub(crate) async fn authorize_with(&self, caller: &Caller, needs: impl FnOnce() -> Needs) -> ApiResult {
         match caller {
             Caller::Trusted => Ok(()),
             // Boxed, because most requests never come here.
@@ -190,12 +180,12 @@ impl Api {
     }
 
     /// Authorizes a request that has a single need.
-    pub(crate) fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = Result<(), ApiError>> {
+    pub(crate) fn require(&self, caller: &Caller, need: Need) -> impl Future<Output = ApiResult> {
         self.authorize(caller, Needs::of(need))
     }
 
-    /// Decides whether `identify_caller` may make a request with these needs.
-    pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> Result<(), ApiError> {
+    /// Decides whether `caller` may make a request with these needs.
+    pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
         let is_unmapped = needs.is_unmapped;
         let result = match caller {
             Caller::Trusted => Ok(()),
@@ -213,7 +203,7 @@ impl Api {
         }
     }
 
-    async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> Result<(), ApiError> {
+    async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
         if grant.rights.is_unrestricted() {
             return Ok(());
         }
@@ -231,7 +221,7 @@ impl Api {
 
     /// Keeps one limited access token from disrupting the cluster. The last tenth of the quota is reserved for other
     /// clients, and some keys limit the size of their values.
-    fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> Result<(), ApiError> {
+    fn check_token_limits(&self, grant: &AccessGrant, needs: &Needs) -> ApiResult {
         let name = grant.credential.token_name();
         if needs.has_oversized_value {
             return Err(ApiError::from(AuthError::Denied).because(key_rules::explain_oversized(name)));
@@ -247,32 +237,25 @@ impl Api {
     }
 
     /// Authorizes a put including its value, for handlers that read the value after they have authorized the key.
-    pub(crate) async fn authorize_put(
-        &self,
-        caller: &Caller,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<(), ApiError> {
+    pub(crate) async fn authorize_put(&self, caller: &Caller, key: &[u8], value: &[u8]) -> ApiResult {
         self.authorize(caller, Needs::for_put(&key.into()).merge(key_rules::value_needs(key, value))).await
     }
 
     /// Returns the needs for the keys of the leases that a request reads or ends.
-    async fn lease_needs(&self, leases: &[(LeaseId, bool)]) -> Result<Vec<Need>, ApiError> {
+    async fn lease_needs(&self, leases: &[(LeaseId, bool)]) -> ApiResult<Vec<Need>> {
         let mut needs = Vec::new();
         for (lease, writes) in leases {
             // Boxed, because this future is part of every watch's future, although a watch never gets here.
             let keys = Box::pin(self.member.leases().keys(*lease, !writes)).await?;
-            let need = |key| {
-                if *writes { Need::Write(KeyRange::single(key)) } else { Need::Read(KeyRange::single(key)) }
-            };
-            needs.extend(keys.into_iter().map(need));
+            let need = if *writes { Need::Write } else { Need::Read };
+            needs.extend(keys.into_iter().map(|key| need(KeyRange::single(key))));
         }
         Ok(needs)
     }
 
     /// Authorizes against the users and roles that this board currently knows. If they change before a write is
     /// applied, the write is rejected at that point.
-    async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> Result<(), ApiError> {
+    async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> ApiResult {
         let is_root = self.member.auth().users().is_root(&user.login.user);
         let mut direct_count = needs.needs.len();
         match needs.user_rule {
@@ -282,10 +265,9 @@ impl Api {
                 needs.needs.extend(self.lease_needs(&leases).await?);
             }
             UserRule::EveryLease => {
-                let leases: Vec<_> =
-                    self.member.leases().list().await?.into_iter().map(|id| (id, false)).collect();
-                let needs_of_leases = self.lease_needs(&leases).await?;
-                needs = Needs { needs: needs_of_leases, ..Needs::default() };
+                let ids = self.member.leases().list().await?;
+                let leases: Vec<_> = ids.into_iter().map(|id| (id, false)).collect();
+                needs = Needs { needs: self.lease_needs(&leases).await?, ..Needs::default() };
                 direct_count = 0;
             }
             _ => {}

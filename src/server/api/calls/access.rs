@@ -60,12 +60,12 @@ impl UnaryHandler for rpc::AccessEndRequest {
         }
         api.member.auth().revoke_token(&self.name).await.map_err(ApiError::from_write)?;
         // The token stays revoked even if one of the following steps fails.
-        let after_revoke = |refusal: ApiError| {
+        let after_revoke = |error: ApiError| {
             let reason = format!(
                 "the access {} is revoked, but its wires were not all looked up or removed: see `solder gpio list`",
                 self.name
             );
-            refusal.because(reason)
+            error.because(reason)
         };
         // List the wires only after the revocation, so that the token cannot create another wire in between.
         let wires = if rights.is_limited_writer() {
@@ -77,10 +77,7 @@ impl UnaryHandler for rpc::AccessEndRequest {
             for (key, _) in &wires {
                 let range = KeyRange::single(key.clone());
                 let delete = Command::DeleteRange(DeleteRangeRequest { range, prev_kv: false });
-                api.member
-                    .propose(delete)
-                    .await
-                    .map_err(|error| after_revoke(ApiError::from_write(error)))?;
+                api.member.propose(delete).await.map_err(ApiError::from_write).map_err(after_revoke)?;
             }
         }
         Ok(rpc::AccessEndResponse {

@@ -4,7 +4,7 @@ use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
 use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo, RenewalError};
 
-use super::{Api, ApiError, Caller, Code, HandlerResult, Need, Needs, UnaryHandler, invite};
+use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, Need, Needs, UnaryHandler, invite};
 
 impl UnaryHandler for rpc::MemberListRequest {
     fn needs(&self) -> Needs {
@@ -42,15 +42,8 @@ impl UnaryHandler for rpc::MemberEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
         let id = NodeId(self.id);
         let mut accesses = Vec::new();
-        let mut invitations: Vec<String> = api
-            .member
-            .joining()
-            .invitations()
-            .await
-            .unwrap_or_default()
-            .into_iter()
-            .map(|item| item.id)
-            .collect();
+        let open = api.member.joining().invitations().await.unwrap_or_default();
+        let mut invitations: Vec<String> = open.into_iter().map(|invitation| invitation.id).collect();
         // A member that removes itself stops soon afterwards, so it must do this before the removal.
         if self.stolen && id == api.member.id() {
             invitations = invite::revoke_all(api, STOLEN_REASON).await?;
@@ -175,13 +168,8 @@ impl UnaryHandler for rpc::ClusterRolesRequest {
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterRolesResponse> {
         let roles = api.member.membership().roles().await?;
-        let unreached = api
-            .member
-            .health()
-            .unreachable_members(&roles)
-            .into_iter()
-            .map(|id| rpc::UnreachedMember { id: id.0 });
-        let unreached = unreached.collect();
+        let unreached = api.member.health().unreachable_members(&roles);
+        let unreached = unreached.into_iter().map(|id| rpc::UnreachedMember { id: id.0 }).collect();
         let role =
             |role: member::MemberRole| rpc::MemberRole { id: role.id.0, since: role.since_s, why: role.why };
         let roles = roles.into_iter().map(role).collect();
@@ -195,13 +183,13 @@ impl UnaryHandler for rpc::ClusterPositionsRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterPositionsResponse> {
-        let positions =
-            api.member.membership().positions().await.into_iter().map(|(item, age)| rpc::MemberPosition {
-                id: item.id.0,
-                source: item.source.0,
-                behind: item.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),
-                age: age.as_secs(),
-            });
+        let positions = api.member.membership().positions().await;
+        let positions = positions.into_iter().map(|(item, age)| rpc::MemberPosition {
+            id: item.id.0,
+            source: item.source.0,
+            behind: item.behind.and_then(|behind| behind.try_into().ok()).unwrap_or(-1),
+            age: age.as_secs(),
+        });
         Ok(rpc::ClusterPositionsResponse { header: header(api), positions: positions.collect() })
     }
 }
@@ -226,7 +214,7 @@ fn member(info: MemberInfo) -> rpc::Member {
 }
 
 /// Validates peer URLs, and returns them trimmed and sorted, as etcd stores them.
-fn parse_peer_urls(requested: &[String]) -> Result<Vec<String>, ApiError> {
+fn parse_peer_urls(requested: &[String]) -> ApiResult<Vec<String>> {
     let mut urls: Vec<String> = requested.iter().map(|url| url.trim().to_owned()).collect();
     urls.sort();
     if !urls.is_empty() && urls.iter().all(|url| is_peer_url(url)) {

@@ -13,7 +13,7 @@ use solder_node::recipes;
 
 use super::queue::{self, QueueEntry};
 use super::{
-    Api, ApiError, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, StreamHandler,
+    Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, RawUnaryHandler, Responder, StreamHandler,
     StreamingCall, UnaryHandler, convert, size, watch,
 };
 use crate::http::Backpressure;
@@ -29,13 +29,14 @@ impl RawUnaryHandler for rpc::CampaignRequest {
     /// Responds when the client becomes the leader. As in etcd, the header has the revision at which the client entered
     /// the election, not the revision at which it won.
     async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
-        let (name, turn) = Box::pin(campaign(api, self)).await?;
+        let (name, entry) = Box::pin(campaign(api, self)).await?;
         // Release the request's memory share: the value is stored, and the wait may be long.
         responder.hold_share(None);
-        turn.wait(ApiError::candidate_deleted(), responder).await?;
-        let entry = &turn.position;
-        let leader = LeaderKey { name, key: entry.key.clone(), rev: entry.created.0, lease: turn.lease.0 };
-        let header = Some(api.header_at(entry.revision));
+        entry.wait(ApiError::candidate_deleted(), responder).await?;
+        let position = &entry.position;
+        let leader =
+            LeaderKey { name, key: position.key.clone(), rev: position.created.0, lease: entry.lease.0 };
+        let header = Some(api.header_at(position.revision));
         responder.write_message(&rpc::CampaignResponse { header, leader: Some(leader) });
         Ok(())
     }
@@ -45,12 +46,12 @@ impl RawUnaryHandler for rpc::CampaignRequest {
 async fn campaign(api: &Api, request: rpc::CampaignRequest) -> HandlerResult<(Bytes, QueueEntry<'_>)> {
     let rpc::CampaignRequest { name, lease, value } = request;
     check_size(api, &name, &value)?;
-    let mut turn = api.enqueue(&name, lease, value.clone()).await?;
+    let mut entry = api.enqueue(&name, lease, value.clone()).await?;
     // `take` frees the old value, which may be large, before the long wait.
-    if turn.position.existing_value.take().is_some_and(|found| found != value) {
-        proclaim(api, &turn.position.key, turn.position.created, turn.lease, value).await?;
+    if entry.position.existing_value.take().is_some_and(|found| found != value) {
+        proclaim(api, &entry.position.key, entry.position.created, entry.lease, value).await?;
     }
-    Ok((name, turn))
+    Ok((name, entry))
 }
 
 /// Returns the permissions needed to use a leader key: read, for the comparison, and write.
@@ -80,7 +81,7 @@ async fn proclaim(
     created: Revision,
     lease: LeaseId,
     value: Bytes,
-) -> Result<Revision, ApiError> {
+) -> ApiResult<Revision> {
     let changed = recipes::proclaim(&api.member, key, created, lease, value).await;
     changed.map_err(ApiError::from_write)?.ok_or(ApiError::NOT_LEADER)
 }
@@ -125,9 +126,9 @@ impl StreamHandler for rpc::LeaderRequest {
     /// Sends the leader and its value, then each new value and each new leader.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult {
         let request =
-            call.single_request().await.map_err(|error| error.map(|refusal| api.explain(refusal)))?;
+            call.single_request().await.map_err(|failure| failure.map(|error| api.explain(error)))?;
         let observer = Observer::new(api, caller, request).await;
-        let mut observer = observer.map_err(|refusal| api.explain(refusal.for_lock_service()))?;
+        let mut observer = observer.map_err(|error| api.explain(error.for_lock_service()))?;
         let backpressure = call.backpressure();
         let mut deadline = call.deadline.expiry(api);
         loop {
@@ -139,7 +140,7 @@ impl StreamHandler for rpc::LeaderRequest {
             };
             match future::or(disconnected, future::or(next_leader, expired)).await {
                 None => return Ok(call.finish().await?),
-                Some(Err(refusal)) => return Err(api.explain(refusal.for_lock_service()).into()),
+                Some(Err(error)) => return Err(api.explain(error.for_lock_service()).into()),
                 Some(Ok((leader, revision))) => call.respond(leader_response(api, leader, revision)).await?,
             }
         }
@@ -166,21 +167,12 @@ enum LeaderState {
 }
 
 impl Observer<'_> {
-    async fn new<'a>(
-        api: &'a Api,
-        caller: &Caller,
-        request: rpc::LeaderRequest,
-    ) -> Result<Observer<'a>, ApiError> {
+    async fn new<'a>(api: &'a Api, caller: &Caller, request: rpc::LeaderRequest) -> ApiResult<Observer<'a>> {
         api.authorize_with(caller, || UnaryHandler::needs(&request)).await?;
         api.member.wait_replayed().await;
         let (name, stream) = (request.name, api.member.watch_stream());
-        let mut observer = Observer {
-            api,
-            name,
-            stream,
-            state: LeaderState::Unknown { is_local: false },
-            pending: VecDeque::new(),
-        };
+        let state = LeaderState::Unknown { is_local: false };
+        let mut observer = Observer { api, name, stream, state, pending: VecDeque::new() };
         observer.watch()?;
         Ok(observer)
     }

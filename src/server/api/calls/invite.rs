@@ -4,7 +4,7 @@ use solder_base::types::limits;
 use solder_client::rpc;
 use solder_node::member::{InvitationInfo, InvitationOptions, JoinRole};
 
-use super::{Api, ApiError, Caller, Code, HandlerResult, UnaryHandler};
+use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler};
 
 impl UnaryHandler for rpc::InviteRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteResponse> {
@@ -43,7 +43,7 @@ impl UnaryHandler for rpc::InviteRevokeRequest {
 }
 
 /// Revokes all invitations and returns their IDs.
-pub(crate) async fn revoke_all(api: &Api, reason: &str) -> Result<Vec<String>, ApiError> {
+pub(crate) async fn revoke_all(api: &Api, reason: &str) -> ApiResult<Vec<String>> {
     let mut revoked = Vec::new();
     for InvitationInfo { id, .. } in api.member.joining().invitations().await? {
         api.member.joining().revoke_invitation(&id).await.map_err(ApiError::from_write)?;

@@ -5,7 +5,7 @@
 
 use solder_base::types::{Command, Error, KeyRange, OpOutcome, Outcome, Revision, TxnOp, TxnRequest};
 use solder_client::rpc::{self, RequestOp};
-use solder_core::store::{self};
+use solder_core::store;
 
 use super::response::{ResponseBody, respond};
 use super::{
@@ -63,9 +63,8 @@ impl RawUnaryHandler for rpc::PutRequest {
             return Ok(());
         }
         // Boxed, because few puts ask for the previous value.
-        Box::pin(respond(api, header, ResponseBody::Put(put.prev), responder))
-            .await
-            .map_err(HandlerError::after_write)
+        let written = Box::pin(respond(api, header, ResponseBody::Put(put.prev), responder)).await;
+        written.map_err(HandlerError::after_write)
     }
 }
 
@@ -81,9 +80,8 @@ impl RawUnaryHandler for rpc::DeleteRangeRequest {
         let Outcome::Delete(delete) = &applied.outcome else {
             panic!("a delete led to {:?}", applied.outcome)
         };
-        respond(api, api.header_at(delete.revision), ResponseBody::Delete(delete), responder)
-            .await
-            .map_err(HandlerError::after_write)
+        let header = api.header_at(delete.revision);
+        respond(api, header, ResponseBody::Delete(delete), responder).await.map_err(HandlerError::after_write)
     }
 }
 

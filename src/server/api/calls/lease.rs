@@ -6,8 +6,8 @@ use solder_base::types::{Error, KeyRange, LeaseId, limits};
 use solder_client::rpc;
 
 use super::{
-    Api, ApiError, Caller, Closed, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler,
-    UserRule,
+    Api, ApiError, ApiResult, Caller, Closed, HandlerResult, Need, Needs, StreamHandler, StreamingCall,
+    UnaryHandler, UserRule,
 };
 
 impl UnaryHandler for rpc::LeaseGrantRequest {
@@ -110,7 +110,7 @@ async fn renew(
     api: &Api,
     caller: &Caller,
     request: rpc::LeaseKeepAliveRequest,
-) -> Result<rpc::LeaseKeepAliveResponse, ApiError> {
+) -> ApiResult<rpc::LeaseKeepAliveResponse> {
     api.authorize_with(caller, || request.needs()).await.map_err(ApiError::without_explanation)?;
     let ttl = api.member.leases().keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })

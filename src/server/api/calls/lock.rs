@@ -16,9 +16,9 @@ impl RawUnaryHandler for rpc::LockRequest {
     async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
         responder.hold_share(None);
         // Boxed, so that this future's memory is freed before the wait.
-        let turn = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;
-        let revision = turn.wait(ApiError::SESSION_EXPIRED, responder).await?;
-        let (header, key) = (Some(api.header_at(revision)), turn.position.key.clone());
+        let entry = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;
+        let revision = entry.wait(ApiError::SESSION_EXPIRED, responder).await?;
+        let (header, key) = (Some(api.header_at(revision)), entry.position.key.clone());
         responder.write_message(&rpc::LockResponse { header, key });
         Ok(())
     }

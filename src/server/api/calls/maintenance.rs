@@ -21,9 +21,9 @@ impl UnaryHandler for rpc::StatusRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
-        let (status, conditions) =
-            (api.member.maintenance().status().await?, api.member.health().conditions());
-        // A single-member cluster reports exactly what etcd does: alarms appear in `alarm_errors`, not in the notes.
+        let status = api.member.maintenance().status().await?;
+        let conditions = api.member.health().conditions();
+        // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in `notes`.
         let is_alarm = |item: &rpc::Condition| item.is(ALARM_NOSPACE) || item.is(ALARM_CORRUPT);
         let notes = conditions.iter().filter(|item| !(is_alarm(item) && api.member.membership().is_alone()));
         Ok(rpc::StatusResponse {
@@ -65,11 +65,7 @@ fn alarm_errors(status: &Status) -> Vec<String> {
 
 impl UnaryHandler for rpc::AlarmRequest {
     fn needs(&self) -> Needs {
-        if self.action == rpc::AlarmAction::Get {
-            Needs::of(Need::Authenticated)
-        } else {
-            Needs::of(Need::Admin)
-        }
+        Needs::of(if self.action == rpc::AlarmAction::Get { Need::Authenticated } else { Need::Admin })
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AlarmResponse> {

@@ -36,7 +36,7 @@ pub(crate) use self::size::check as check_size;
 pub(crate) use self::watch::{next_message, next_while_connected};
 use crate::api::Api;
 use crate::api::auth::{Caller, Needs, UserRule};
-use crate::api::codec::{ApiError, Code, HandlerError, HandlerResult, Responder, StreamingCall};
+use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, Responder, StreamingCall};
 use crate::http::Closed;
 use solder_client::rpc::{self, Call, StreamCall, Target};
 use solder_node::auth::Need;
@@ -73,7 +73,7 @@ impl<C: UnaryHandler> RawUnaryHandler for C {
 trait StreamHandler: StreamCall + 'static {
     fn needs(&self) -> Needs;
 
-    /// If this returns a `ApiError`, the caller sends it to the client and ends the stream.
+    /// If this returns an `ApiError`, the caller sends it to the client and ends the stream.
     async fn serve(api: &Api, caller: &Caller, call: &mut StreamingCall<'_, '_>) -> HandlerResult;
 }
 
@@ -96,8 +96,8 @@ pub(crate) struct Endpoint {
 
 #[derive(Clone, Copy)]
 enum HandlerFn {
-    UnaryFn(UnaryFn),
-    StreamFn(StreamFn),
+    Unary(UnaryFn),
+    Stream(StreamFn),
 }
 
 type UnaryFn = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
@@ -107,16 +107,16 @@ type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -
 type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
 const fn unary<C: RawUnaryHandler>() -> Endpoint {
-    endpoint(C::TARGET, HandlerFn::UnaryFn(serve::unary::<C>), || C::default().needs())
+    endpoint(C::TARGET, HandlerFn::Unary(serve::unary::<C>), || C::default().needs())
 }
 
 const fn stream<C: StreamHandler>() -> Endpoint {
     let serve: StreamFn = |api, caller, call| Box::pin(C::serve(api, caller, call));
-    endpoint(C::TARGET, HandlerFn::StreamFn(serve), || C::default().needs())
+    endpoint(C::TARGET, HandlerFn::Stream(serve), || C::default().needs())
 }
 
 const fn endpoint(target: Target, handler: HandlerFn, needs: fn() -> Needs) -> Endpoint {
-    let is_authorized_once = matches!(handler, HandlerFn::UnaryFn(_));
+    let is_authorized_once = matches!(handler, HandlerFn::Unary(_));
     Endpoint {
         target,
         alias: None,
@@ -151,7 +151,7 @@ impl Endpoint {
     }
 
     pub(crate) fn is_long_lived(&self) -> bool {
-        self.is_queued || matches!(self.handler, HandlerFn::StreamFn(_))
+        self.is_queued || matches!(self.handler, HandlerFn::Stream(_))
     }
 
     /// Returns whether this endpoint handles requests of type `C`.

@@ -7,7 +7,7 @@ use solder_base::signal::finished;
 use solder_base::types::{Bytes, LeaseId, Revision};
 use solder_node::recipes::{self, AcquireError, Contender};
 
-use super::{Api, ApiError, HandlerError, HandlerResult, Need, Needs, Responder};
+use super::{Api, ApiError, ApiResult, HandlerError, HandlerResult, Need, Needs, Responder};
 use crate::api::codec::Interruption;
 
 /// The TTL of the lease that is granted if the client supplies none, as in etcd. The server does not renew it.
@@ -51,18 +51,9 @@ enum WaitOutcome {
 
 impl Api {
     /// Joins the queue of `name`. If `lease` is 0, grants a new lease for the entry.
-    pub(crate) async fn enqueue(
-        &self,
-        name: &[u8],
-        lease: i64,
-        value: Bytes,
-    ) -> Result<QueueEntry<'_>, ApiError> {
+    pub(crate) async fn enqueue(&self, name: &[u8], lease: i64, value: Bytes) -> ApiResult<QueueEntry<'_>> {
         let is_implicit_lease = lease == 0;
-        let lease = if is_implicit_lease {
-            self.member.leases().grant(LeaseId::NONE, DEFAULT_TTL_S).await.map_err(ApiError::from_write)?.0
-        } else {
-            LeaseId(lease)
-        };
+        let lease = if is_implicit_lease { self.grant_lease(DEFAULT_TTL_S).await? } else { LeaseId(lease) };
         match Contender::enqueue(&self.member, name, lease, value).await {
             Ok(position) => Ok(QueueEntry { api: self, position, lease, is_implicit_lease }),
             Err(error) => {
@@ -117,12 +108,12 @@ impl QueueEntry<'_> {
             WaitOutcome::First(Err(AcquireError::Error(error))) => Err(error.into()),
             // Keep the entry, so that the client can retry on another member with the same lease and keep its position.
             WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::STOPPED.into()),
-            WaitOutcome::Expired(refusal) => {
+            WaitOutcome::Expired(error) => {
                 // Leaving the queue is a write, which needs a leader.
                 if self.api.member.health().has_leader() {
                     Box::pin(self.leave()).await;
                 }
-                Err(refusal.into())
+                Err(error.into())
             }
             WaitOutcome::Interrupted(Interruption::Disconnect) => {
                 Box::pin(self.leave()).await;

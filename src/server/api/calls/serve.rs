@@ -7,8 +7,8 @@ use solder_client::rpc::{Call, service};
 
 use super::counters::CallGuard;
 use super::{
-    Api, ApiError, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn, HandlerFuture, RawUnaryHandler,
-    Responder, StreamFn, StreamingCall, UnaryFn,
+    Api, ApiError, ApiResult, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn, HandlerFuture,
+    RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
 };
 #[cfg(feature = "grpc")]
 use crate::api::codec::GrpcCall;
@@ -66,13 +66,8 @@ impl Api {
             Ok(deadline) => deadline,
             Err(error) => return send_error(exchange, &error).await,
         };
-        let request = PendingCall {
-            api: self,
-            endpoint,
-            caller,
-            deadline,
-            guard: self.counters.start(endpoint.target),
-        };
+        let guard = self.counters.start(endpoint.target);
+        let request = PendingCall { api: self, endpoint, caller, deadline, guard };
         // Boxed, so that an idle connection does not reserve memory for these futures.
         if is_socket {
             Box::pin(request.serve_websocket(exchange)).await
@@ -100,15 +95,15 @@ impl Api {
         }
         // Boxed, so that a long-lived watch does not reserve memory for the unary future.
         match endpoint.handler {
-            HandlerFn::UnaryFn(serve) => Box::pin(request.serve_grpc(serve, grpc)).await,
-            HandlerFn::StreamFn(serve) => {
+            HandlerFn::Unary(serve) => Box::pin(request.serve_grpc(serve, grpc)).await,
+            HandlerFn::Stream(serve) => {
                 grpc.stream.drop_headers();
                 Box::pin(request.run_stream(serve, StreamingCall::grpc(grpc))).await
             }
         }
     }
 
-    async fn read_body(&self, exchange: &mut Exchange<'_>) -> Result<Result<Vec<u8>, ApiError>, Closed> {
+    async fn read_body(&self, exchange: &mut Exchange<'_>) -> Result<ApiResult<Vec<u8>>, Closed> {
         match exchange.body(self.options.body_bytes_max()).await {
             Ok(body) => Ok(Ok(body)),
             Err(BodyError::Closed) => Err(Closed),
@@ -131,10 +126,10 @@ impl PendingCall<'_> {
             Err(error) => Err(error),
         };
         match (self.endpoint.handler, body) {
-            (HandlerFn::UnaryFn(serve), Ok(body)) => {
+            (HandlerFn::Unary(serve), Ok(body)) => {
                 self.run_unary(serve, body, Responder::http(exchange)).await
             }
-            (HandlerFn::StreamFn(serve), Ok(body)) => {
+            (HandlerFn::Stream(serve), Ok(body)) => {
                 // Release the body's memory share: the requests are decoded soon, but the stream may last forever.
                 exchange.hold_memory(None);
                 self.run_stream(serve, StreamingCall::http(exchange, body)).await
@@ -142,8 +137,8 @@ impl PendingCall<'_> {
             (handler, Err(error)) => {
                 self.guard.finish(error.code);
                 match handler {
-                    HandlerFn::UnaryFn(_) => send_error(exchange, &error).await,
-                    HandlerFn::StreamFn(_) => StreamingCall::http(exchange, Vec::new()).fail(&error).await,
+                    HandlerFn::Unary(_) => send_error(exchange, &error).await,
+                    HandlerFn::Stream(_) => StreamingCall::http(exchange, Vec::new()).fail(&error).await,
                 }
             }
         }
@@ -158,8 +153,8 @@ impl PendingCall<'_> {
         }
         let Some(body) = socket.receive().await? else { return socket.close().await };
         match self.endpoint.handler {
-            HandlerFn::UnaryFn(serve) => self.run_unary(serve, body, Responder::socket(&mut socket)).await,
-            HandlerFn::StreamFn(serve) => self.run_stream(serve, StreamingCall::socket(socket, body)).await,
+            HandlerFn::Unary(serve) => self.run_unary(serve, body, Responder::socket(&mut socket)).await,
+            HandlerFn::Stream(serve) => self.run_stream(serve, StreamingCall::socket(socket, body)).await,
         }
     }
 
@@ -181,7 +176,7 @@ impl PendingCall<'_> {
     }
 
     /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.
-    fn check_leader(&self) -> Result<(), ApiError> {
+    fn check_leader(&self) -> ApiResult {
         if self.deadline.requires_leader && !self.api.member.health().is_current() {
             Err(self.api.explain(Error::NoLeader.into()))
         } else {
@@ -217,10 +212,10 @@ impl PendingCall<'_> {
         };
         self.guard.finish(match &result {
             Ok(()) => Code::Ok,
-            Err(HandlerError::Api(refusal)) => refusal.code,
+            Err(HandlerError::Api(error)) => error.code,
             Err(HandlerError::Closed) => Code::Canceled,
         });
-        let result = result.map_err(|fault| fault.map(|refusal| self.api.explain(refusal)));
+        let result = result.map_err(|failure| failure.map(|error| self.api.explain(error)));
         responder.finish(result).await
     }
 
@@ -232,7 +227,7 @@ impl PendingCall<'_> {
         };
         let result = match result {
             Ok(()) => Ok(()),
-            Err(HandlerError::Api(refusal)) => call.fail(&refusal).await,
+            Err(HandlerError::Api(error)) => call.fail(&error).await,
             Err(HandlerError::Closed) => Err(Closed),
         };
         self.guard.finish(if result.is_ok() { Code::Ok } else { Code::Canceled });

@@ -68,13 +68,9 @@ impl UnaryHandler for rpc::AuthenticateRequest {
     /// no login, but etcd clients have no other way to pass a credential.
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<rpc::AuthenticateResponse> {
         let credential = Credential::from_parts(self.name.clone(), &self.password);
-        if let Some(credential) =
-            credential.filter(|credential| api.access_caller(credential.clone()).is_some())
-        {
-            return Ok(rpc::AuthenticateResponse {
-                header: Some(api.header()),
-                token: credential.to_token(),
-            });
+        let credential = credential.filter(|credential| api.access_caller(credential.clone()).is_some());
+        if let Some(token) = credential.map(|credential| credential.to_token()) {
+            return Ok(rpc::AuthenticateResponse { header: Some(api.header()), token });
         }
         if matches!(caller, Caller::Unauthenticated(_)) && !api.member.auth().users().is_enabled {
             return Err(AuthError::WrongPassword.into());
@@ -88,12 +84,11 @@ impl UnaryHandler for rpc::AuthenticateRequest {
 impl UnaryHandler for rpc::AuthUserAddRequest {
     async fn serve(self, api: &Api, caller: &Caller) -> HandlerResult<AuthChangeResponse> {
         // Check the name first, because hashing the password is slow.
-        match &*self.name {
-            "" => return Err(AuthError::UserNameEmpty.into()),
-            name if api.member.auth().users().users.contains_key(name) => {
-                return Err(AuthError::UserExists.into());
-            }
-            _ => {}
+        if self.name.is_empty() {
+            return Err(AuthError::UserNameEmpty.into());
+        }
+        if api.member.auth().users().users.contains_key(&self.name) {
+            return Err(AuthError::UserExists.into());
         }
         let is_passwordless = self.options.is_some_and(|options| options.no_password);
         let password = if is_passwordless { None } else { Some(api.passwords.hash(self.password).await?) };
@@ -109,10 +104,8 @@ impl UnaryHandler for rpc::AuthUserGetRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthUserGetResponse> {
         let users = api.member.auth().users_linearizable().await?;
         let user = users.users.get(&self.name).ok_or(AuthError::UserNotFound)?;
-        Ok(rpc::AuthUserGetResponse {
-            header: Some(api.header()),
-            roles: user.roles.iter().cloned().collect(),
-        })
+        let roles = user.roles.iter().cloned().collect();
+        Ok(rpc::AuthUserGetResponse { header: Some(api.header()), roles })
     }
 }
 
@@ -165,10 +158,8 @@ impl UnaryHandler for rpc::AuthRoleGetRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AuthRoleGetResponse> {
         let users = api.member.auth().users_linearizable().await?;
         let permissions = users.roles.get(&self.role).ok_or(AuthError::RoleNotFound)?;
-        Ok(rpc::AuthRoleGetResponse {
-            header: Some(api.header()),
-            perm: permissions.iter().map(to_rpc_permission).collect(),
-        })
+        let perm = permissions.iter().map(to_rpc_permission).collect();
+        Ok(rpc::AuthRoleGetResponse { header: Some(api.header()), perm })
     }
 }
 

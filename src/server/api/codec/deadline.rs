@@ -8,7 +8,7 @@ use async_io::Timer;
 use futures_lite::future::{or, pending};
 use solder_base::types::Error;
 
-use super::errors::{ApiError, Code};
+use super::errors::{ApiError, ApiResult, Code};
 use crate::{api::Api, http::Requester};
 
 /// The deadline and the leader requirement from a request's headers.
@@ -20,7 +20,7 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    pub(crate) fn from_headers(requester: &Requester<'_>) -> Result<Deadline, ApiError> {
+    pub(crate) fn from_headers(requester: &Requester<'_>) -> ApiResult<Deadline> {
         let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
         let timeout = timeout.map(|text| {
             let invalid = || {
@@ -33,10 +33,8 @@ impl Deadline {
         // etcd clients send this metadata to require a leader.
         let requires_leader = requester.header("grpc-metadata-hasleader") == Some(b"true");
         // A timeout that overflows the clock counts as no timeout.
-        Ok(Deadline {
-            requires_leader,
-            expires_at: timeout.and_then(|time| Instant::now().checked_add(time)),
-        })
+        let expires_at = timeout.and_then(|time| Instant::now().checked_add(time));
+        Ok(Deadline { requires_leader, expires_at })
     }
 
     /// Returns whether the request has a timeout. Most requests have none.

@@ -9,7 +9,7 @@ use solder_node::member::InviteError;
 
 use crate::http::{BodyError, Closed};
 
-/// HTTP statuses for responses that do not come from a `ApiError`.
+/// HTTP statuses for responses that do not come from an `ApiError`.
 pub(crate) mod status {
     pub(crate) const OK: u16 = 200;
     pub(crate) const ACCEPTED: u16 = 202;
@@ -86,85 +86,73 @@ impl ApiError {
     }
 
     const fn from_static(code: Code, message: &'static str) -> ApiError {
-        ApiError {
-            code,
-            message: Cow::Borrowed(message),
-            explanation: None,
-            retry_after_s: None,
-            cause: None,
-        }
+        Self { code, message: Cow::Borrowed(message), explanation: None, retry_after_s: None, cause: None }
     }
 
-    pub(crate) const METHOD_NOT_ALLOWED: ApiError =
-        ApiError::from_static(Code::Unimplemented, "Method Not Allowed");
-    pub(crate) const NOT_FOUND: ApiError = ApiError::from_static(Code::NotFound, "Not Found");
-    pub(crate) const UNIMPLEMENTED: ApiError =
-        ApiError::from_static(Code::Unimplemented, "not implemented by this version of solder");
-    pub(crate) const WRONG_CA: ApiError = ApiError::from_static(
+    pub(crate) const METHOD_NOT_ALLOWED: Self = Self::from_static(Code::Unimplemented, "Method Not Allowed");
+    pub(crate) const NOT_FOUND: Self = Self::from_static(Code::NotFound, "Not Found");
+    pub(crate) const UNIMPLEMENTED: Self =
+        Self::from_static(Code::Unimplemented, "not implemented by this version of solder");
+    pub(crate) const WRONG_CA: Self = Self::from_static(
         Code::PermissionDenied,
         "nothing was saved: the key in that data directory belongs to no member of the saved cluster: name the data directory \
          of a member with --with-authority=DIR",
     );
-    pub(crate) const NO_CA_KEY: ApiError = ApiError::from_static(
+    pub(crate) const NO_CA_KEY: Self = Self::from_static(
         Code::FailedPrecondition,
         "this member has no CA key, so it cannot save the cluster's invitations: name a voter with --endpoints",
     );
-    pub(crate) const BAD_MEMBER_URLS: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
-    pub(crate) const NO_SETTINGS: ApiError = ApiError::from_static(
+    pub(crate) const BAD_MEMBER_URLS: Self =
+        Self::from_static(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
+    pub(crate) const NO_SETTINGS: Self = Self::from_static(
         Code::InvalidArgument,
         "there is no setting to change: give heartbeatInterval, electionTimeout (in milliseconds), voters, replaceAfter (in \
          seconds), maxLearners or size",
     );
-    pub(crate) const DOWNGRADE_FORMAT: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
-    pub(crate) const DOWNGRADE_TARGET: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
-    pub(crate) const DOWNGRADE_NONE: ApiError =
-        ApiError::from_static(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
-    pub(crate) const MALFORMED_BODY: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "the chunks of the body are malformed");
-    pub(crate) const BUSY: ApiError =
-        ApiError::from_static(Code::Unavailable, "too many requests have large bodies: try again later");
-    pub(crate) const BAD_ESCAPE: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "the path has a % without two hex digits");
-    pub(crate) const BAD_REVISION: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "rev is not a revision");
-    pub(crate) const BAD_ETAG: ApiError = ApiError::from_static(
+    pub(crate) const DOWNGRADE_FORMAT: Self =
+        Self::from_static(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
+    pub(crate) const DOWNGRADE_TARGET: Self =
+        Self::from_static(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
+    pub(crate) const DOWNGRADE_NONE: Self =
+        Self::from_static(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
+    pub(crate) const MALFORMED_BODY: Self =
+        Self::from_static(Code::InvalidArgument, "the chunks of the body are malformed");
+    pub(crate) const BUSY: Self =
+        Self::from_static(Code::Unavailable, "too many requests have large bodies: try again later");
+    pub(crate) const BAD_ESCAPE: Self =
+        Self::from_static(Code::InvalidArgument, "the path has a % without two hex digits");
+    pub(crate) const BAD_REVISION: Self = Self::from_static(Code::InvalidArgument, "rev is not a revision");
+    pub(crate) const BAD_ETAG: Self = Self::from_static(
         Code::InvalidArgument,
         "If-Match has something else than entity tags such as \"7\"",
     );
 
-    pub(crate) const SESSION_EXPIRED: ApiError =
-        ApiError::from_static(Code::Unknown, "mutex: session is expired");
-    pub(crate) const NOT_LEADER: ApiError = ApiError::from_static(Code::Unknown, "election: not leader");
-    pub(crate) const NO_LEADER: ApiError = ApiError::from_static(Code::Unknown, "election: no leader");
-    pub(crate) const MISSING_LEADER: ApiError =
-        ApiError::from_static(Code::Unknown, "\"leader\" field must be provided");
-    pub(crate) const TOO_MANY_WAITERS: ApiError = ApiError::from_static(
+    pub(crate) const SESSION_EXPIRED: Self = Self::from_static(Code::Unknown, "mutex: session is expired");
+    pub(crate) const NOT_LEADER: Self = Self::from_static(Code::Unknown, "election: not leader");
+    pub(crate) const NO_LEADER: Self = Self::from_static(Code::Unknown, "election: no leader");
+    pub(crate) const MISSING_LEADER: Self =
+        Self::from_static(Code::Unknown, "\"leader\" field must be provided");
+    pub(crate) const TOO_MANY_WAITERS: Self = Self::from_static(
         Code::Unavailable,
         "too many calls wait for their turn on this board: ask another one",
     );
-    pub(crate) const STOPPED: ApiError =
-        ApiError::from_static(Code::Unavailable, "etcdserver: server stopped");
+    pub(crate) const STOPPED: Self = Self::from_static(Code::Unavailable, "etcdserver: server stopped");
 
-    pub(crate) const BAD_CLUSTER_SIZE: ApiError =
-        ApiError::from_static(Code::InvalidArgument, "size is not a whole number from 1 to 9");
-    pub(crate) const REMOTE_TOKEN_DENIED: ApiError = ApiError::from_static(
+    pub(crate) const BAD_CLUSTER_SIZE: Self =
+        Self::from_static(Code::InvalidArgument, "size is not a whole number from 1 to 9");
+    pub(crate) const REMOTE_TOKEN_DENIED: Self = Self::from_static(
         Code::PermissionDenied,
         "discovery tokens are made only for clients on this board itself: ask at a loopback address, or start the board with \
          --discovery-public",
     );
-    pub(crate) const CROSS_SITE_TOKEN: ApiError = ApiError::from_static(
-        Code::PermissionDenied,
-        "web pages of other sites cannot make discovery tokens",
-    );
-    pub(crate) const TOO_MANY_LOGINS: ApiError = ApiError::from_static(
+    pub(crate) const CROSS_SITE_TOKEN: Self =
+        Self::from_static(Code::PermissionDenied, "web pages of other sites cannot make discovery tokens");
+    pub(crate) const TOO_MANY_LOGINS: Self = Self::from_static(
         Code::ResourceExhausted,
         "etcdserver: too many requests: this board checks one password at a time: try again later",
     );
-    pub(crate) const TOKENS_BUSY: ApiError =
-        ApiError::from_static(Code::Unavailable, "too many discovery tokens are being made: try again later");
+    pub(crate) const TOKENS_BUSY: Self =
+        Self::from_static(Code::Unavailable, "too many discovery tokens are being made: try again later");
 
     /// The limit on tokens is reached.
     pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
@@ -206,12 +194,8 @@ impl ApiError {
     /// gRPC codes in locks, elections and some operator calls.
     pub(crate) fn unmapped(self, prefix: &str) -> ApiError {
         let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
-        ApiError {
-            message: format!("{prefix}: {rest}").into(),
-            code: Code::Unknown,
-            explanation: None,
-            ..self
-        }
+        let message = format!("{prefix}: {rest}").into();
+        ApiError { message, code: Code::Unknown, explanation: None, ..self }
     }
 
     /// Adds an explanation for people: the cause and the fix.
@@ -281,7 +265,7 @@ impl ApiError {
         [b"{\"error\":", &self.json(String::new())[..], b"}"].concat()
     }
 
-    /// `cause` repeats the message in the field where older clients look for it.
+    /// `error` repeats the message in the field where older clients look for it.
     fn json(&self, error: String) -> Vec<u8> {
         let failure = rpc::Failure { error, code: self.code as i32, message: self.message.to_string() };
         let mut json = rpc::encode(&failure);
@@ -407,6 +391,7 @@ pub(crate) enum HandlerError {
     Closed,
 }
 
+pub(crate) type ApiResult<T = ()> = Result<T, ApiError>;
 pub(crate) type HandlerResult<T = ()> = Result<T, HandlerError>;
 
 impl HandlerError {
@@ -418,7 +403,7 @@ impl HandlerError {
             .into()
     }
 
-    /// Changes the refusal, if there is one.
+    /// Maps the API error, if there is one.
     pub(crate) fn map(self, change: impl FnOnce(ApiError) -> ApiError) -> HandlerError {
         match self {
             HandlerError::Api(error) => HandlerError::Api(change(error)),
@@ -513,11 +498,11 @@ mod tests {
     #[test]
     fn a_failure_after_a_write_does_not_invite_a_retry() {
         for error in [Error::NoLeader, Error::Timeout, Error::NotReady, Error::TooManyRequests] {
-            let HandlerError::Api(refusal) = HandlerError::from(error).after_write() else {
+            let HandlerError::Api(error) = HandlerError::from(error).after_write() else {
                 panic!("it has a message")
             };
-            assert_eq!((refusal.code, refusal.status()), (Code::Unknown, 500));
-            assert!(refusal.message.starts_with("the write was applied"), "{}", refusal.message);
+            assert_eq!((error.code, error.status()), (Code::Unknown, 500));
+            assert!(error.message.starts_with("the write was applied"), "{}", error.message);
         }
     }
 }

@@ -14,7 +14,7 @@ use flate2::bufread::MultiGzDecoder;
 use solder_base::budget::BudgetPermit;
 use solder_client::rpc::{Message, proto::Writer};
 
-use super::errors::{ApiError, Code, HandlerError, HandlerResult, status};
+use super::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 use crate::http::{Closed, MessageProgress, Stream};
 
 /// The size of the prefix before each message: a compression flag and the length.
@@ -54,7 +54,7 @@ impl<'s> GrpcCall<'s> {
     }
 
     /// See [`Stream::check_limits`].
-    pub(crate) fn check_limits(&self, is_long: bool) -> Result<(), ApiError> {
+    pub(crate) fn check_limits(&self, is_long: bool) -> ApiResult {
         self.stream.check_limits(is_long).map_err(|reason| ApiError::new(Code::ResourceExhausted, reason))
     }
 
@@ -114,7 +114,7 @@ impl<'s> GrpcCall<'s> {
         Ok(length)
     }
 
-    fn inflate(&self, gzip: &[u8]) -> Result<Vec<u8>, ApiError> {
+    fn inflate(&self, gzip: &[u8]) -> ApiResult<Vec<u8>> {
         let (mut message, max) = (Vec::new(), self.bytes_max);
         if let Err(error) = MultiGzDecoder::new(gzip).take(max as u64 + 1).read_to_end(&mut message) {
             let text = format!("grpc: failed to decompress the received message: {error}");

@@ -10,7 +10,7 @@ mod streaming;
 pub(crate) mod text;
 
 pub(crate) use self::deadline::Deadline;
-pub(crate) use self::errors::{ApiError, Code, HandlerError, HandlerResult, status};
+pub(crate) use self::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 #[cfg(feature = "grpc")]
 pub(crate) use self::grpc::GrpcCall;
 pub(crate) use self::responder::{Interruption, Responder, send_error, send_error_with};

@@ -2,7 +2,7 @@
 
 use solder_base::input;
 
-use super::errors::ApiError;
+use super::errors::{ApiError, ApiResult};
 use crate::http::decode_query;
 
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl Query {
 
     /// Reads a boolean parameter. It is true if present, unless its value is one such as `false` or `no`.
     /// Fails if the value is not a boolean.
-    pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
+    pub(crate) fn flag(&self, name: &str) -> ApiResult<bool> {
         match self.first(name) {
             None => Ok(false),
             Some("") => Ok(true),
@@ -35,7 +35,7 @@ pub(crate) fn parse_lenient(query: Option<&str>) -> Query {
 
 /// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the typo `?tll=10s` were
 /// ignored, the value would never expire.
-pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> Result<Query, ApiError> {
+pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
     let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::BAD_ESCAPE)?;
     match pairs.iter().find(|(key, _)| !allowed.contains(&&**key)) {
         Some((key, _)) => Err(ApiError::unknown_parameter(key, allowed)),

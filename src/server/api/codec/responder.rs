@@ -9,7 +9,7 @@ use solder_base::{budget::BudgetPermit, types::Error};
 use solder_client::rpc::{self, Message, Value};
 
 use super::deadline::Deadline;
-use super::errors::{ApiError, Code, HandlerError, HandlerResult, status};
+use super::errors::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 #[cfg(feature = "grpc")]
 use super::grpc::GrpcCall;
 use crate::api::LARGE_VALUE_BYTES;
@@ -57,34 +57,22 @@ pub(crate) enum Interruption {
 }
 
 impl<'w, 'x> Responder<'w, 'x> {
-    pub(crate) fn http(exchange: &'w mut Exchange<'x>) -> Responder<'w, 'x> {
-        let out = Vec::with_capacity(INITIAL_CAPACITY);
-        Responder {
-            out,
-            deadline: Deadline::default(),
-            transport: UnaryTransport::Http(exchange),
-            is_started: false,
-        }
+    fn new(transport: UnaryTransport<'w, 'x>, capacity: usize) -> Self {
+        let out = Vec::with_capacity(capacity);
+        Self { out, deadline: Deadline::default(), transport, is_started: false }
     }
 
-    pub(crate) fn socket(socket: &'w mut WebSocket<'x>) -> Responder<'w, 'x> {
-        let out = Vec::with_capacity(INITIAL_CAPACITY);
-        Responder {
-            out,
-            deadline: Deadline::default(),
-            transport: UnaryTransport::Socket(socket),
-            is_started: false,
-        }
+    pub(crate) fn http(exchange: &'w mut Exchange<'x>) -> Self {
+        Self::new(UnaryTransport::Http(exchange), INITIAL_CAPACITY)
+    }
+
+    pub(crate) fn socket(socket: &'w mut WebSocket<'x>) -> Self {
+        Self::new(UnaryTransport::Socket(socket), INITIAL_CAPACITY)
     }
 
     #[cfg(feature = "grpc")]
-    pub(crate) fn grpc(grpc: &'w mut GrpcCall<'x>) -> Responder<'w, 'x> {
-        Responder {
-            out: Vec::new(),
-            deadline: Deadline::default(),
-            transport: UnaryTransport::Grpc(grpc),
-            is_started: false,
-        }
+    pub(crate) fn grpc(grpc: &'w mut GrpcCall<'x>) -> Self {
+        Self::new(UnaryTransport::Grpc(grpc), 0)
     }
 
     /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
@@ -97,7 +85,7 @@ impl<'w, 'x> Responder<'w, 'x> {
     }
 
     /// Decodes the request as JSON or protobuf, depending on the transport.
-    pub(crate) fn decode_request<M: Message + Value>(&self, body: &[u8]) -> Result<M, ApiError> {
+    pub(crate) fn decode_request<M: Message + Value>(&self, body: &[u8]) -> ApiResult<M> {
         match &self.transport {
             UnaryTransport::Http(_) | UnaryTransport::Socket(_) => decode_bounded(|| rpc::decode(body)),
             #[cfg(feature = "grpc")]
@@ -223,9 +211,7 @@ impl<'w, 'x> Responder<'w, 'x> {
 }
 
 /// Decodes a request, and stops as soon as it has too many list items. A two-byte item can take 100 bytes in memory.
-pub(super) fn decode_bounded<M, E: Into<ApiError>>(
-    decode: impl FnOnce() -> Result<M, E>,
-) -> Result<M, ApiError> {
+pub(super) fn decode_bounded<M, E: Into<ApiError>>(decode: impl FnOnce() -> Result<M, E>) -> ApiResult<M> {
     rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
 }
 

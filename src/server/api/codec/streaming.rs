@@ -6,7 +6,7 @@
 use solder_client::rpc::{self, Documents, Message, StreamMessage, Value};
 
 use super::deadline::Deadline;
-use super::errors::{ApiError, HandlerError, HandlerResult};
+use super::errors::{ApiError, ApiResult, HandlerError, HandlerResult};
 #[cfg(feature = "grpc")]
 use super::grpc::GrpcCall;
 use super::responder::{JSON_HEAD, decode_bounded, send_error_with};
@@ -60,7 +60,8 @@ pub(crate) struct PartWriter<'l, 'w, 'x> {
     out: Vec<u8>,
 }
 
-/// The number of bytes of a `PartWriter` to buffer before sending. This is the memory cost of a client that stops reading.
+/// The number of bytes of a `PartWriter` to buffer before sending. This is the memory cost of a client that stops
+/// reading.
 const CHUNK_BYTES: usize = 16 << 10;
 
 enum StreamTransport<'w, 'x> {
@@ -68,38 +69,27 @@ enum StreamTransport<'w, 'x> {
     Socket(WebSocket<'w>),
     /// The second field is the request that has been received but not yet decoded.
     #[cfg(feature = "grpc")]
-    Grpc(&'w mut GrpcCall<'x>, Option<Result<Vec<u8>, ApiError>>),
+    Grpc(&'w mut GrpcCall<'x>, Option<ApiResult<Vec<u8>>>),
 }
 
 impl<'w, 'x> StreamingCall<'w, 'x> {
+    fn new(transport: StreamTransport<'w, 'x>, received: Vec<u8>) -> Self {
+        Self { deadline: Deadline::default(), transport, received, decoded_bytes: 0 }
+    }
+
     /// `received` is the request body.
-    pub(crate) fn http(exchange: &'w mut Exchange<'x>, received: Vec<u8>) -> StreamingCall<'w, 'x> {
-        StreamingCall {
-            deadline: Deadline::default(),
-            transport: StreamTransport::Http(exchange),
-            received,
-            decoded_bytes: 0,
-        }
+    pub(crate) fn http(exchange: &'w mut Exchange<'x>, received: Vec<u8>) -> Self {
+        Self::new(StreamTransport::Http(exchange), received)
     }
 
     /// `received` is the first message.
-    pub(crate) fn socket(socket: WebSocket<'w>, received: Vec<u8>) -> StreamingCall<'w, 'x> {
-        StreamingCall {
-            deadline: Deadline::default(),
-            transport: StreamTransport::Socket(socket),
-            received,
-            decoded_bytes: 0,
-        }
+    pub(crate) fn socket(socket: WebSocket<'w>, received: Vec<u8>) -> Self {
+        Self::new(StreamTransport::Socket(socket), received)
     }
 
     #[cfg(feature = "grpc")]
-    pub(crate) fn grpc(grpc: &'w mut GrpcCall<'x>) -> StreamingCall<'w, 'x> {
-        StreamingCall {
-            deadline: Deadline::default(),
-            transport: StreamTransport::Grpc(grpc, None),
-            received: Vec::new(),
-            decoded_bytes: 0,
-        }
+    pub(crate) fn grpc(grpc: &'w mut GrpcCall<'x>) -> Self {
+        Self::new(StreamTransport::Grpc(grpc, None), Vec::new())
     }
 
     /// Returns the gRPC call if the client uses gRPC. Handlers that encode by hand must then write protobuf.
@@ -112,7 +102,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
     }
 
     /// Decodes the next received request. Anything after an invalid request is discarded.
-    pub(crate) fn next_request<M: Message + Value>(&mut self) -> Option<Result<M, ApiError>> {
+    pub(crate) fn next_request<M: Message + Value>(&mut self) -> Option<ApiResult<M>> {
         #[cfg(feature = "grpc")]
         if let StreamTransport::Grpc(grpc, received) = &mut self.transport {
             let message = received.take()?;
@@ -158,11 +148,8 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         if let StreamTransport::Grpc(grpc, _) = &mut self.transport {
             return grpc.send(GrpcCall::message(&response)).await;
         }
-        self.send_part(
-            rpc::encode(&StreamMessage { result: Some(response), error: None }),
-            PartPosition::Whole,
-        )
-        .await
+        let json = rpc::encode(&StreamMessage { result: Some(response), error: None });
+        self.send_part(json, PartPosition::Whole).await
     }
 
     /// Sends a part of a message. The part must end on a character boundary, and no other message may come between

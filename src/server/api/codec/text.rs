@@ -56,10 +56,6 @@ pub(crate) async fn redirect(exchange: &mut Exchange<'_>, mut location: String) 
         location.push('?');
         location.push_str(query);
     }
-    let head = ResponseHead {
-        status: status::MOVED_PERMANENTLY,
-        content_type: "",
-        headers: &[("Location", &location)],
-    };
-    exchange.reply(head, b"").await
+    let headers = &[("Location", &*location)];
+    exchange.reply(ResponseHead { status: status::MOVED_PERMANENTLY, content_type: "", headers }, b"").await
 }

@@ -28,7 +28,7 @@ use solder_node::auth::Need;
 #[cfg(feature = "page")]
 pub(super) use self::web_ui::{DeviceFeed, handle_page_post};
 pub(super) use self::{history::handle_history, metrics::write_metrics, rest::handle};
-use super::codec::{ApiError, Code, HandlerError, HandlerResult};
+use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use super::{Api, auth::Caller, key_rules::client_name, rest::bad_request};
 use crate::http::Exchange;
 
@@ -52,7 +52,7 @@ async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerRes
     match view(api)?.cancel(device).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(ApiError::new(Code::NotFound, format!("no command waits for {device}")).into()),
-        Err(failure) => Err(refusal(device, failure).into()),
+        Err(error) => Err(to_api_error(device, error).into()),
     }
 }
 
@@ -67,19 +67,17 @@ async fn send_command(
 ) -> HandlerResult<CommandReply> {
     let part = if matches!(command, Command::Press(_)) { KeyPart::Press } else { KeyPart::Set };
     api.require(caller, Need::Write(KeyRange::single(device.key(&part)))).await?;
-    view(api)?.command(device, command, sender, when).await.map_err(|failure| refusal(device, failure).into())
+    let result = view(api)?.command(device, command, sender, when).await;
+    result.map_err(|error| to_api_error(device, error).into())
 }
 
-fn refusal(device: &DeviceName, failure: CommandError) -> ApiError {
-    match failure {
-        CommandError::Rejected(reason) => {
-            ApiError::new(Code::FailedPrecondition, format!("{device}: {reason}"))
-        }
-        CommandError::Offline(reason) | CommandError::Unknown(reason) => {
-            ApiError::new(Code::DeadlineExceeded, format!("{device}: {reason}"))
-        }
-        CommandError::Cluster(error) => error.into(),
-    }
+fn to_api_error(device: &DeviceName, error: CommandError) -> ApiError {
+    let (code, reason) = match error {
+        CommandError::Rejected(reason) => (Code::FailedPrecondition, reason),
+        CommandError::Offline(reason) | CommandError::Unknown(reason) => (Code::DeadlineExceeded, reason),
+        CommandError::Cluster(error) => return error.into(),
+    };
+    ApiError::new(code, format!("{device}: {reason}"))
 }
 
 /// Describes the client of a request to the device layer. `anonymous` is the name for a client without a credential.
@@ -88,7 +86,7 @@ fn client(api: &Api, caller: &Caller, exchange: &Exchange<'_>, anonymous: &str) 
     CommandSender { name: client_name(api, caller, anonymous), is_local }
 }
 
-fn view(api: &Api) -> Result<&View, ApiError> {
+fn view(api: &Api) -> ApiResult<&View> {
     api.devices.as_ref().ok_or_else(|| ApiError::new(Code::Unimplemented, "this server has no devices"))
 }
 
@@ -129,9 +127,9 @@ pub(super) async fn list_json(api: &Api, caller: &Caller) -> Value {
     let (Ok(view), Ok(readable)) = (view(api), ReadScope::for_caller(api, caller).await) else {
         return Value::Null;
     };
-    let mut follower = view.subscribe();
-    let all = follower.loaded().await;
-    let Some(registry) = follower.registry() else { return Value::Null };
+    let mut subscription = view.subscribe();
+    let all = subscription.loaded().await;
+    let Some(registry) = subscription.registry() else { return Value::Null };
     let devices = all.devices.iter().filter(|device| readable.contains(api, &device.to_string()));
     devices.map(|device| device_json(device, &registry)).collect()
 }
@@ -176,7 +174,7 @@ enum ReadScope {
 
 impl ReadScope {
     /// Fails if the client may not read any device.
-    async fn for_caller(api: &Api, caller: &Caller) -> Result<ReadScope, ApiError> {
+    async fn for_caller(api: &Api, caller: &Caller) -> ApiResult<ReadScope> {
         let all = KeyRange::prefix(DEVICES.as_bytes());
         match caller {
             Caller::Access(grant) if grant.rights.prefix.starts_with(DEVICES.as_bytes()) => {
@@ -212,14 +210,13 @@ fn dangling_notes(api: &Api, registry: &DeviceRegistry) -> Vec<String> {
     let boards: dangling::DevicesByBoard =
         registry.boards().map(|(board, list)| (board.to_owned(), list.and_then(dangling::names))).collect();
     let wires: Vec<(DeviceName, DeviceName)> = registry.wires().collect();
-    let mut dangling_notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
+    let mut notes = dangling::wires(wires.iter().map(|(output, input)| (output, input)), &boards);
     let text = |prefix: &[u8]| String::from_utf8_lossy(prefix).into_owned();
-    let accesses: Vec<(String, String)> =
+    let tokens: Vec<(String, String)> =
         api.member.auth().token_prefixes().into_iter().map(|(name, prefix)| (name, text(&prefix))).collect();
-    dangling_notes
-        .extend(dangling::access_tokens(accesses.iter().map(|(name, prefix)| (&**name, &**prefix)), &boards));
-    dangling_notes.truncate(NOTES_MAX);
-    dangling_notes
+    notes.extend(dangling::access_tokens(tokens.iter().map(|(name, prefix)| (&**name, &**prefix)), &boards));
+    notes.truncate(NOTES_MAX);
+    notes
 }
 
 #[cfg(test)]

@@ -20,8 +20,8 @@ use solder_control::device::{DeviceName, Overview};
 use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
 use super::{
-    Api, ApiError, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request, client, overview,
-    parse_command, send_command, withdraw,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerError, HandlerResult, bad_request, client,
+    overview, parse_command, send_command, withdraw,
 };
 use crate::api::codec::text::{self, send_json};
 use crate::api::codec::{query, send_error};
@@ -112,7 +112,7 @@ async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
     send_json(exchange, json!({ "device": device.to_string() })).await
 }
 
-fn resolve_name(name: &str, overview: &Overview) -> Result<DeviceName, ApiError> {
+fn resolve_name(name: &str, overview: &Overview) -> ApiResult<DeviceName> {
     let name = crate::http::decode_path(name).map_err(|_| ApiError::BAD_ESCAPE)?;
     resolve_device(&String::from_utf8_lossy(&name), overview)
         .map_err(|error| ApiError::new(Code::NotFound, error))

@@ -5,7 +5,7 @@ use solder_control::device::{Automation, ChangeSet, DeviceName, DeviceRegistry, 
 use solder_edge::devices::{IfOffline, Subscription};
 
 use super::{
-    Api, ApiError, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
+    Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
     device_json, overview, parse_command, send_command, view, withdraw,
 };
 use crate::api::codec::text::{self, send_json};
@@ -35,41 +35,42 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
     let request = body(exchange).await?;
     let [board, name, value] =
         ["board", "name", "value"].map(|part| request[part].as_str().unwrap_or_default());
-    let device =
-        DeviceName::parse(&format!("{board}/{name}")).ok_or_else(|| bad_request("that is no device"))?;
+    let device = parse_device(&format!("{board}/{name}"))?;
     let when = if request["when"] == "back" { IfOffline::Wait } else { IfOffline::Fail };
     let result = match value {
         "cancel" => withdraw(api, caller, &device).await,
         value => {
             let sender = client(api, caller, exchange, "the page");
-            send_command(api, caller, &device, &parse_command(value).map_err(bad_request)?, &sender, when)
-                .await
-                .map(drop)
+            let command = parse_command(value).map_err(bad_request)?;
+            send_command(api, caller, &device, &command, &sender, when).await.map(drop)
         }
     };
     match result {
         // The web UI receives the new state through its event stream, as for any other device.
         Ok(()) => send_json(exchange, json!({})).await,
-        Err(HandlerError::Api(refusal)) => {
-            send_json(exchange, json!({ "error": api.explain(refusal).text() })).await
+        Err(HandlerError::Api(error)) => {
+            send_json(exchange, json!({ "error": api.explain(error).text() })).await
         }
         Err(error) => Err(error),
     }
 }
 
-/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its normal form.
+/// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its
+/// normal form.
 async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = body(exchange).await?;
     let [output, source, value] =
         ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
-    let (output, part) = (
-        DeviceName::parse(output).ok_or_else(|| bad_request("that is no device"))?,
-        KeyPart::from_automation_id(source),
-    );
+    let output = parse_device(output)?;
+    let part = KeyPart::from_automation_id(source);
     let automation = Automation::parse(&part, value).map_err(bad_request)?;
     api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
     overview(api, caller, false).await?.check_automation(&output, &part, &automation).map_err(bad_request)?;
     send_json(exchange, json!({ "value": automation.to_string() })).await
+}
+
+fn parse_device(name: &str) -> ApiResult<DeviceName> {
+    DeviceName::parse(name).ok_or_else(|| bad_request("that is no device"))
 }
 
 /// A server-sent event: its name and its JSON data.
@@ -81,22 +82,22 @@ pub(crate) struct DeviceFeed(Option<(Subscription, ReadScope)>);
 
 impl DeviceFeed {
     /// Starts to follow the devices. Returns the events that list all of them, or a `denied` event.
-    pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> Result<Vec<SseEvent>, ApiError> {
+    pub(crate) async fn start(&mut self, api: &Api, caller: &Caller) -> ApiResult<Vec<SseEvent>> {
         let denied =
             |error: ApiError| ("denied", json!({ "show": "devices", "why": error.text() }).to_string());
         let readable = match ReadScope::for_caller(api, caller).await {
             Ok(readable) => readable,
-            Err(refusal) => return Ok(vec![denied(refusal)]),
+            Err(error) => return Ok(vec![denied(error)]),
         };
-        let mut follower = view(api)?.subscribe();
-        let all = follower.loaded().await;
-        Ok(events(api, self.0.insert((follower, readable)), &all, true))
+        let mut subscription = view(api)?.subscribe();
+        let all = subscription.loaded().await;
+        Ok(events(api, self.0.insert((subscription, readable)), &all, true))
     }
 
     /// Waits for a change. Cancel-safe.
     pub(crate) async fn changed(&mut self) -> ChangeSet {
         match &mut self.0 {
-            Some((follower, _)) => follower.changed().await,
+            Some((subscription, _)) => subscription.changed().await,
             None => std::future::pending().await,
         }
     }
@@ -112,12 +113,12 @@ impl DeviceFeed {
 /// Encodes the changed boards and devices that the client may read. There is always at least one event.
 fn events(
     api: &Api,
-    (follower, readable): &(Subscription, ReadScope),
+    (subscription, readable): &(Subscription, ReadScope),
     changed: &ChangeSet,
     is_all: bool,
 ) -> Vec<SseEvent> {
     let mut items: Vec<Value> = Vec::new();
-    if let Some(registry) = follower.registry() {
+    if let Some(registry) = subscription.registry() {
         let boards = changed.boards.iter().filter(|board| readable.contains(api, board));
         items.extend(boards.map(|board| lines(board, &registry)));
         let devices = changed.devices.iter().filter(|device| readable.contains(api, &device.to_string()));

@@ -38,6 +38,8 @@ pub(super) enum DiscoveryError {
     Closed,
 }
 
+pub(super) type DiscoveryResult<T = ()> = Result<T, DiscoveryError>;
+
 impl V2ErrorKind {
     pub(super) fn with_cause(self, cause: impl Into<Cow<'static, str>>) -> V2Error {
         V2Error { kind: self, cause: cause.into(), index: 0 }
@@ -46,16 +48,14 @@ impl V2ErrorKind {
     /// Returns the HTTP status, and etcd's error code and message.
     fn describe(self) -> (u16, u64, &'static str) {
         match self {
-            V2ErrorKind::KeyNotFound => (status::NOT_FOUND, 100, "Key not found"),
-            V2ErrorKind::Exists => (status::PRECONDITION_FAILED, 105, "Key already exists"),
-            V2ErrorKind::ReadOnly => (status::FORBIDDEN, 107, "Root is read only"),
-            V2ErrorKind::Method => (status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed"),
-            V2ErrorKind::InvalidIndex => {
-                (status::BAD_REQUEST, 203, "The given index in POST form is not a number")
-            }
-            V2ErrorKind::InvalidField => (status::BAD_REQUEST, 209, "Invalid field"),
-            V2ErrorKind::InvalidForm => (status::BAD_REQUEST, 210, "Invalid POST form"),
-            V2ErrorKind::Internal => (status::UNAVAILABLE, 300, "Raft Internal Error"),
+            Self::KeyNotFound => (status::NOT_FOUND, 100, "Key not found"),
+            Self::Exists => (status::PRECONDITION_FAILED, 105, "Key already exists"),
+            Self::ReadOnly => (status::FORBIDDEN, 107, "Root is read only"),
+            Self::Method => (status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed"),
+            Self::InvalidIndex => (status::BAD_REQUEST, 203, "The given index in POST form is not a number"),
+            Self::InvalidField => (status::BAD_REQUEST, 209, "Invalid field"),
+            Self::InvalidForm => (status::BAD_REQUEST, 210, "Invalid POST form"),
+            Self::Internal => (status::UNAVAILABLE, 300, "Raft Internal Error"),
         }
     }
 }
@@ -75,12 +75,8 @@ impl V2Error {
         let index = self.index.to_string();
         let headers = [("X-Etcd-Index", &*index), ("Allow", "GET, HEAD, PUT")];
         let header_count = if self.kind == V2ErrorKind::Method { 2 } else { 1 };
-        exchange
-            .reply(
-                ResponseHead { status, content_type: "application/json", headers: &headers[..header_count] },
-                &body,
-            )
-            .await
+        let headers = &headers[..header_count];
+        exchange.reply(ResponseHead { status, content_type: "application/json", headers }, &body).await
     }
 }
 

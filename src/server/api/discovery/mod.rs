@@ -36,10 +36,10 @@ use std::time::Duration;
 use solder_base::types::{Error, limits};
 use solder_node::auth::Need;
 
-use self::error::{DiscoveryError, V2Error, V2ErrorKind};
+use self::error::{DiscoveryError, DiscoveryResult, V2Error, V2ErrorKind};
 use self::{poll::WaitFilter, register::register};
 use crate::api::codec::query::{self, Query};
-use crate::api::codec::{ApiError, send_error, status};
+use crate::api::codec::{ApiError, ApiResult, send_error, status};
 use crate::api::{Api, auth::Caller};
 use crate::http::{BodyError, Closed, Exchange, ResponseHead, decode_query};
 
@@ -110,18 +110,13 @@ pub(super) async fn handle(
         _ => Err(V2ErrorKind::Method.with_cause("only GET and PUT are supported").into()),
     };
     match result {
-        Err(DiscoveryError::Rejected(trouble)) => trouble.reply(exchange).await,
+        Err(DiscoveryError::Rejected(error)) => error.reply(exchange).await,
         Err(DiscoveryError::Closed) => Err(Closed),
         Ok(()) => Ok(()),
     }
 }
 
-async fn get(
-    api: &Api,
-    token: &Token,
-    name: &str,
-    exchange: &mut Exchange<'_>,
-) -> Result<(), DiscoveryError> {
+async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) -> DiscoveryResult {
     let query = query::parse_lenient(exchange.query());
     if parse_flag(&query, "wait")? {
         let filter = WaitFilter { name, min_index: wait_index(&query)? };
@@ -139,7 +134,7 @@ async fn get(
     Ok(reply(exchange, status::OK, index, &body).await?)
 }
 
-async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) -> Result<(), DiscoveryError> {
+async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) -> DiscoveryResult {
     let query = query::parse_lenient(exchange.query());
     if query.first("prevExist").is_some_and(|value| value != "false") {
         let cause = "a registration cannot be changed, only made: use prevExist=false";
@@ -156,7 +151,7 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
 }
 
 /// Reads the body as a form, as browsers and etcd send it.
-async fn read_form(exchange: &mut Exchange<'_>) -> Result<Vec<(String, String)>, DiscoveryError> {
+async fn read_form(exchange: &mut Exchange<'_>) -> DiscoveryResult<Vec<(String, String)>> {
     let body = match exchange.body(FORM_BYTES_MAX).await {
         Ok(body) => body,
         Err(BodyError::Closed) => return Err(DiscoveryError::Closed),

@@ -4,7 +4,7 @@
 use solder_node::member::{WatchId, WatchRequest, WatchUpdate};
 
 use super::{
-    Api, ApiError, DiscoveryError, Exchange, Registry, RegistryNode, Token, document, reply, status,
+    Api, ApiError, DiscoveryResult, Exchange, Registry, RegistryNode, Token, document, reply, status,
 };
 use crate::api::calls::next_while_connected;
 
@@ -32,7 +32,7 @@ pub(super) async fn wait(
     token: &Token,
     mut filter: WaitFilter<'_>,
     exchange: &mut Exchange<'_>,
-) -> Result<(), DiscoveryError> {
+) -> DiscoveryResult {
     // Opened before anything is read, so that no later change is missed.
     let mut stream = api.member.watch_stream();
     let progress_notify = Some(api.options.discovery.poll_timeout);
@@ -49,10 +49,8 @@ pub(super) async fn wait(
             return Ok(reply(exchange, status::OK, index, &body).await?);
         }
         drop(registry);
-        match next_while_connected(&mut stream, exchange)
-            .await
-            .map(|next| next.map(|message| message.payload))
-        {
+        let next = next_while_connected(&mut stream, exchange).await;
+        match next.map(|next| next.map(|message| message.payload)) {
             Some(Err(error)) => return Err(ApiError::from(error).into()),
             Some(Ok(WatchUpdate::Events(_) | WatchUpdate::Fragment(_))) => {}
             Some(Ok(WatchUpdate::Progress | WatchUpdate::Compacted(_))) | None => {

@@ -59,8 +59,7 @@ impl TokenRateLimiter {
         }
         // No entry has expired, so evict the client that has created the fewest tokens.
         if clients.len() > CLIENTS_MAX
-            && let Some(least) =
-                clients.iter().min_by_key(|(_, refilled_at)| **refilled_at).map(|(client, _)| *client)
+            && let Some((&least, _)) = clients.iter().min_by_key(|(_, refilled_at)| **refilled_at)
         {
             clients.remove(&least);
         }

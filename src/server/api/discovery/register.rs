@@ -4,7 +4,7 @@ use solder_base::types::RangeRequest;
 use solder_core::store::RevRecord;
 
 use super::registry::{RegistryNode, validate_registration};
-use super::{Api, DiscoveryError, Registry, Token, V2Error, V2ErrorKind, path::SIZE_PATH};
+use super::{Api, DiscoveryResult, Registry, Token, V2Error, V2ErrorKind, path::SIZE_PATH};
 
 /// More rows than a valid token has. The limit is needed because any client can write keys under the token's prefix,
 /// and a token is read into memory whole.
@@ -12,7 +12,7 @@ const ROWS_MAX: i64 = 64;
 
 impl Registry {
     /// Reads the registry linearizably. Fails if the token does not exist or has expired.
-    pub(super) async fn read(api: &Api, token: &Token) -> Result<Registry, DiscoveryError> {
+    pub(super) async fn read(api: &Api, token: &Token) -> DiscoveryResult<Registry> {
         let request = RangeRequest { range: token.keys(), limit: ROWS_MAX, ..RangeRequest::default() };
         let reader = api.member.range(request, false).await?;
         let revision = reader.revision();
@@ -29,7 +29,7 @@ pub(super) async fn register<'m>(
     token: &Token,
     id: &'m str,
     value: &'m str,
-) -> Result<RegistryNode<'m>, DiscoveryError> {
+) -> DiscoveryResult<RegistryNode<'m>> {
     validate_registration(id, value)?;
     loop {
         let registry = Registry::read(api, token).await?;

@@ -9,7 +9,7 @@ use solder_base::types::{
 use solder_control::device::txn::put;
 use solder_node::member;
 
-use super::{Api, ApiError, Closed, Exchange, FORM_BYTES_MAX, Token, query, status};
+use super::{Api, ApiError, ApiResult, Closed, Exchange, FORM_BYTES_MAX, Token, query, status};
 use crate::api::codec::text::{self, text_head};
 use crate::api::codec::{HandlerError, HandlerResult, send_error_with};
 
@@ -51,13 +51,11 @@ async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<S
         return Err(ApiError::too_many_tokens(options.tokens_max).into());
     }
     if !exchange.is_local() {
-        api.token_limiter
-            .try_acquire(exchange.peer(), Instant::now())
-            .map_err(ApiError::token_rate_limited)?;
+        let charged = api.token_limiter.try_acquire(exchange.peer(), Instant::now());
+        charged.map_err(ApiError::token_rate_limited)?;
     }
     let token = Token::new(member::random_secret());
-    let ttl_s = limits::DISCOVERY_TTL_S;
-    let (lease, _) = api.member.leases().grant(LeaseId::NONE, ttl_s).await.map_err(ApiError::from_write)?;
+    let lease = api.grant_lease(limits::DISCOVERY_TTL_S).await?;
     if let Err(error) = store_token(api, &token, size, lease).await {
         // If it cannot be revoked now, it expires.
         let _ = api.member.leases().revoke(lease).await;
@@ -87,7 +85,7 @@ fn parse_size(text: &str) -> Option<u8> {
     (1..=limits::DISCOVERY_SIZE_MAX).contains(&size).then_some(size)
 }
 
-async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> Result<(), ApiError> {
+async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiResult {
     let (range, value) = (KeyRange::single(token.size_key()), CompareValue::Create(Revision(0)));
     let is_new = Compare { range, result: CompareResult::Equal, value };
     let txn = TxnRequest {

@@ -6,7 +6,7 @@ use solder_node::member::Status;
 
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::text::{self, text_head};
-use crate::api::codec::{ApiError, status};
+use crate::api::codec::{ApiError, ApiResult, status};
 use crate::api::routes::{Probe, ProbeCheck};
 use crate::api::{Api, CLUSTER_VERSION, SERVER_VERSION, calls::alarm_type};
 use crate::http::{Closed, Exchange, ResponseHead};
@@ -114,7 +114,7 @@ async fn run_checks(
     exchange.reply(text_head(status::OK), text.as_bytes()).await
 }
 
-async fn run_check(api: &Api, check: ProbeCheck) -> Result<(), ApiError> {
+async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
     let corrupt = |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
     if check == ProbeCheck::LinearizableRead
         && !api.member.health().is_current()

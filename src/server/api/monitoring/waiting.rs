@@ -15,7 +15,7 @@ pub struct WaitingHandler {
 }
 
 impl WaitingHandler {
-    /// `host_names` holds the board's names, or URLs with names.
+    /// `names` holds the board's names, or URLs with names.
     pub fn new(names: Vec<String>) -> WaitingHandler {
         WaitingHandler { names, details: RefCell::default() }
     }

@@ -183,7 +183,7 @@ impl Wear {
         })
     }
 
-    /// Returns the `measure` field of the status response, or `None` if there is no rate yet.
+    /// Returns the `wear` field of the status response, or `None` if there is no rate yet.
     pub(crate) fn to_rpc(&self) -> Option<rpc::Wear> {
         let (bytes_per_day, card) = (self.bytes_per_day()?, self.describe_lifetime()?);
         let text = format!("written to the card: {}; {card}", self.describe_rate());

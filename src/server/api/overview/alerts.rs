@@ -1,8 +1,8 @@
 //! Runs the `on-alert` program when a condition has lasted for a minute, and again when the condition is resolved.
 //!
-//! The board that holds the key [`SENDER_KEY`] sends the alerts. It records them in [`SENT_KEY`], so that its successor neither
-//! repeats nor misses an alert. The other boards with `on-alert` track the same conditions, so a takeover does not
-//! restart the one-minute delay.
+//! The board that holds the key [`SENDER_KEY`] sends the alerts. It records them in [`SENT_KEY`], so that its successor
+//! neither repeats nor misses an alert. The other boards with `on-alert` track the same conditions, so a takeover does
+//! not restart the one-minute delay.
 //!
 //! No sender can be elected while writes are blocked, so every board sends the alert for such a condition itself.
 
@@ -102,18 +102,9 @@ struct AlertSender {
 pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) {
     let (cluster, started) = (Cluster::new(&api.member), Instant::now());
     let (tracker, lease, sent, is_dirty, paused_until) = Default::default();
-    let mut alerts = AlertSender {
-        api,
-        cluster,
-        program,
-        runner,
-        tracker,
-        lease,
-        sent,
-        is_dirty,
-        paused_until,
-        backoff: RETRY,
-    };
+    let backoff = RETRY;
+    let mut alerts =
+        AlertSender { api, cluster, program, runner, tracker, lease, sent, is_dirty, paused_until, backoff };
     loop {
         // One alert at a time, so that the lease is renewed in between.
         if !alerts.check(started).await {
@@ -125,9 +116,8 @@ pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) 
 impl AlertSender {
     /// Sends at most one alert that is due, and returns whether it sent one.
     async fn check(&mut self, started: Instant) -> bool {
-        let mut present = Vec::from_iter(
-            self.api.member.health().conditions().into_iter().filter(Condition::blocks_writes),
-        );
+        let mut present = self.api.member.health().conditions();
+        present.retain(Condition::blocks_writes);
         let (is_paused, mut is_sender) = (started.elapsed() < self.paused_until, false);
         if present.is_empty() {
             is_sender = !is_paused && self.elect().await.is_ok() && self.lease.is_some();
@@ -227,12 +217,8 @@ mod tests {
     fn only_changes_that_last_are_due() {
         let (offline, mut tracker) = ([BOARD_OFFLINE.with("it is offline", "")], AlertTracker::default());
         let mut due = |now_s, present: &[Condition], sent: &[Condition]| {
-            Vec::from_iter(
-                tracker
-                    .due(Duration::from_secs(now_s), present, sent)
-                    .into_iter()
-                    .map(|(_, is_resolved)| is_resolved),
-            )
+            let alerts = tracker.due(Duration::from_secs(now_s), present, sent);
+            Vec::from_iter(alerts.into_iter().map(|(_, is_resolved)| is_resolved))
         };
         for (now_s, is_present, is_sent, expected) in [
             (0, true, false, None),

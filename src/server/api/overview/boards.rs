@@ -49,9 +49,9 @@ impl StatusCache {
     const TTL: Duration = Duration::from_secs(1);
 
     fn get(&self) -> Option<Rc<ClusterStatus>> {
-        let look = self.0.borrow();
-        let (at, seen) = look.as_ref()?;
-        seen.upgrade().filter(|_| at.elapsed() < StatusCache::TTL)
+        let cached = self.0.borrow();
+        let (at, status) = cached.as_ref()?;
+        status.upgrade().filter(|_| at.elapsed() < StatusCache::TTL)
     }
 }
 
@@ -90,12 +90,12 @@ fn describe_disk(api: &Api, status: &Status) -> String {
 }
 
 pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<ClusterStatus>, Error> {
-    if let Some(seen) = api.overview.cache.get() {
-        return Ok(seen);
+    if let Some(status) = api.overview.cache.get() {
+        return Ok(status);
     }
-    let seen = Rc::new(collect_status(api).await?);
-    api.overview.cache.0.replace(Some((Instant::now(), Rc::downgrade(&seen))));
-    Ok(seen)
+    let status = Rc::new(collect_status(api).await?);
+    api.overview.cache.0.replace(Some((Instant::now(), Rc::downgrade(&status))));
+    Ok(status)
 }
 
 async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
@@ -111,8 +111,8 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
         .filter(|item| item.is(conditions::NO_QUORUM))
         .for_each(|item| NO_QUORUM_FIX.clone_into(&mut item.fix));
     let mut offline = Vec::new();
-    let (unreached, awaited) =
-        (api.member.health().unreachable_members(&roles), api.member.health().undecided(&roles));
+    let unreached = api.member.health().unreachable_members(&roles);
+    let awaited = api.member.health().undecided(&roles);
     let boards = api.member.membership().list(false).await?.into_iter().map(|info| {
         let role = roles.iter().find(|role| role.id == info.id);
         let contact = match () {
@@ -160,22 +160,17 @@ fn board_status(
     let name = if info.name.is_empty() { format!("member {}", info.id) } else { info.name.clone() };
     let mut own: Vec<Condition> =
         all.iter().filter(|item| item.member == info.id.to_string()).cloned().collect();
-    let unreached = if contact == Contact::Unreachable {
-        api.member.health().describe_unreachable(info.id)
-    } else {
-        None
-    };
+    let is_offline = contact == Contact::Unreachable;
+    let unreached = if is_offline { api.member.health().describe_unreachable(info.id) } else { None };
     let (known, unknown) = match known {
-        _ if contact == Contact::Unreachable => {
+        _ if is_offline => {
             own.push(offline_condition(&name, unreached.as_deref(), leader.is_some()));
             (Value::Null, None)
         }
         Ok(known) => (known, None),
         Err(unknown) if unknown.is_timeout => {
-            own.push(
-                conditions::BOARD_UNRESPONSIVE
-                    .with(unknown.reason, "check whether its process is stopped or its disk is stuck"),
-            );
+            let fix = "check whether its process is stopped or its disk is stuck";
+            own.push(conditions::BOARD_UNRESPONSIVE.with(unknown.reason, fix));
             (Value::Null, None)
         }
         Err(unknown) => (Value::Null, Some(unknown.reason)),
@@ -206,7 +201,7 @@ fn board_status(
         "disk": known["disk"],
         "written": known["written"],
         "card": known["card"],
-        "notes": compat_notes(if contact == Contact::Unreachable { &[] } else { &own }),
+        "notes": compat_notes(if is_offline { &[] } else { &own }),
         "unknown": unknown,
     })
 }

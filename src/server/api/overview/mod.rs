@@ -25,7 +25,7 @@ use self::peers::BoardPoller;
 pub(super) use self::peers::{get_from_board, post_to_all};
 pub use self::{alerts::send_alerts, summary::summarize};
 use super::codec::text::{self, send_json};
-use super::codec::{ApiError, Code, HandlerResult};
+use super::codec::{ApiError, ApiResult, Code, HandlerResult};
 use super::{Api, auth::Caller, devices};
 use crate::http::Exchange;
 use solder_base::signal::{Job, within};
@@ -48,7 +48,7 @@ impl OverviewState {
 }
 
 /// Rejects cross-origin browser requests, regardless of `--cors`.
-pub(super) fn check_origin(exchange: &Exchange<'_>) -> Result<(), ApiError> {
+pub(super) fn check_origin(exchange: &Exchange<'_>) -> ApiResult {
     if exchange.is_same_origin() {
         return Ok(());
     }
@@ -136,9 +136,7 @@ async fn services(api: &Api, caller: &Caller) -> HandlerResult<Value> {
     // Clients can write more services than this board reads in one request. Still return the rest of the overview.
     let Ok(listing) = api.catalogue.list(&prefix).await else { return Ok(Value::Null) };
     let all = listing.into_iter().flat_map(|(service, instances)| {
-        instances
-            .into_iter()
-            .map(move |(board, instance)| services::instance(&service, &board, Some(instance)))
+        instances.into_iter().map(move |(board, found)| services::instance(&service, &board, Some(found)))
     });
     Ok(all.collect())
 }

@@ -84,8 +84,7 @@ impl BoardPoller {
     /// Stores the results of a poll. A small board may just be busy, so only a second timeout in a row is reported.
     fn store(&self, mut results: PollResults) {
         let is_timeout = |response: &PollResult| response.as_ref().is_err_and(|unknown| unknown.is_timeout);
-        let timed_out =
-            results.iter().filter(|(_, response)| is_timeout(response)).map(|(id, _)| *id).collect();
+        let timed_out = results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).collect();
         let before = self.timed_out.replace(timed_out);
         for id in self.timed_out.borrow().difference(&before) {
             results.insert(*id, self.status(*id));
@@ -115,8 +114,8 @@ pub(crate) async fn get_from_board(member: &Member, board: &str, path: &str) -> 
     request_json(board, endpoints(&info, security.as_ref()), request).await.map(|(_, response)| response)
 }
 
-/// Sends a POST request to up to `CONCURRENT_MAX` other boards concurrently. It uses only HTTPS, because `body` may contain a
-/// secret. Returns each board's name, the address at which it responded, and its response.
+/// Sends a POST request to up to `CONCURRENT_MAX` other boards concurrently. It uses only HTTPS, because `body` may
+/// contain a secret. Returns each board's name, the address at which it responded, and its response.
 pub(crate) async fn post_to_all(
     member: &Member,
     path: &str,

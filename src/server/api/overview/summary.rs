@@ -10,23 +10,14 @@ pub fn summarize(overview: &mut Value) {
     let boards = items(&overview["boards"]);
     let mut all = conditions_of(&overview["cluster"]);
     for board in boards {
-        all.extend(
-            conditions_of(board).into_iter().map(|condition| with_subject(text(&board["name"]), condition)),
-        );
+        let name = text(&board["name"]);
+        all.extend(conditions_of(board).into_iter().map(|condition| with_subject(name, condition)));
     }
     let is_offline =
         |name: &Value| boards.iter().any(|board| board["name"] == *name && board["state"] == "away");
-    all.extend(
-        items(&overview["devices"])
-            .iter()
-            .filter(|item| !is_offline(&item["board"]))
-            .filter_map(device_condition),
-    );
-    all.extend(
-        items(&overview["services"])
-            .iter()
-            .filter_map(|item| service_condition(item, is_offline(&item["board"]))),
-    );
+    let (devices, services) = (items(&overview["devices"]), items(&overview["services"]));
+    all.extend(devices.iter().filter(|item| !is_offline(&item["board"])).filter_map(device_condition));
+    all.extend(services.iter().filter_map(|item| service_condition(item, is_offline(&item["board"]))));
     all.extend(items(&overview["troubles"]).iter().map(|item| {
         let (host, reason) = (text(&item["host"]), text(&item["why"]));
         let failed = conditions::TASK_FAILED.with(reason, format!("check the command's log on {host}"));

@@ -15,9 +15,8 @@ pub(super) async fn download(api: &Api, caller: &Caller, exchange: &mut Exchange
     let today = logging::now_utc().map_or(String::new(), |now| format!("-{}", &now[..10]));
     let disposition = format!("attachment; filename=\"solder{today}.db\"");
     let headers = &[NO_STORE, ("Content-Disposition", &*disposition), NO_SNIFF];
-    exchange
-        .start(ResponseHead { status: status::OK, content_type: "application/octet-stream", headers })
-        .await?;
+    let head = ResponseHead { status: status::OK, content_type: "application/octet-stream", headers };
+    exchange.start(head).await?;
     let backpressure = exchange.backpressure();
     let mut digest = Context::new(&SHA256);
     // An error closes the connection, so that the browser reports a failed download.

@@ -308,13 +308,8 @@ impl EventStream<'_, '_> {
 
     /// Sends a `keys` event and pauses the watch, because one change is enough to make the web UI reload the keys.
     async fn keys_changed(&mut self, watch: WatchId, revision: Revision) -> HandlerResult {
-        let Some(key_watch) = self
-            .key_watch
-            .as_mut()
-            .filter(|key_watch| key_watch.watch == watch && key_watch.restart.is_none())
-        else {
-            return Ok(());
-        };
+        let is_active = |current: &&mut KeyWatch| current.watch == watch && current.restart.is_none();
+        let Some(key_watch) = self.key_watch.as_mut().filter(is_active) else { return Ok(()) };
         self.stream.cancel(watch);
         key_watch.restart = Some((Instant::now() + KEYS_EVENT_INTERVAL, revision));
         self.send("keys", &json!({})).await

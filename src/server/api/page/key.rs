@@ -8,8 +8,8 @@ use solder_core::store::{RecordRef, RevRecord};
 
 use super::tree::text;
 use super::{
-    Api, ApiError, Caller, Code, Exchange, HandlerResult, Need, bad_request, body, decode_hex_key, key_param,
-    query, send_json, units,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request, body, decode_hex_key,
+    key_param, query, send_json, units,
 };
 
 /// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
@@ -105,7 +105,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
 }
 
 /// Parses the key and the revision that the web UI displays. Revision 0 means that the key does not exist.
-fn parse_key_revision(request: &Value) -> Result<(Bytes, Revision), ApiError> {
+fn parse_key_revision(request: &Value) -> ApiResult<(Bytes, Revision)> {
     let key = decode_hex_key(request["key"].as_str().unwrap_or_default())?;
     let revision =
         request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(ApiError::BAD_REVISION)?;

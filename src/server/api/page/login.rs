@@ -24,7 +24,10 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     let request = body(exchange).await?;
     if let Some(user) = request["user"].as_str() {
         let password = request["password"].as_str().unwrap_or_default().to_owned();
-        return login_with_password(api, user.to_owned(), password, exchange).await;
+        let auth_revision = api.check_password(user, password).await?;
+        // The login expires like any other login of this user.
+        let token = api.issue_token(Login { user: user.to_owned(), auth_revision }).await?;
+        return set_cookie(exchange, USER_COOKIE, &token, json!({ "user": user })).await;
     }
     let code = request["code"].as_str().unwrap_or_default();
     let code = Credential::from_header(format!("Bearer {}", code.trim()).as_bytes()).ok_or_else(|| {
@@ -46,30 +49,11 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": opened.token_name() })).await
 }
 
-/// Logs in with a password. The login expires like any other login of this user.
-async fn login_with_password(
-    api: &Api,
-    user: String,
-    password: String,
-    exchange: &mut Exchange<'_>,
-) -> HandlerResult {
-    let auth_revision = api.check_password(&user, password).await?;
-    let response = json!({ "user": user });
-    let token = api.issue_token(Login { user, auth_revision }).await?;
-    set_cookie(exchange, USER_COOKIE, &token, response).await
-}
-
-async fn set_cookie(
-    exchange: &mut Exchange<'_>,
-    cookie: &str,
-    token: &str,
-    response: Value,
-) -> HandlerResult {
+async fn set_cookie(exchange: &mut Exchange<'_>, name: &str, token: &str, response: Value) -> HandlerResult {
     // Browsers discard a `Secure` cookie that is set over plain HTTP, which is used on the board itself.
     let secure = if exchange.is_tls() { "Secure; " } else { "" };
-    let cookie = format!(
-        "{cookie}={token}; Path=/page/; Max-Age={COOKIE_MAX_AGE_S}; {secure}HttpOnly; SameSite=Strict"
-    );
+    let cookie =
+        format!("{name}={token}; Path=/page/; Max-Age={COOKIE_MAX_AGE_S}; {secure}HttpOnly; SameSite=Strict");
     let headers = [("Set-Cookie", &*cookie), NO_STORE, NO_SNIFF];
     Ok(exchange.reply(text::json_head(&headers), response.to_string().as_bytes()).await?)
 }

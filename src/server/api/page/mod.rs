@@ -38,7 +38,7 @@ pub(super) use self::{files::is_requested, login::is_public};
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::query::{self, Query};
 use crate::api::codec::text::{self, NO_SNIFF, NO_STORE, send_json};
-use crate::api::codec::{ApiError, Code, HandlerError, HandlerResult, status};
+use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 use crate::api::overview::{self, narrow_prefix};
 use crate::api::{Api, calls, devices, monitoring::units, rest::bad_request};
 use crate::http::{Closed, Exchange, ResponseHead};
@@ -137,7 +137,7 @@ pub(super) async fn body(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
     object.ok_or_else(|| bad_request("the body is no JSON object").into())
 }
 
-fn decode_hex_key(digits: &str) -> Result<Bytes, ApiError> {
+fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair: &[u8]| solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte);
     let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
@@ -145,13 +145,13 @@ fn decode_hex_key(digits: &str) -> Result<Bytes, ApiError> {
 }
 
 /// Decodes a hexadecimal key from the query. A missing parameter is the empty key.
-fn key_param(query: &Query, name: &str) -> Result<Bytes, ApiError> {
+fn key_param(query: &Query, name: &str) -> ApiResult<Bytes> {
     decode_hex_key(query.first(name).unwrap_or_default())
 }
 
 /// Checks that the client may read the keys under `prefix`, and returns the prefix. For an access token that is limited
 /// to a longer prefix, it checks and returns the token's prefix instead.
-async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> Result<Bytes, ApiError> {
+async fn authorize_prefix(api: &Api, caller: &Caller, prefix: Bytes) -> ApiResult<Bytes> {
     let prefix = narrow_prefix(caller, &prefix).unwrap_or(prefix);
     api.require(caller, Need::Read(KeyRange::prefix(&prefix))).await.map(|()| prefix)
 }

@@ -27,12 +27,8 @@ pub(crate) fn pack() -> io::Result<()> {
             _ => fs::read_to_string(&path)?,
         };
         let options = Options { iteration_count: NonZero::new(5).expect("not zero"), ..Options::default() };
-        zopfli::compress(
-            options,
-            Format::Gzip,
-            text.as_bytes(),
-            fs::File::create(out.join(format!("{name}.gz")))?,
-        )?;
+        let file = fs::File::create(out.join(format!("{name}.gz")))?;
+        zopfli::compress(options, Format::Gzip, text.as_bytes(), file)?;
     }
     Ok(())
 }

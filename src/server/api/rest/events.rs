@@ -26,7 +26,7 @@ use std::time::Duration;
 use solder_base::types::{Error, KeyRange, Revision, limits};
 use solder_node::member::{SharedEvent, WatchEvent, WatchId, WatchRequest, WatchUpdate};
 
-use crate::api::codec::{ApiError, HandlerResult, UNBUFFERED, status, text::NO_SNIFF};
+use crate::api::codec::{ApiError, ApiResult, HandlerResult, UNBUFFERED, status, text::NO_SNIFF};
 use crate::api::{Api, LARGE_VALUE_BYTES, calls::next_while_connected, rest::ndjson};
 use crate::http::{Closed, Exchange, ResponseHead};
 
@@ -89,7 +89,7 @@ pub(crate) async fn watch(
 }
 
 /// Returns the revision after the one in `Last-Event-ID`, if the client sent that header.
-fn resume_revision(exchange: &Exchange<'_>) -> Result<Option<Revision>, ApiError> {
+fn resume_revision(exchange: &Exchange<'_>) -> ApiResult<Option<Revision>> {
     let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
     let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
     let start = id.and_then(|id| id.checked_add(1)).ok_or(ApiError::BAD_REVISION)?;

@@ -8,7 +8,7 @@
 //! | `GET /kv/a/?prefix` | one JSON line for each key with this prefix (see `ndjson`), in order of keys |
 //! | `GET /kv/a?watch`, `?watch&prefix` | server-sent events (see `events`) |
 //! | `PUT /kv/a` | stores the body; `ETag` is its revision |
-//! | `PUT` without a quorum | 202 if this board can apply the key by itself (see `key_rules`) |
+//! | `PUT` without a quorum | 202 if this board can apply the key locally (see `key_rules`) |
 //! | `PUT /kv/a?ttl=10s` | stores the body until that time has passed |
 //! | `DELETE /kv/a` | 404 if there was none |
 //! | `DELETE /kv/a/?prefix` | `{"deleted":3}` |
@@ -35,7 +35,7 @@ use solder_node::auth::Need;
 
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::text::{self, NO_SNIFF, text_head};
-use crate::api::codec::{ApiError, HandlerError, HandlerResult, query, status};
+use crate::api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
 use crate::api::rest::{bad_request, events, ndjson};
 use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
 use crate::http::{Closed, Exchange, ResponseHead, decode_path};
@@ -86,7 +86,7 @@ pub(crate) async fn handle(
     text::send_if_error(api, result, exchange).await
 }
 
-fn decode_key(path: &str) -> Result<Bytes, ApiError> {
+fn decode_key(path: &str) -> ApiResult<Bytes> {
     decode_path(path).map(Bytes::from).map_err(|_| ApiError::BAD_ESCAPE)
 }
 
@@ -124,9 +124,8 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
     if unchanged {
         exchange.reply(ResponseHead { status: status::NOT_MODIFIED, content_type: "", headers }, b"").await?
     } else {
-        exchange
-            .reply(ResponseHead { status: status::OK, content_type: VALUE_TYPE, headers }, row.value)
-            .await?
+        let head = ResponseHead { status: status::OK, content_type: VALUE_TYPE, headers };
+        exchange.reply(head, row.value).await?
     }
     Ok(())
 }
@@ -202,9 +201,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
     solder_core::store::check(&Command::Put(put.clone()))?;
     let lease = match ttl {
-        Some(seconds) => {
-            api.member.leases().grant(LeaseId::NONE, seconds).await.map_err(ApiError::from_write)?.0
-        }
+        Some(seconds) => api.grant_lease(seconds).await?,
         None => LeaseId::NONE,
     };
     let range = KeyRange::single(put.key.clone());
@@ -219,11 +216,8 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     match result? {
         Some(OpOutcome::Put(put)) => {
             let tag = etag(put.revision);
-            let head = ResponseHead {
-                status: status::OK,
-                content_type: "",
-                headers: &[("ETag", &tag), EXPOSE_ETAG],
-            };
+            let headers = &[("ETag", &*tag), EXPOSE_ETAG];
+            let head = ResponseHead { status: status::OK, content_type: "", headers };
             Ok(exchange.reply(head, b"").await?)
         }
         Some(part) => panic!("a put led to {part:?}"),
@@ -259,7 +253,7 @@ async fn propose(
     condition: &Precondition,
     range: KeyRange,
     success: Vec<TxnOp>,
-) -> Result<Option<OpOutcome>, ApiError> {
+) -> ApiResult<Option<OpOutcome>> {
     let Precondition::OneOf(revisions) = condition else {
         return propose_once(api, condition, range, success).await;
     };
@@ -267,9 +261,8 @@ async fn propose(
     // in between, retry, because the new revision may also be in the list.
     let mut tried = None;
     loop {
-        let current = mod_revision(api, &range)
-            .await?
-            .filter(|current| revisions.contains(current) && tried != Some(*current));
+        let current = mod_revision(api, &range).await?;
+        let current = current.filter(|current| revisions.contains(current) && tried != Some(*current));
         let Some(current) = current else { return Ok(None) };
         let condition = Precondition::Revision(current);
         if let Some(part) = propose_once(api, &condition, range.clone(), success.clone()).await? {
@@ -280,7 +273,7 @@ async fn propose(
 }
 
 /// The revision of a key's last change.
-async fn mod_revision(api: &Api, range: &KeyRange) -> Result<Option<Revision>, ApiError> {
+async fn mod_revision(api: &Api, range: &KeyRange) -> ApiResult<Option<Revision>> {
     let request = RangeRequest { range: range.clone(), keys_only: true, ..RangeRequest::default() };
     solder_core::store::check_range(&request)?;
     let slice = api.member.range(request, false).await?.next().await?;
@@ -292,7 +285,7 @@ async fn propose_once(
     condition: &Precondition,
     range: KeyRange,
     success: Vec<TxnOp>,
-) -> Result<Option<OpOutcome>, ApiError> {
+) -> ApiResult<Option<OpOutcome>> {
     let txn = TxnRequest { compare: condition.compares(range), success, failure: Vec::new() };
     Ok(api.propose_txn(txn).await?.parts.pop())
 }
@@ -310,21 +303,18 @@ impl Precondition {
     }
 }
 
-fn precondition(exchange: &Exchange<'_>) -> Result<Precondition, ApiError> {
+fn precondition(exchange: &Exchange<'_>) -> ApiResult<Precondition> {
     parse_precondition(exchange.header("if-match"), exchange.header("if-none-match"))
 }
 
-fn parse_precondition(
-    if_match: Option<&[u8]>,
-    if_none_match: Option<&[u8]>,
-) -> Result<Precondition, ApiError> {
+fn parse_precondition(if_match: Option<&[u8]>, if_none_match: Option<&[u8]>) -> ApiResult<Precondition> {
     match (if_match, if_none_match) {
         (None, None) => Ok(Precondition::Always),
         (None, Some(b"*")) => Ok(Precondition::Absent),
         (Some(b"*"), None) => Ok(Precondition::Exists),
         (Some(tags), None) => {
             let tags = tags.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).filter(|tag| !tag.is_empty());
-            let strong: Result<Vec<Option<Revision>>, ApiError> = tags.map(parse_etag).collect();
+            let strong: ApiResult<Vec<Option<Revision>>> = tags.map(parse_etag).collect();
             let strong: Vec<Revision> = strong?.into_iter().flatten().collect();
             Ok(match strong[..] {
                 [revision] => Precondition::Revision(revision),
@@ -336,7 +326,7 @@ fn parse_precondition(
 }
 
 /// Parses an entity tag as a revision. Returns `None` for a weak tag.
-fn parse_etag(tag: &[u8]) -> Result<Option<Revision>, ApiError> {
+fn parse_etag(tag: &[u8]) -> ApiResult<Option<Revision>> {
     let (is_weak, tag) = tag.strip_prefix(b"W/").map_or((false, tag), |tag| (true, tag));
     let digits = tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\""));
     let revision = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
@@ -360,7 +350,7 @@ fn matches_etag(tags: &[u8], tag: &str) -> bool {
 }
 
 /// A number without a unit is in seconds.
-fn parse_ttl(text: &str) -> Result<i64, ApiError> {
+fn parse_ttl(text: &str) -> ApiResult<i64> {
     let invalid = |error| bad_request(format!("ttl: {error}"));
     match input::parse_duration(text, input::SECOND).map(input::ceil_seconds).map_err(invalid)? {
         0 => Err(invalid("a TTL must be longer than zero: write for example 10s, 5min or 1 day".into())),

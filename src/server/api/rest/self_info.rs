@@ -2,10 +2,10 @@
 //! works without a leader.
 //!
 //! ```text
-//! GET /self                      {"board":"kitchen","addresses":[..],"services":{..},"settings":{"interval":"5"},"revision":17}
-//! GET /self/settings/interval    5
-//! GET /self?wait=17              responds when any of this has changed after revision 17; ?wait alone: after now
-//! ```
+//! GET /self
+//! {"board":"kitchen","addresses":[..],"services":{..},"settings":{"interval":"5"},"revision":17} GET
+//! /self/settings/interval    5 GET /self?wait=17              responds when any of this has changed after revision 17;
+//! ?wait alone: after now ```
 //!
 //! A setting is stored in the key `settings/<board>/interval`. The key `settings/all/interval` is the default for all
 //! boards.

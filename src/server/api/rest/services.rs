@@ -79,10 +79,8 @@ async fn change(
     let (request, done) = match health {
         "" if exchange.method() == "DELETE" => {
             let is_temporary = query::parse_strict(query, &["temporary"])?.flag("temporary")?;
-            (
-                if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove },
-                "is no longer served here",
-            )
+            let remove = if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove };
+            (remove, "is no longer served here")
         }
         "" => (ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?), "is served here"),
         health => {

@@ -1,8 +1,8 @@
 //! Encodes gRPC responses that contain rows, without holding a large response in memory.
 //!
 //! In protobuf, every message and nested message is preceded by its length, so encoding takes two passes. The first
-//! pass builds a `MessagePlan`: it encodes small results completely, and only measures large ones. The second pass sends the
-//! plan, and reads the rows of large results again as it reaches them.
+//! pass builds a `MessagePlan`: it encodes small results completely, and only measures large ones. The second pass
+//! sends the plan, and reads the rows of large results again as it reaches them.
 
 use solder_base::budget::BudgetPermit;
 use solder_client::rpc::{self, Message, proto::Writer};

@@ -21,12 +21,8 @@ impl Encoder for Responder<'_, '_> {
         rpc::member(&mut self.out, key, &value);
     }
 
-    async fn rows(
-        &mut self,
-        Field(_, key): Field,
-        mut reader: Box<RangeReader>,
-    ) -> HandlerResult<RangeTotals> {
-        write_rows(key, &mut reader, self).await
+    async fn rows(&mut self, field: Field, mut reader: Box<RangeReader>) -> HandlerResult<RangeTotals> {
+        write_rows(field.1, &mut reader, self).await
     }
 
     async fn prev_row(&mut self, api: &Api, Field(_, key): Field, at: KeyRev) -> HandlerResult {

@@ -28,19 +28,14 @@ pub(super) enum ResponseBody<'a> {
 
 impl<'a> ResponseBody<'a> {
     /// The response to one operation of a transaction. Its header has only a revision.
-    async fn from_txn_part(
-        api: &Api,
-        part: &'a OpOutcome,
-    ) -> Result<(ResponseHeader, ResponseBody<'a>), Error> {
+    async fn from_txn_part(api: &Api, part: &'a OpOutcome) -> Result<(ResponseHeader, Self), Error> {
         let (revision, body) = match part {
             OpOutcome::Range { revision, range } => {
-                (*revision, ResponseBody::Range(api.member.range_at(range.clone()).await?.into()))
+                (*revision, Self::Range(api.member.range_at(range.clone()).await?.into()))
             }
-            OpOutcome::Put(put) => (put.revision, ResponseBody::Put(put.prev)),
-            OpOutcome::Delete(delete) => (delete.revision, ResponseBody::Delete(delete)),
-            OpOutcome::Txn { succeeded, parts } => {
-                (Revision(0), ResponseBody::Txn { succeeded: *succeeded, parts })
-            }
+            OpOutcome::Put(put) => (put.revision, Self::Put(put.prev)),
+            OpOutcome::Delete(delete) => (delete.revision, Self::Delete(delete)),
+            OpOutcome::Txn { succeeded, parts } => (Revision(0), Self::Txn { succeeded: *succeeded, parts }),
         };
         Ok((ResponseHeader { revision: revision.0, ..Default::default() }, body))
     }
@@ -97,8 +92,8 @@ pub(super) async fn respond(
 ) -> HandlerResult {
     #[cfg(feature = "grpc")]
     if let Some(grpc) = responder.as_grpc() {
-        let (mut plan, is_range) =
-            (grpc::MessagePlan::response(header), matches!(body, ResponseBody::Range(_)));
+        let mut plan = grpc::MessagePlan::response(header);
+        let is_range = matches!(body, ResponseBody::Range(_));
         encode(api, body, &mut plan).await?;
         if is_range {
             grpc.hold_share(plan.share.take());

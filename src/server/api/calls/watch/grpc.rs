@@ -24,30 +24,31 @@ const CHUNK_BYTES: usize = 8 << 10;
 ///
 /// `fragment`: the next message has more events of the same revision.
 pub(super) async fn begin_message(
-    frame: &Envelope,
+    envelope: &Envelope,
     events: &[SharedEvent],
     (rest_bytes, fragment): (u64, bool),
     grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
-    let (header, watch_id) = (Some(frame.header.clone()), frame.watch_id);
+    let (header, watch_id) = (Some(envelope.header.clone()), envelope.watch_id);
     let head = rpc::WatchResponse { header, watch_id, fragment, ..Default::default() };
-    let bytes = Writer::count(|out| head.put_fields(out)) as u64 + events_bytes(frame, events) + rest_bytes;
+    let bytes =
+        Writer::count(|out| head.put_fields(out)) as u64 + events_bytes(envelope, events) + rest_bytes;
     // The length of a gRPC message must fit in 32 bits.
     let mut out = Writer::after(GrpcCall::new_message(u32::try_from(bytes).map_err(|_| Closed)? as usize));
     head.put_fields(&mut out);
-    send_events(frame, events, out, grpc).await
+    send_events(envelope, events, out, grpc).await
 }
 
 /// Sends `out`, and then the events.
 pub(super) async fn send_events(
-    frame: &Envelope,
+    envelope: &Envelope,
     events: &[SharedEvent],
     mut out: Writer,
     grpc: &mut GrpcCall<'_>,
 ) -> Result<(), Closed> {
     grpc.stream.hold_memory(events.iter().find_map(SharedEvent::share));
     for event in events {
-        let prev = event.prev.as_ref().filter(|_| frame.flags.prev_kv);
+        let prev = event.prev.as_ref().filter(|_| envelope.flags.prev_kv);
         out.begin(EVENTS, Writer::count(|out| encode_event(&event.record, prev, out)));
         out.given(1, u64::from(event.record.tombstone));
         for (Field(field, _), record) in fields(&event.record, prev) {
@@ -73,9 +74,9 @@ pub(super) async fn send_events(
     Ok(())
 }
 
-pub(super) fn events_bytes(frame: &Envelope, events: &[SharedEvent]) -> u64 {
-    let size =
-        |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| frame.flags.prev_kv));
+pub(super) fn events_bytes(envelope: &Envelope, events: &[SharedEvent]) -> u64 {
+    let prev_kv = envelope.flags.prev_kv;
+    let size = |event: &SharedEvent| event_bytes(&event.record, event.prev.as_ref().filter(|_| prev_kv));
     events.iter().map(|event| size(event) as u64).sum()
 }
 

@@ -84,10 +84,9 @@ impl StreamHandler for WatchRequest {
             let request = async {
                 if can_receive { Wakeup::Request(call.receive().await) } else { future::pending().await }
             };
-            let message_ready =
-                async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
+            let message = async { Wakeup::Message(next_message(&mut session.stream, &backpressure).await) };
             let expired = async { Wakeup::Expired(finished(&mut deadline).await) };
-            let wakeup = future::or(request, future::or(message_ready, expired)).await;
+            let wakeup = future::or(request, future::or(message, expired)).await;
             match wakeup {
                 Wakeup::Request(more) => match more? {
                     true => {}
@@ -98,7 +97,7 @@ impl StreamHandler for WatchRequest {
                 Wakeup::Expired(_) | Wakeup::Message(Err(_)) if message_open => {
                     return Err(HandlerError::Closed);
                 }
-                Wakeup::Expired(refusal) => return Err(api.explain(refusal).into()),
+                Wakeup::Expired(error) => return Err(api.explain(error).into()),
                 Wakeup::Message(Err(error)) => return Err(error.into()),
                 Wakeup::Message(Ok(message)) => Box::pin(session.send_message(api, message, call)).await?,
             }
@@ -132,8 +131,8 @@ pub(crate) async fn next_while_connected(
     exchange: &mut Exchange<'_>,
 ) -> Option<Result<WatchMessage, Error>> {
     let backpressure = exchange.backpressure();
-    future::or(returning(exchange.closed(), None), async { Some(next_message(stream, &backpressure).await) })
-        .await
+    let message = async { Some(next_message(stream, &backpressure).await) };
+    future::or(returning(exchange.closed(), None), message).await
 }
 
 impl WatchSession {
@@ -198,9 +197,8 @@ impl WatchSession {
         if range.is_empty() {
             return Err("mvcc: watcher range is empty".to_owned());
         }
-        if let Some(bytes) =
-            [range.key.len(), range.range_end.len()].into_iter().find(|&len| len > limits::KEY_BYTES_MAX)
-        {
+        let lengths = [range.key.len(), range.range_end.len()];
+        if let Some(bytes) = lengths.into_iter().find(|&len| len > limits::KEY_BYTES_MAX) {
             return Err(Error::KeyTooLong { bytes }.to_string());
         }
         if self.watches.len() >= STREAM_WATCHES_MAX {
@@ -267,9 +265,8 @@ impl WatchSession {
             }
             WatchUpdate::Fragment(events) => {
                 let Some(&(flags, ref watch)) = self.watches.get(&watch_id) else { return Ok(()) };
-                self.sender
-                    .send_partial(&Envelope { header, watch_id, flags }, (&self.stream, watch), events, call)
-                    .await
+                let envelope = Envelope { header, watch_id, flags };
+                self.sender.send_partial(&envelope, (&self.stream, watch), events, call).await
             }
             WatchUpdate::Events(events) => {
                 let Some(&(flags, _)) = self.watches.get(&watch_id) else { return Ok(()) };

@@ -15,6 +15,8 @@ use solder_client::rpc::{self, member};
 use solder_core::store::RevRecord;
 use solder_node::member::{SharedEvent, WatchEvent, WatchRequest, WatchStream};
 
+#[cfg(feature = "grpc")]
+use super::grpc::{begin_message, event_bytes, events_bytes, send_events};
 use crate::api::LARGE_VALUE_BYTES;
 use crate::api::calls::{convert, response::Field};
 use crate::api::codec::{PartPosition, StreamingCall};
@@ -66,9 +68,8 @@ impl EventSender {
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
         if envelope.flags.fragment {
-            if let Some(PartialMessage::Fragment(before)) =
-                self.partial.replace(PartialMessage::Fragment(events))
-            {
+            let previous = self.partial.replace(PartialMessage::Fragment(events));
+            if let Some(PartialMessage::Fragment(before)) = previous {
                 send_fragments(envelope, before, true, call).await?;
             }
             return Ok(());
@@ -76,15 +77,13 @@ impl EventSender {
         #[cfg(feature = "grpc")]
         if let Some(grpc) = call.as_grpc() {
             if let Some(PartialMessage::Message(remaining)) = &mut self.partial {
-                *remaining =
-                    remaining.checked_sub(super::grpc::events_bytes(envelope, &events)).ok_or(Closed)?;
-                return super::grpc::send_events(envelope, &events, Default::default(), grpc).await;
+                *remaining = remaining.checked_sub(events_bytes(envelope, &events)).ok_or(Closed)?;
+                return send_events(envelope, &events, Default::default(), grpc).await;
             }
             let ((stream, watch), last) = (source, events.last().ok_or(Closed)?.record.rev);
-            let remaining =
-                stream.measure_remaining(watch, last, super::grpc::event_bytes).await.map_err(|_| Closed)?;
+            let remaining = stream.measure_remaining(watch, last, event_bytes).await.map_err(|_| Closed)?;
             self.partial = Some(PartialMessage::Message(remaining));
-            return super::grpc::begin_message(envelope, &events, (remaining, false), grpc).await;
+            return begin_message(envelope, &events, (remaining, false), grpc).await;
         }
         let (before, position) = match self.partial {
             None => (envelope.json_prefix(false), PartPosition::First),
@@ -114,9 +113,8 @@ impl EventSender {
             Some(PartialMessage::Message(remaining)) => {
                 // The sizes differ if a compaction has removed previous values since they were measured.
                 // The stream is then closed, and the client resumes at this revision.
-                let grpc =
-                    call.as_grpc().filter(|_| super::grpc::events_bytes(envelope, &events) == remaining);
-                super::grpc::send_events(envelope, &events, Default::default(), grpc.ok_or(Closed)?).await
+                let grpc = call.as_grpc().filter(|_| events_bytes(envelope, &events) == remaining);
+                send_events(envelope, &events, Default::default(), grpc.ok_or(Closed)?).await
             }
             Some(PartialMessage::Line) => {
                 let before = if events.is_empty() { Vec::new() } else { vec![b','] };
@@ -137,21 +135,14 @@ async fn send_fragments(
     #[cfg(feature = "grpc")]
     if let Some(grpc) = call.as_grpc() {
         for (events, follows) in pieces {
-            super::grpc::begin_message(envelope, events, (0, follows || more), grpc).await?;
+            begin_message(envelope, events, (0, follows || more), grpc).await?;
         }
         return Ok(());
     }
     if pieces.len() == 1 {
         drop(pieces);
-        return send_part(
-            envelope.json_prefix(more),
-            events,
-            prev_kv,
-            JSON_SUFFIX,
-            PartPosition::Whole,
-            call,
-        )
-        .await;
+        let prefix = envelope.json_prefix(more);
+        return send_part(prefix, events, prev_kv, JSON_SUFFIX, PartPosition::Whole, call).await;
     }
     for (events, follows) in pieces {
         let prefix = envelope.json_prefix(follows || more);
