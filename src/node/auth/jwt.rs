@@ -84,12 +84,10 @@ impl Jwt {
 
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
-        let encoding_key = self
-            .encoding_key
-            .as_ref()
-            .ok_or("this board has no priv-key for tokens: log in at another member")?;
+        let key = self.encoding_key.as_ref();
+        let key = key.ok_or("this board has no priv-key for tokens: log in at another member")?;
         let claims = Claims { username: user.to_owned(), revision, exp: (now + self.ttl).as_secs() };
-        encode(&Header::new(self.method), &claims, encoding_key).map_err(|error| error.to_string())
+        encode(&Header::new(self.method), &claims, key).map_err(|error| error.to_string())
     }
 
     /// Verifies a token and returns its user and auth revision. Returns `None` if it is invalid or has expired.
@@ -154,9 +152,8 @@ impl RingSigner {
         let random = SystemRandom::new();
         let padding: &dyn ring_signature::RsaEncoding = match method {
             Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
-                return Ok(hmac::sign(&hmac::Key::new(hmac_algorithm(method), key), message)
-                    .as_ref()
-                    .to_vec());
+                let key = hmac::Key::new(hmac_algorithm(method), key);
+                return Ok(hmac::sign(&key, message).as_ref().to_vec());
             }
             Algorithm::ES256 | Algorithm::ES384 => {
                 let signed = ecdsa_key_pair(method, key)?.sign(&random, message);
@@ -216,9 +213,8 @@ impl Verifier<Vec<u8>> for RingVerifier {
             Algorithm::PS512 => &ring_signature::RSA_PSS_2048_8192_SHA512,
             _ => return Err(signature::Error::new()),
         };
-        UnparsedPublicKey::new(algorithm, &self.1)
-            .verify(message, signed)
-            .map_err(|_| signature::Error::new())
+        let key = UnparsedPublicKey::new(algorithm, &self.1);
+        key.verify(message, signed).map_err(|_| signature::Error::new())
     }
 }
 
@@ -240,11 +236,9 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_read_where_the_key_is() {
-        let pkcs8 = EcdsaKeyPair::generate_pkcs8(
-            &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING,
-            &SystemRandom::new(),
-        );
+    fn the_public_key_verifies_a_token() {
+        let algorithm = &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING;
+        let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new());
         let private = pkcs8.expect("a key").as_ref().to_vec();
         let issuer = Jwt::new(&keys("ES256", Some(&private), None)).expect("a good key");
         let token = issuer.issue("alice", 7, NOW).expect("a token");
@@ -252,11 +246,8 @@ mod tests {
         let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a good key");
         assert_eq!(verifier.verify(&token), Some(("alice".into(), 7)));
         assert!(verifier.issue("alice", 7, NOW).is_err(), "it has no private key");
-        assert_eq!(
-            verifier.verify(&issuer.issue("alice", 7, Duration::ZERO).expect("a token")),
-            None,
-            "its time is over"
-        );
+        let expired = issuer.issue("alice", 7, Duration::ZERO).expect("a token");
+        assert_eq!(verifier.verify(&expired), None, "it has expired");
         let (body, _) = token.rsplit_once('.').expect("three parts");
         assert_eq!(verifier.verify(&format!("{body}.AAAA")), None);
         assert_eq!(verifier.verify(""), None);
@@ -275,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_keys_are_refused_for() {
+    fn invalid_keys_are_rejected() {
         let error = |keys: JwtKeys| Jwt::new(&keys).err().unwrap_or_default();
         assert!(error(keys("none", None, None)).contains("sign-method"));
         assert!(error(keys("HS256", None, None)).contains("priv-key"));

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_wrong_passwords_at_once_and_then_seldom() {
+    fn failures_are_limited_after_a_burst() {
         let (mut limiter, now) = (LoginLimiter::default(), Instant::now());
         let [here, there] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
         for _ in 0..5 {

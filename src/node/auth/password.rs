@@ -40,7 +40,7 @@ mod tests {
         assert!(verify("päss", Some(&made), COST_MIN));
         assert!(!verify("pass", Some(&made), COST_MIN) && !verify("", Some(&made), COST_MIN));
         assert!(!verify("päss", None, COST_MIN));
-        assert_ne!(hash("päss", COST_MIN), Ok(made), "each has a salt of its own");
+        assert_ne!(hash("päss", COST_MIN), Ok(made), "each has its own salt");
         // The length limit of etcd 3.5.30.
         assert!(hash(&"x".repeat(71), COST_MIN).is_ok());
         assert!(hash(&"x".repeat(72), COST_MIN).expect_err("too long").contains("71 bytes"));

@@ -33,16 +33,14 @@ impl PasswordCache {
 
     /// Returns whether the password was recently verified at exactly this auth revision.
     pub fn contains(&self, user: &str, password: &str, revision: u64, now: Instant) -> bool {
-        self.entries
-            .get(&self.digest(user, password))
-            .is_some_and(|entry| entry.0 == revision && now < entry.1)
+        let entry = self.entries.get(&self.digest(user, password));
+        entry.is_some_and(|(at, expiry)| *at == revision && now < *expiry)
     }
 
     pub fn insert(&mut self, user: &str, password: &str, revision: u64, now: Instant) {
         self.entries.retain(|_, (at, expiry)| *at == revision && now < *expiry);
         if self.entries.len() >= ENTRIES_MAX
-            && let Some(next) =
-                self.entries.iter().min_by_key(|(_, entry)| entry.1).map(|(digest, _)| *digest)
+            && let Some((&next, _)) = self.entries.iter().min_by_key(|(_, (_, expiry))| *expiry)
         {
             self.entries.remove(&next);
         }

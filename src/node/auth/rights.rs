@@ -2,8 +2,8 @@
 
 use solder_base::types::{Bytes, KeyRange, RangeEnd};
 
-/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the prefix has the same rights
-/// on that key.
+/// A mirror stores its position in the key `MIRROR_PREFIX` + its prefix. An access token for the prefix has the same
+/// rights on that key.
 pub const MIRROR_PREFIX: &str = "solder/mirror/";
 
 /// A permission that a request needs. A request is allowed only if it has all of them.
@@ -89,14 +89,13 @@ mod tests {
     #[test]
     fn a_prefix_covers_what_begins_with_it() {
         let rights = Rights { prefix: b"hall/".into(), ..Rights::default() };
+        let allowed = |key: &str, end: &str| {
+            [Need::Read, Need::Write].map(|need| rights.allows(&need(range(key, end))))
+        };
         for (key, end) in
             [("hall/", ""), ("hall/lamp", ""), ("hall/", "hall0"), ("hall/a", "hall/b"), ("hall/b", "hall/a")]
         {
-            let range = range(key, end);
-            assert!(
-                rights.allows(&Need::Read(range.clone())) && rights.allows(&Need::Write(range)),
-                "{key} {end}"
-            );
+            assert_eq!(allowed(key, end), [true, true], "{key} {end}");
         }
         for (key, end) in [
             ("hall", ""),
@@ -109,11 +108,7 @@ mod tests {
             ("\0", "\0"),
             ("", ""),
         ] {
-            let range = range(key, end);
-            assert!(
-                !rights.allows(&Need::Read(range.clone())) && !rights.allows(&Need::Write(range)),
-                "{key} {end}"
-            );
+            assert_eq!(allowed(key, end), [false, false], "{key} {end}");
         }
         assert!(rights.allows(&Need::Authenticated) && !rights.allows(&Need::Admin));
     }

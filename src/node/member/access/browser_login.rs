@@ -13,13 +13,13 @@
 
 use std::time::Duration;
 
-use solder_base::types::{CompareValue, KeyRange, LeaseId, TxnOp};
+use solder_base::types::{CompareValue, LeaseId, TxnOp};
 
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, Secret};
 use crate::member::board::secret::random_secret;
 use crate::member::engine::{handle::AuthHandle, token_cache::TokenRecord};
 use crate::member::join::cluster::invitations::InviteError;
-use crate::member::requests::internal_keys::{compare, delete, put};
+use crate::member::requests::internal_keys::{compare, delete_key, put};
 use crate::member::threads::token_feed::ACCESS_PREFIX;
 
 /// Long enough to find the phone and to pass the browser's warning.
@@ -37,8 +37,7 @@ fn browser_key(kind: &str, token_name: &str) -> String {
 
 /// Returns operations that delete an access token's browser secret and unused code.
 pub(super) fn delete_browser_ops(token_name: &str) -> [TxnOp; 2] {
-    [BROWSER_PREFIX, CODE_PREFIX]
-        .map(|kind| delete(KeyRange::single(browser_key(kind, token_name).as_bytes())))
+    [BROWSER_PREFIX, CODE_PREFIX].map(|kind| delete_key(&browser_key(kind, token_name)))
 }
 
 impl AuthHandle<'_> {
@@ -46,8 +45,7 @@ impl AuthHandle<'_> {
     /// keys.
     pub(super) fn code_lease(self, token_name: &str) -> LeaseId {
         let code = format!("{CODE_PREFIX}{token_name}");
-        self.engine
-            .with_core(|core| core.tokens.tokens().get(&code).map_or(LeaseId::NONE, |tokens| tokens.lease))
+        self.engine.with_core(|core| core.tokens.tokens().get(&code).map_or(LeaseId::NONE, |code| code.lease))
     }
 
     /// Creates a one-time code for an access token, and the operation that stores it.
@@ -60,9 +58,8 @@ impl AuthHandle<'_> {
 
     /// Builds the stored value for a code or browser secret. Its rights are a placeholder that is never used.
     fn secret_record(self, secret: &Secret) -> TokenRecord {
-        let token_name =
-            AccessToken { hash: secret.hash(), rights: Rights { read_only: true, ..Rights::default() } };
-        TokenRecord::new(&token_name, self.engine.identity.cluster)
+        let rights = Rights { read_only: true, ..Rights::default() };
+        TokenRecord::new(&AccessToken { hash: secret.hash(), rights }, self.engine.identity.cluster)
     }
 
     /// Waits until this board would accept a code that it has just stored.
@@ -76,18 +73,16 @@ impl AuthHandle<'_> {
         let token_name = &code.name;
         // Check locally first, so that a wrong code causes no write. The board that created a code knows it
         // immediately.
-        let used = self.engine.with_core(|core| {
+        let lease = self.engine.with_core(|core| {
             let tokens = core.tokens.tokens();
             let stored = tokens.get(&format!("{CODE_PREFIX}{token_name}"))?;
-            (stored.access.hash == code.secret.hash())
-                .then(|| tokens.get(token_name).map(|used| used.lease))?
+            let is_valid = stored.access.hash == code.secret.hash();
+            tokens.get(token_name).filter(|_| is_valid).map(|token| token.lease)
         });
-        let Some(lease) = used else { return Err(invalid_code(token_name)) };
+        let Some(lease) = lease else { return Err(invalid_code(token_name)) };
         let (secret, code_lease) = (Secret(random_secret()), self.code_lease(token_name));
-        let is_unused = compare(
-            &browser_key(CODE_PREFIX, token_name),
-            CompareValue::Value(self.secret_record(&code.secret).encode()),
-        );
+        let code_record = self.secret_record(&code.secret).encode();
+        let is_unused = compare(&browser_key(CODE_PREFIX, token_name), CompareValue::Value(code_record));
         let [_, delete_code] = delete_browser_ops(token_name);
         let browser =
             put(browser_key(BROWSER_PREFIX, token_name), self.secret_record(&secret).encode(), lease);

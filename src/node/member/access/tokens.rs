@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_io::Timer;
 use solder_base::types::{
-    Bytes, Command, CompareValue, Error, KeyRange, LeaseId, LeaseRemaining, NodeId, Revision, from_hex, hex,
+    Bytes, Command, CompareValue, Error, LeaseId, LeaseRemaining, NodeId, Revision, from_hex, hex,
 };
 use solder_base::{input::Url, signal::within};
 
@@ -24,7 +24,7 @@ use crate::member::board::addresses::{addresses, as_host, distinct};
 use crate::member::board::secret::random_secret;
 use crate::member::engine::token_cache::{BOARD_PREFIX, TokenRecord};
 use crate::member::engine::{core::Core, handle::AuthHandle};
-use crate::member::requests::internal_keys::{compare, delete, put};
+use crate::member::requests::internal_keys::{compare, delete_key, put};
 use crate::member::{join::cluster::invitations::InviteError, threads::token_feed::ACCESS_PREFIX};
 use crate::peer::TlsIdentity;
 
@@ -87,18 +87,16 @@ impl AuthHandle<'_> {
             }
         };
         let is_client_token = |name: &&String| !name.starts_with(BOARD_PREFIX);
-        if self.engine.with_core(|core| core.tokens.tokens().keys().filter(is_client_token).count())
-            >= ACCESS_TOKENS_MAX
-        {
+        let count = self.engine.with_core(|core| core.tokens.tokens().keys().filter(is_client_token).count());
+        if count >= ACCESS_TOKENS_MAX {
             return Err(InviteError::Refused(format!(
                 "there are {ACCESS_TOKENS_MAX} accesses: end some with `solder access revoke NAME`"
             )));
         }
         let (lease, ttl_s) = self.member.joining().grant_internal_lease(ttl_s).await?;
         let secret = Secret(random_secret());
-        let value =
-            TokenRecord::new(&AccessToken { hash: secret.hash(), rights }, self.engine.identity.cluster);
-        let value = value.with_ttl(ttl_s);
+        let token = AccessToken { hash: secret.hash(), rights };
+        let value = TokenRecord::new(&token, self.engine.identity.cluster).with_ttl(ttl_s);
         let key = format!("{ACCESS_PREFIX}{name}");
         let absent = compare(&key, CompareValue::Create(Revision(0)));
         let old_code_lease = self.code_lease(name);
@@ -123,20 +121,15 @@ impl AuthHandle<'_> {
         let hosts = self.client_hosts();
         let url = format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(","));
         let web_ui_url = format!("https://{}/#{}", hosts[0], code.to_token());
-        Ok(NewAccessToken {
-            url,
-            web_ui_url,
-            credential: Credential { name: name.to_owned(), secret },
-            ttl_s,
-        })
+        let credential = Credential { name: name.to_owned(), secret };
+        Ok(NewAccessToken { url, web_ui_url, credential, ttl_s })
     }
 
     /// Checks that the cluster has a CA or can create one. A cluster set up with `--initial-cluster` cannot: its
     /// members authenticate each other in another way, or not at all.
     fn check_ca(self) -> Result<(), InviteError> {
-        let has_keys =
-            self.engine.board_tls.borrow().as_ref().is_some_and(|tls| tls.ca_fingerprint().is_some());
-        if has_keys || (self.member.membership().is_alone() && self.engine.options.peer_network.is_some()) {
+        let can_create = self.member.membership().is_alone() && self.engine.options.peer_network.is_some();
+        if self.engine.has_ca() || can_create {
             Ok(())
         } else {
             Err(InviteError::Refused(
@@ -149,16 +142,15 @@ impl AuthHandle<'_> {
 
     pub async fn list_tokens(self) -> Result<Vec<AccessTokenInfo>, Error> {
         self.member.read_barrier().await?;
-        let token = self.engine.with_core(|core| core.tokens.tokens().clone());
+        let tokens = self.engine.with_core(|core| core.tokens.tokens().clone());
         let mut infos = Vec::new();
-        for (name, token) in token.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX)) {
+        for (name, token) in tokens.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX)) {
             let remaining_s = match token.lease {
                 LeaseId::NONE => None,
                 lease => {
                     let lease_ttl_s = self.member.leases().remaining_s(lease).await?;
-                    let clock_ttl_s =
-                        token.remaining_s().map(|remaining_s| i64::try_from(remaining_s).unwrap_or(i64::MAX));
-                    Some(clock_ttl_s.map_or(lease_ttl_s, |remaining_s| remaining_s.min(lease_ttl_s)))
+                    let clock_ttl_s = token.remaining_s().and_then(|seconds| i64::try_from(seconds).ok());
+                    Some(clock_ttl_s.map_or(lease_ttl_s, |seconds| seconds.min(lease_ttl_s)))
                 }
             };
             infos.push(AccessTokenInfo { name, rights: token.access.rights, remaining_s });
@@ -168,9 +160,9 @@ impl AuthHandle<'_> {
 
     /// Returns the name and key prefix of each access token that this member knows.
     pub fn token_prefixes(self) -> Vec<(String, Bytes)> {
-        let token = self.engine.with_core(|core| core.tokens.tokens().clone());
-        let token = token.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX));
-        token.map(|(name, token)| (name, token.access.rights.prefix)).collect()
+        let tokens = self.engine.with_core(|core| core.tokens.tokens().clone());
+        let tokens = tokens.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX));
+        tokens.map(|(name, token)| (name, token.access.rights.prefix)).collect()
     }
 
     /// Returns the rights of an access token, or `None` if there is no token with this name.
@@ -189,9 +181,7 @@ impl AuthHandle<'_> {
         let key = format!("{ACCESS_PREFIX}{name}");
         let code_lease = self.code_lease(name);
         let [browser, code] = delete_browser_ops(name);
-        self.member
-            .internal_txn(Vec::new(), vec![delete(KeyRange::single(key.as_bytes())), browser, code])
-            .await?;
+        self.member.internal_write(vec![delete_key(&key), browser, code]).await?;
         self.discard_lease(token.lease).await;
         self.discard_lease(code_lease).await;
         log::info!("revoked the access {name}");
@@ -213,16 +203,14 @@ impl AuthHandle<'_> {
         let credential = self.own_credential()?;
         self.rights(&credential)?;
         let Credential { name, secret } = credential;
-        let (hosts, pin) = (
-            self.client_hosts().join(","),
-            self.member.joining().fingerprint(TlsIdentity::https_ca_fingerprint).ok()?,
-        );
+        let hosts = self.client_hosts().join(",");
+        let pin = self.member.joining().fingerprint(TlsIdentity::https_ca_fingerprint).ok()?;
         Some(format!("https://{hosts}/access/{name}#{secret}.{pin}"))
     }
 
     fn own_credential(self) -> Option<Credential> {
-        let trust = self.engine.board_tls.borrow();
-        let secret = Secret(trust.as_ref()?.derive_secret(b"access to the other boards"));
+        let tls = self.engine.board_tls.borrow();
+        let secret = Secret(tls.as_ref()?.derive_secret(b"access to the other boards"));
         Some(Credential { name: format!("{BOARD_PREFIX}{}", self.member.id()), secret })
     }
 
@@ -230,10 +218,10 @@ impl AuthHandle<'_> {
     /// off in between.
     async fn revoke_expired_tokens(self) {
         let expired = self.engine.with_core(|core| {
-            let token = core.tokens.tokens().iter().filter(|(name, token)| {
+            let expired = core.tokens.tokens().iter().filter(|(name, token)| {
                 core.is_leader() && !name.starts_with(BOARD_PREFIX) && token.is_expired()
             });
-            token.map(|(name, _)| name.clone()).collect::<Vec<_>>()
+            expired.map(|(name, _)| name.clone()).collect::<Vec<_>>()
         });
         for name in expired {
             if let Err(error) = self.revoke_token(&name).await {
@@ -245,21 +233,18 @@ impl AuthHandle<'_> {
     /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without a clock resume
     /// counting from the checkpoint.
     pub(crate) async fn checkpoint_token_leases(self) {
-        let left = self.engine.with_core(|core| {
+        let leases = self.engine.with_core(|core| {
             let now = core.leases.now();
-            let leases =
-                core.tokens.tokens().values().map(|token| token.lease).filter(|lease| !lease.is_none());
-            let left = leases.filter_map(|id| {
-                let (left, _) = core.leases.lessor.time_to_live(id, now).filter(|_| core.is_leader())?;
-                Some(LeaseRemaining {
-                    id,
-                    remaining_s: i64::try_from(left.as_secs()).unwrap_or(i64::MAX).max(1),
-                })
+            let ids = core.tokens.tokens().values().map(|token| token.lease).filter(|id| !id.is_none());
+            let leases = ids.filter_map(|id| {
+                let (ttl, _) = core.leases.lessor.time_to_live(id, now).filter(|_| core.is_leader())?;
+                let remaining_s = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX).max(1);
+                Some(LeaseRemaining { id, remaining_s })
             });
-            left.collect::<Vec<_>>()
+            leases.collect::<Vec<_>>()
         });
-        if !left.is_empty() {
-            let record = Command::LeaseCheckpoint { leases: left, only_in: None };
+        if !leases.is_empty() {
+            let record = Command::LeaseCheckpoint { leases, only_in: None };
             within(CHECKPOINT_TIMEOUT, self.engine.propose(&record)).await;
         }
     }
@@ -280,8 +265,7 @@ impl AuthHandle<'_> {
                 let value = TokenRecord::new(&access, self.engine.identity.cluster);
                 let value = value.with_https_key(&self.engine.https_key.borrow());
                 let key = format!("{ACCESS_PREFIX}{}", own.name);
-                let result =
-                    self.member.internal_txn(Vec::new(), vec![put(key, value.encode(), LeaseId::NONE)]).await;
+                let result = self.member.internal_write(vec![put(key, value.encode(), LeaseId::NONE)]).await;
                 if let Err(error) = result {
                     log::debug!("the other boards do not know this board's access yet: {error}");
                 }
@@ -366,8 +350,7 @@ impl AccessUrl {
         let secret: [u8; SECRET_BYTES] =
             from_hex(secret).ok_or_else(|| invalid("its secret is not complete"))?;
         let pin = from_hex(pin).ok_or_else(|| invalid("its end is missing"))?;
-        let hosts: Vec<String> =
-            hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
+        let hosts: Vec<_> = hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
         if hosts.is_empty() || !is_name(name) {
             return Err(invalid("it has no host or no name"));
         }

@@ -1,8 +1,8 @@
 //! Reports whether this member's data is up to date, and the conditions (problems) of this member and the whole
 //! cluster. Also provides metrics.
 //!
-//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve clients only on loopback. They are
-//! collected on request. An idle cluster sends nothing.
+//! Conditions travel over the peer connections, so they reach `solder status` even if boards serve clients only on
+//! loopback. They are collected on request. An idle cluster sends nothing.
 
 use std::time::Duration;
 
@@ -57,14 +57,14 @@ impl HealthHandle<'_> {
     pub fn conditions(self) -> Vec<Condition> {
         let voters = self.explain_no_leader().or_else(|| self.missing_voters());
         let named = |mut condition: Condition| {
-            (condition.details, condition.fix) =
-                (with_member_names(condition.details), with_member_names(condition.fix));
+            condition.details = with_member_names(condition.details);
+            condition.fix = with_member_names(condition.fix);
             condition
         };
         voters.into_iter().chain(self.engine.with_core(|core| core.conditions())).map(named).collect()
     }
 
-    /// This member's conditions, followed by those of all members that the leader reaches. The list may have duplicates.
+    /// This member's conditions, followed by those of all members that the leader reaches, possibly with duplicates.
     pub async fn cluster_conditions(self) -> Vec<Condition> {
         let others = match self.engine.with_core(|core| core.leader()) {
             Some(leader) if leader != self.member.id() => self.conditions_of(leader, true).await,
@@ -87,10 +87,8 @@ impl HealthHandle<'_> {
         let online: Vec<NodeId> = self.engine.with_core(|core| {
             core.membership().members().filter(|id| core.replica.node().is_responsive(*id)).collect()
         });
-        let replies =
-            join_all(online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, false))))
-                .await;
-        replies.into_iter().flatten().flatten().collect()
+        let requests = online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, false)));
+        join_all(requests).await.into_iter().flatten().flatten().collect()
     }
 
     async fn conditions_of(self, id: NodeId, include_followers: bool) -> Vec<Condition> {

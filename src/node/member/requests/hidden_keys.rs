@@ -29,11 +29,11 @@ const ATTEMPTS_MAX: usize = 20;
 type EmptyRanges = BTreeMap<KeyRange, bool>;
 
 impl Member {
-    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Refused`, because a
-    /// rejection is returned as an error. Errors include:
+    /// Proposes a client's command, and returns once it is durable and applied. `outcome` is never `Rejected`, because
+    /// a rejection is returned as an error. Errors include:
     ///
     /// - `Timeout`: it is unknown whether the command will take effect.
-    /// - `Founding`: the cluster has not formed yet.
+    /// - `StillForming`: the cluster has not formed yet.
     /// - `PrivateKeys`: the command targets keys that are hidden from clients.
     /// - `LeaseNotFound`: the command uses a lease that belongs to hidden keys.
     pub async fn propose(&self, command: Command) -> Result<Applied, Error> {
@@ -47,9 +47,9 @@ impl Member {
                 match rewrite_op(&original, &EmptyRanges::new())? {
                     TxnOp::Txn(txn) => {
                         let applied = self.propose_as_client(&Command::Txn(*txn)).await?;
-                        Ok(applied.map(|outcome| {
-                            Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts))
-                        }))
+                        let merge =
+                            |outcome| Outcome::Delete(merge_deletes(&delete, expect_txn(outcome).parts));
+                        Ok(applied.map(merge))
                     }
                     TxnOp::DeleteRange(delete) => self.propose_as_client(&Command::DeleteRange(delete)).await,
                     op => unreachable!("a delete became {op:?}"),
@@ -127,9 +127,8 @@ fn referenced_leases(command: &Command) -> Vec<LeaseId> {
     fn collect_from(txn: &TxnRequest, found: &mut Vec<LeaseId>) {
         for op in txn.success.iter().chain(&txn.failure) {
             match op {
-                TxnOp::Put(put) if !put.lease.is_none() && !found.contains(&put.lease) => {
-                    found.push(put.lease)
-                }
+                TxnOp::Put(put) if put.lease.is_none() || found.contains(&put.lease) => {}
+                TxnOp::Put(put) => found.push(put.lease),
                 TxnOp::Txn(nested) => collect_from(nested, found),
                 _ => {}
             }
@@ -250,11 +249,8 @@ fn merge_deletes(delete: &DeleteRangeRequest, parts: Vec<OpOutcome>) -> DeleteOu
     let merge = |first: DeleteOutcome, second: DeleteOutcome| {
         let at = first.prev.or(second.prev).map(|prev| prev.at);
         let request = RangeRequest { range: delete.range.clone(), ..RangeRequest::default() };
-        DeleteOutcome {
-            revision: second.revision,
-            deleted: first.deleted + second.deleted,
-            prev: at.map(|at| RangeAt { request, at }),
-        }
+        let prev = at.map(|at| RangeAt { request, at });
+        DeleteOutcome { revision: second.revision, deleted: first.deleted + second.deleted, prev }
     };
     parts.reduce(merge).expect("a delete has two parts where it became a transaction")
 }

@@ -72,16 +72,12 @@ impl Engine {
     }
 
     pub(crate) async fn propose(&self, command: &Command) -> Result<Applied, Error> {
-        self.propose_authorized(command, None).await
+        self.propose_at(command, None).await
     }
 
     /// `auth_revision` is the auth revision at which the client was authorized. If the auth revision has changed by the
     /// time the command is applied, the command is rejected.
-    async fn propose_authorized(
-        &self,
-        command: &Command,
-        auth_revision: Option<u64>,
-    ) -> Result<Applied, Error> {
+    async fn propose_at(&self, command: &Command, auth_revision: Option<u64>) -> Result<Applied, Error> {
         self.check_serving()?;
         let has_users = self.with_core(|core| core.member_table.cluster.level >= Command::AUTH_LEVEL);
         let data = match auth_revision.filter(|_| has_users) {
@@ -157,7 +153,7 @@ fn modifies_data(command: &Command) -> bool {
 
 impl Member {
     /// How long ago a revision was created, or `None` if this member did not observe it.
-    pub fn revision_age(&self, revision: Revision) -> Option<std::time::Duration> {
+    pub fn revision_age(&self, revision: Revision) -> Option<Duration> {
         self.engine.with_core(|core| core.revision_time(revision)).map(|at| at.elapsed())
     }
 
@@ -175,7 +171,7 @@ impl Member {
             }
             self.engine.wait_formed().await?;
         }
-        self.engine.propose_authorized(command, self.auth_revision.get()).await
+        self.engine.propose_at(command, self.auth_revision.get()).await
     }
 
     pub fn header(&self) -> Header {
@@ -203,7 +199,8 @@ impl Member {
         self.engine.wait_replayed().await;
     }
 
-    /// Reads a range without hidden keys, linearizable or serializable. Its revision is pinned until the reader is dropped.
+    /// Reads a range without hidden keys, linearizable or serializable. Its revision is pinned until the reader is
+    /// dropped.
     pub async fn range(&self, request: RangeRequest, serializable: bool) -> Result<RangeReader, Error> {
         RangeReader::begin(&self.engine, request, serializable, RangeCursor::for_client).await
     }
@@ -224,8 +221,7 @@ impl Member {
         self.propose(Command::Compact { revision }).await?;
         if physical {
             self.engine.submit(EngineRequest::Store(StoreJob::FlushAll));
-            let is_removed =
-                move |store_thread: &mut StoreThread| Ok(store_thread.store().is_gc_done(revision));
+            let is_removed = move |thread: &mut StoreThread| Ok(thread.store().is_gc_done(revision));
             while !self.engine.query(is_removed).await? {
                 async_io::Timer::after(REMOVAL_POLL_INTERVAL).await;
             }

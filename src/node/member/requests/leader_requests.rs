@@ -2,8 +2,8 @@
 //! leader's request that a learner fetch the CA key before its promotion (`ca_key`).
 //!
 //! ```text
-//!   follower -- Question --> leader: queues it, then handles it in its own task like a local client's request
-//!            <-- Reply -----
+//!   follower -- request ---> leader: queues it, then handles it in its own task like a local client's request
+//!            <-- response --
 //! ```
 //!
 //! These requests are idempotent. If no response arrives, or the recipient is no longer the leader, the request is
@@ -50,29 +50,25 @@ impl Member {
 
     /// Handles a request for the leader. Requests that need leadership check for it first.
     async fn handle_request(&self, request: PeerRequest) -> Result<PeerResponse, Error> {
+        let (engine, leases) = (&self.engine, self.leases());
         match request {
-            PeerRequest::KeepAlive(id) => {
-                self.leases().keep_alive_as_leader(id).await.map(PeerResponse::KeptAlive)
-            }
-            PeerRequest::TimeLeft(id) => {
-                self.leases().time_left_as_leader(id).await.map(PeerResponse::TimeLeft)
-            }
+            PeerRequest::KeepAlive(id) => leases.keep_alive_as_leader(id).await.map(PeerResponse::KeptAlive),
+            PeerRequest::TimeLeft(id) => leases.time_left_as_leader(id).await.map(PeerResponse::TimeLeft),
             PeerRequest::Leases => {
-                self.leases().confirm_leadership().await?;
-                Ok(PeerResponse::Leases(self.engine.with_core(|core| core.leases.lessor.ids())))
+                leases.confirm_leadership().await?;
+                Ok(PeerResponse::Leases(engine.with_core(|core| core.leases.lessor.ids())))
             }
-            PeerRequest::Roles => Ok(self
-                .engine
-                .with_core(|core| core.role_reasons())
-                .map_or(PeerResponse::NotLeading, PeerResponse::Roles)),
+            PeerRequest::Roles => {
+                let reasons = engine.with_core(|core| core.role_reasons());
+                Ok(reasons.map_or(PeerResponse::NotLeading, PeerResponse::Roles))
+            }
             PeerRequest::Positions => {
-                let positions = self
-                    .engine
+                let positions = engine
                     .with_core(|core| core.is_leader().then(|| core.replica.node().replication_statuses()));
                 Ok(positions.map_or(PeerResponse::NotLeading, PeerResponse::Positions))
             }
             // A learner without the key requests it from the leader automatically.
-            PeerRequest::CaKey => Ok(PeerResponse::CaKey(self.engine.has_ca_key())),
+            PeerRequest::CaKey => Ok(PeerResponse::CaKey(engine.has_ca_key())),
             PeerRequest::Conditions { of_all } => Ok(self.health().reply_with_conditions(of_all).await),
             PeerRequest::Login(token) => Ok(self.auth().login_reply(&token)),
         }
@@ -114,11 +110,7 @@ async fn serve_request(member: Member, to: NodeId, request_id: u64, request: Pee
     member.engine.rpcs.borrow_mut().in_progress -= 1;
     if started_at.elapsed() < member.engine.request_timeout() {
         let from = member.engine.identity.member;
-        member.engine.submit(EngineRequest::SendToPeer(PeerMessage::Response {
-            from,
-            to,
-            number: request_id,
-            response,
-        }));
+        let message = PeerMessage::Response { from, to, number: request_id, response };
+        member.engine.submit(EngineRequest::SendToPeer(message));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The leader's lessor is promoted once a linearizable read in its own term succeeds. At that point all entries from
 //! earlier terms are applied, and the member is serving. The lessor's commands go through the Raft log like those of
-//! clients. The lessor is told when a command is rejected, and sees the other commands when they are applied.
+//! clients. The lessor is notified of rejected commands, and sees the other commands when they are applied.
 
 use solder_base::types::{Bytes, Command, Error, LeaseId, Outcome, is_private};
 use solder_core::lease::Renewal;
@@ -78,11 +78,8 @@ impl LeaseHandle<'_> {
 
     /// The keys of a lease, in sorted order. If `serializable` is set, this is a local read that needs no quorum.
     pub async fn keys(self, id: LeaseId, serializable: bool) -> Result<Vec<Bytes>, Error> {
-        if self.member.is_hidden_lease(id).await? {
-            Ok(Vec::new())
-        } else {
-            self.read_keys(id, serializable).await
-        }
+        let is_hidden = self.member.is_hidden_lease(id).await?;
+        if is_hidden { Ok(Vec::new()) } else { self.read_keys(id, serializable).await }
     }
 
     /// All leases that this member knows. As in etcd, this needs no majority.

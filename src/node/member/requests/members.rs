@@ -17,7 +17,7 @@ use solder_core::replica::{PeerRequest, PeerResponse};
 use super::identity::names;
 use super::settings::{ClusterSettingsChange, MemberRole, check_timeouts_ms};
 use crate::member::board::ids::derive_id;
-use crate::member::engine::core::autopilot;
+use crate::member::engine::core::{Core, autopilot};
 use crate::member::engine::event_loop::{EngineRequest, Proposer};
 use crate::member::engine::handle::{MemberInfo, MembershipHandle};
 use crate::peer::PeerUrl;
@@ -43,14 +43,13 @@ impl MembershipHandle<'_> {
 
     /// Changes cluster-wide settings, and returns the new settings. Fields that are `None` stay unchanged.
     ///
-    /// Fails with `BadTimeouts`, `OutOfRange` or `AlreadyFormed` before anything is proposed. Fails with `NotCapable` if a
-    /// member's version does not support the setting.
+    /// Fails with `BadTimeouts`, `OutOfRange` or `AlreadyFormed` before anything is proposed. Fails with `NotCapable`
+    /// if a member's version does not support the setting.
     pub async fn change_cluster_settings(self, change: ClusterSettingsChange) -> Result<ClusterRow, Error> {
         if change.heartbeat_ms.or(change.election_ms).is_some() {
             // The leader of a new cluster proposes its own timeouts. Wait for that, or it could overwrite this change.
-            let has_timeouts =
-                self.engine.wait_until(|core| core.member_table.cluster.timeouts_ms().is_some());
-            within(self.engine.request_timeout(), has_timeouts).await;
+            let has_timeouts = |core: &mut Core| core.member_table.cluster.timeouts_ms().is_some();
+            self.engine.wait_with_timeout(self.engine.request_timeout(), has_timeouts).await;
         }
         let current = self.cluster_settings().await?;
         let timeouts_ms = change.timeouts_ms(&current);
@@ -102,13 +101,11 @@ impl MembershipHandle<'_> {
     /// The members according to the local table. Until this member has published its row, its own name and URLs come
     /// from its options.
     pub(crate) fn local_members(self) -> Vec<MemberInfo> {
-        let (mut infos, client_urls) = self
-            .engine
-            .with_core(|core| (core.member_table.infos(core.membership()), core.options.client_urls.clone()));
+        let mut infos = self.engine.with_core(|core| core.member_table.infos(core.membership()));
         let options = &self.engine.options;
         if let Some(me) = infos.iter_mut().find(|info| info.id == self.member.id() && info.name.is_empty()) {
             me.name.clone_from(&options.name);
-            me.client_urls = client_urls;
+            me.client_urls = self.engine.with_core(|core| core.options.client_urls.clone());
             if me.peer_urls.is_empty() {
                 me.peer_urls.clone_from(&options.peer_urls);
             }
@@ -131,8 +128,8 @@ impl MembershipHandle<'_> {
         self.check_addition(is_learner)?;
         self.member.read_barrier().await?;
         // A board that has just joined may only now have found out that it is a learner. It could forward the change,
-        // but it could not report the result if the leader is the only voter (see `propose_addition`). A learner's own log does not
-        // prove that an entry is committed.
+        // but it could not report the result if the leader is the only voter (see `propose_addition`). A learner's own
+        // log does not prove that an entry is committed.
         if self.member.is_learner() {
             return Err(Error::IsLearner);
         }
@@ -143,8 +140,7 @@ impl MembershipHandle<'_> {
         if self.engine.with_core(|core| core.member_table.has_peer_url(&peer_urls, None)) {
             return Err(Error::PeerUrlExists);
         }
-        if is_learner && self.engine.with_core(|core| core.membership().learners.len()) >= self.learners_max()
-        {
+        if is_learner && !self.has_learner_slot() {
             return Err(Error::TooManyLearners);
         }
         let id = self.new_id(&peer_urls);
@@ -156,7 +152,12 @@ impl MembershipHandle<'_> {
         Ok((added, self.local_members()))
     }
 
-    /// The cluster's setting, or this member's own if there is none.
+    /// Whether the cluster may have one more learner.
+    pub(crate) fn has_learner_slot(self) -> bool {
+        self.engine.with_core(|core| core.membership().learners.len()) < self.learners_max()
+    }
+
+    /// The most learners: the cluster's setting, or this member's own if there is none.
     pub(crate) fn learners_max(self) -> usize {
         match self.engine.with_core(|core| core.member_table.cluster.learners_max) {
             0 => self.engine.options.learners_max,

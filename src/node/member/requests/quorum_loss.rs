@@ -44,12 +44,12 @@ impl HealthHandle<'_> {
         if self.has_leader() {
             return None;
         }
-        let link = self.engine.peer_links();
+        let links = self.engine.peer_links();
         self.engine.with_core(|core| {
             // A learner keeps no connections to voters, so it tries to connect when a client asks.
             core.test_voters();
             core.departure_condition()
-                .or_else(|| (!core.voters().is_empty()).then(|| voter_connectivity(core, &link).condition()))
+                .or_else(|| (!core.voters().is_empty()).then(|| voter_connectivity(core, &links).condition()))
         })
     }
 
@@ -70,18 +70,16 @@ impl HealthHandle<'_> {
     /// Why this board misses changes even if it has a leader.
     pub fn explain_stale(self) -> Option<Condition> {
         let me = self.member.id().to_string();
-        self.engine
-            .with_core(|core| core.conditions())
-            .into_iter()
-            .find(|one| one.makes_stale() && one.member == me)
+        let conditions = self.engine.with_core(|core| core.conditions());
+        conditions.into_iter().find(|condition| condition.makes_stale() && condition.member == me)
     }
 
     /// Reports the voters that this member cannot reach, and what to do. Returns `None` if it reaches all of them, or
     /// if it is a learner, which needs no connections to them.
     pub fn missing_voters(self) -> Option<Condition> {
-        let link = self.engine.peer_links();
+        let links = self.engine.peer_links();
         let VoterConnectivity { is_voter, missing, .. } =
-            self.engine.with_core(|core| voter_connectivity(core, &link));
+            self.engine.with_core(|core| voter_connectivity(core, &links));
         (is_voter && !missing.is_empty()).then(|| {
             let fix =
                 "start what is missing, or remove it if it is lost for good: `solder member remove NAME`";
@@ -92,8 +90,8 @@ impl HealthHandle<'_> {
     /// Describes the failed connection attempts to a member: the address, the error and the duration. Returns `None` if
     /// the member is reachable, or if this board needs no connection to it.
     pub fn describe_unreachable(self, id: NodeId) -> Option<String> {
-        let link = self.engine.peer_links();
-        let link = link.iter().find(|link| link.id == id && link.disconnected_for.is_some())?;
+        let links = self.engine.peer_links();
+        let link = links.iter().find(|link| link.id == id && link.disconnected_for.is_some())?;
         // Only a leader needs connections to learners.
         self.engine.with_core(|core| {
             let is_needed = core.is_leader() || link.tried_for.is_some();
@@ -106,12 +104,12 @@ impl HealthHandle<'_> {
         if self.engine.with_core(|core| core.member_table.cluster.voters_max == 0) {
             return Vec::new();
         }
-        let link = self.engine.peer_links();
+        let links = self.engine.peer_links();
         self.engine.with_core(|core| {
             let (me, membership) = (core.id(), core.membership());
             let role = |id| {
                 let role = if membership.voters.contains(&id) { "voter" } else { "learner" };
-                let (contact, status) = match link.iter().find(|link| link.id == id) {
+                let (contact, status) = match links.iter().find(|link| link.id == id) {
                     _ if id == me => (Contact::Reachable, "this board".to_owned()),
                     Some(link) if link.disconnected_for.is_some() && link.tried_for.is_none() => {
                         (Contact::Pending, format!("{REACHABILITY_UNKNOWN}: only a leader connects with it"))
@@ -130,11 +128,11 @@ impl HealthHandle<'_> {
     }
 }
 
-fn voter_connectivity(core: &Core, link: &[PeerReachability]) -> VoterConnectivity {
+fn voter_connectivity(core: &Core, links: &[PeerReachability]) -> VoterConnectivity {
     let me = core.id();
     let (mut reachable, mut missing) = (Vec::new(), Vec::new());
     for id in core.voters() {
-        let (name, link) = (core.display_name(id), link.iter().find(|link| link.id == id));
+        let (name, link) = (core.display_name(id), links.iter().find(|link| link.id == id));
         if id == me || link.is_some_and(|link| link.disconnected_for.is_none()) {
             reachable.push(name)
         } else {
@@ -148,22 +146,15 @@ fn voter_connectivity(core: &Core, link: &[PeerReachability]) -> VoterConnectivi
     reachable.sort_unstable();
     missing.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let rolled_back = core.explain_rollback().map(|why| (core.rolled_back_voters().len(), why));
-    VoterConnectivity {
-        is_voter: core.voters().contains(&me),
-        reachable,
-        missing,
-        rolled_back,
-        is_overdue: core.is_election_overdue(),
-    }
+    let (is_voter, is_overdue) = (core.voters().contains(&me), core.is_election_overdue());
+    VoterConnectivity { is_voter, reachable, missing, rolled_back, is_overdue }
 }
 
 impl Core {
     /// Logs why there is no leader.
-    pub(crate) fn warn_without_leader(&self, link: &[PeerReachability]) {
-        log::warn!(
-            "{}",
-            self.departure_condition().unwrap_or_else(|| voter_connectivity(self, link).condition())
-        );
+    pub(crate) fn warn_without_leader(&self, links: &[PeerReachability]) {
+        let condition = self.departure_condition();
+        log::warn!("{}", condition.unwrap_or_else(|| voter_connectivity(self, links).condition()));
     }
 
     pub(crate) fn voters(&self) -> Vec<NodeId> {
@@ -188,13 +179,11 @@ impl Core {
             "" if id == self.id() => &self.options.name,
             name => name,
         };
-        let others = self.membership().members().filter(|other| *other != id);
+        let is_namesake = |other: NodeId| other != id && self.member_table.name(other) == name;
         match name {
             "" => format!("member {id}"),
-            name if others.into_iter().any(|other| self.member_table.name(other) == name) => {
-                format!("{name} ({id})")
-            }
-            name => name.to_owned(),
+            _ if self.membership().members().any(is_namesake) => format!("{name} ({id})"),
+            _ => name.to_owned(),
         }
     }
 }
@@ -270,23 +259,18 @@ mod tests {
         MissingVoter { name: name.into(), unreachable_for, details: describe_unreachable(&link) }
     }
 
+    fn as_voter(reachable: &[&str], missing: Vec<MissingVoter>) -> VoterConnectivity {
+        let reachable = reachable.iter().map(|name| (*name).to_owned()).collect();
+        VoterConnectivity { is_voter: true, reachable, missing, rolled_back: None, is_overdue: false }
+    }
+
     #[test]
     fn two_of_three_are_missing() {
         let hall = missing("hall", &[("http://10.0.0.2:2380", Some("connection refused"))], 40);
-        let attic = missing(
-            "attic",
-            &[("https://[fe80::1]:2380", None), ("https://attic:1", Some("timed out"))],
-            200,
-        );
-        let voter_connectivity = VoterConnectivity {
-            is_voter: true,
-            reachable: vec!["kitchen".into()],
-            missing: vec![hall, attic],
-            rolled_back: None,
-            is_overdue: false,
-        };
+        let attempts = [("https://[fe80::1]:2380", None), ("https://attic:1", Some("timed out"))];
+        let voters = as_voter(&["kitchen"], vec![hall, missing("attic", &attempts, 200)]);
         assert_eq!(
-            voter_connectivity.condition().to_string(),
+            voters.condition().to_string(),
             "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, connection refused, for 40 s), \
              attic ([fe80::1]:2380, attic:1, timed out, for 3 min). Writes and linearizable reads need 2: start the others, or \
              repair the network between them and this board; `solder get --consistency=s KEY` reads this board's own data"
@@ -294,18 +278,10 @@ mod tests {
     }
 
     #[test]
-    fn others_are_given_up_late() {
+    fn recovery_is_advised_only_after_a_delay() {
         let text = |seconds| {
             let missing = [601, seconds].map(|seconds| missing("hall", &[], seconds));
-            VoterConnectivity {
-                is_voter: true,
-                reachable: vec!["kitchen".into()],
-                missing: missing.into(),
-                rolled_back: None,
-                is_overdue: false,
-            }
-            .condition()
-            .to_string()
+            as_voter(&["kitchen"], missing.into()).condition().to_string()
         };
         assert!(!text(599).contains("--force-new-cluster"));
         assert!(text(600).contains("start this board once with --force-new-cluster"));
@@ -313,29 +289,15 @@ mod tests {
 
     #[test]
     fn a_learner_may_have_the_only_data() {
-        let missing = vec![missing("hall", &[], 600)];
-        let text = VoterConnectivity {
-            is_voter: false,
-            reachable: Vec::new(),
-            missing,
-            rolled_back: None,
-            is_overdue: false,
-        }
-        .condition()
-        .to_string();
+        let voters = VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 600)]) };
+        let text = voters.condition().to_string();
         assert!(text.contains("start this board once with --force-new-cluster"), "{text}");
     }
 
     #[test]
     fn a_learner_that_is_cut_off() {
-        let voter_connectivity = VoterConnectivity {
-            is_voter: false,
-            reachable: Vec::new(),
-            missing: vec![missing("hall", &[], 3)],
-            rolled_back: None,
-            is_overdue: false,
-        };
-        let text = voter_connectivity.condition().to_string();
+        let voters = VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 3)]) };
+        let text = voters.condition().to_string();
         let begin =
             "no leader: this board is a learner; 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
         assert!(text.starts_with(begin), "{text}");
@@ -343,47 +305,25 @@ mod tests {
 
     #[test]
     fn an_election_is_under_way() {
-        let reachable = vec!["kitchen".into(), "hall".into()];
-        let voter_connectivity = VoterConnectivity {
-            is_voter: true,
-            reachable,
-            missing: vec![missing("attic", &[], 3)],
-            rolled_back: None,
-            is_overdue: false,
-        };
+        let voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 3)]);
         let expected = "no leader: 2 of 3 voters are reachable (kitchen, hall), which is enough: one of them is elected within seconds";
-        assert_eq!(voter_connectivity.condition().to_string(), expected);
+        assert_eq!(voters.condition().to_string(), expected);
     }
 
     #[test]
     fn an_election_is_not_promised_forever() {
-        let reachable = vec!["kitchen".into(), "hall".into()];
-        let voter_connectivity = VoterConnectivity {
-            is_voter: true,
-            reachable,
-            missing: vec![missing("attic", &[], 60)],
-            rolled_back: None,
-            is_overdue: true,
-        };
-        assert!(voter_connectivity.condition().is(conditions::LEADER_UNREACHABLE));
-        assert!(!voter_connectivity.condition().details.contains("within seconds"));
+        let mut voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 60)]);
+        voters.is_overdue = true;
+        assert!(voters.condition().is(conditions::LEADER_UNREACHABLE));
+        assert!(!voters.condition().details.contains("within seconds"));
     }
 
     #[test]
-    fn reached_voters_with_older_storage_do_not_elect() {
-        let voter_connectivity = |rolled_back: &str, count| {
-            let reachable = vec!["kitchen".into(), "hall".into()];
-            VoterConnectivity {
-                is_voter: true,
-                reachable,
-                missing: Vec::new(),
-                rolled_back: Some((count, rolled_back.into())),
-                is_overdue: true,
-            }
-            .condition()
-            .to_string()
-        };
-        let text = voter_connectivity("hall is old", 1);
+    fn rolled_back_voters_cannot_elect() {
+        let mut voters = as_voter(&["kitchen", "hall"], Vec::new());
+        voters.rolled_back = Some((1, "hall is old".into()));
+        voters.is_overdue = true;
+        let text = voters.condition().to_string();
         assert_eq!(text, "no leader: 2 of 2 voters are reachable (kitchen, hall), but hall is old");
     }
 }

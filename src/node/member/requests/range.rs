@@ -143,13 +143,13 @@ impl RangeReader {
         self.share = None;
         // Return an error, so that the caller cannot mistake a partial result for a complete one.
         let remaining = self.remaining.take().ok_or(Error::Timeout)?;
-        let go_on = |remaining, bytes_max| {
+        let read = |remaining, bytes_max| {
             self.engine.query(move |store_thread| read_next(store_thread, remaining, bytes_max))
         };
-        let (mut result, mut remaining) = go_on(remaining, unreserved_limit(&self.engine)).await?;
+        let (mut result, mut remaining) = read(remaining, unreserved_limit(&self.engine)).await?;
         self.share = reserve_response(&self.engine, result.bytes).await?;
         if result.data.is_none() {
-            (result, remaining) = go_on(remaining, u64::MAX).await?;
+            (result, remaining) = read(remaining, u64::MAX).await?;
         }
         let slice = result.data.expect("any size was allowed");
         (self.remaining, self._finished) =
@@ -243,12 +243,8 @@ fn revision_to_pin(at: KeyRev) -> Revision {
 fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
     let took = started_at.elapsed();
     if let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) {
-        log::warn!(
-            "slow request: range {:?} to {:?} took {} ms to its first slice{suppressed}",
-            range.key,
-            range.range_end,
-            took.as_millis()
-        );
+        let (key, end, took_ms) = (&range.key, &range.range_end, took.as_millis());
+        log::warn!("slow request: range {key:?} to {end:?} took {took_ms} ms to its first slice{suppressed}");
     }
 }
 
@@ -257,9 +253,7 @@ impl Member {
     pub async fn range_at(&self, at: RangeAt) -> Result<RangeReader, Error> {
         let begin = |bytes_max: u64| {
             let at = at.clone();
-            move |store_thread: &mut StoreThread| {
-                read_first(store_thread, at, RangeCursor::for_client, bytes_max)
-            }
+            move |thread: &mut StoreThread| read_first(thread, at, RangeCursor::for_client, bytes_max)
         };
         let initial = self.engine.query(begin(unreserved_limit(&self.engine))).await?;
         RangeReader::new(&self.engine, initial, async || self.engine.query(begin(u64::MAX)).await).await

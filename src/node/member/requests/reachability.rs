@@ -7,7 +7,7 @@ use solder_base::types::NodeId;
 use solder_core::autopilot::Contact;
 
 use super::settings::MemberRole;
-use crate::{member::engine::handle::HealthHandle, peer::PeerReachability};
+use crate::member::engine::handle::HealthHandle;
 
 impl HealthHandle<'_> {
     /// The members that are offline or unreachable. Includes those that the leader reports in `roles`. If this member
@@ -26,11 +26,9 @@ impl HealthHandle<'_> {
             }
         });
         let untried = self.untried_learners();
-        let is_unreachable =
-            |id: &NodeId| *id != me && !self.engine.is_reachable(*id) && !untried.contains(id);
-        let mut unreachable: Vec<NodeId> = expected_peers.into_iter().filter(is_unreachable).collect();
-        unreachable
-            .extend(roles.iter().filter(|role| role.contact == Contact::Unreachable).map(|role| role.id));
+        let is_missing = |id: &NodeId| *id != me && !self.engine.is_reachable(*id) && !untried.contains(id);
+        let reported = roles.iter().filter(|role| role.contact == Contact::Unreachable).map(|role| role.id);
+        let mut unreachable: Vec<_> = expected_peers.into_iter().filter(is_missing).chain(reported).collect();
         unreachable.sort_unstable();
         unreachable.dedup();
         unreachable
@@ -48,9 +46,8 @@ impl HealthHandle<'_> {
         if !self.engine.with_core(|core| core.is_new_leader()) {
             return Vec::new();
         }
-        let link = self.engine.peer_links().into_iter();
-        let is_untried =
-            |link: &PeerReachability| link.disconnected_for.is_some() && link.tried_for.is_none();
-        link.filter(is_untried).map(|link| link.id).collect()
+        let links = self.engine.peer_links().into_iter();
+        let untried = links.filter(|link| link.disconnected_for.is_some() && link.tried_for.is_none());
+        untried.map(|link| link.id).collect()
     }
 }

@@ -22,10 +22,9 @@ impl MembershipHandle<'_> {
     /// Like `local_positions`, but asks the leader. Empty if there is no leader, or if the leader does not respond or
     /// runs version 0.1.
     pub async fn positions(self) -> Vec<(ReplicationStatus, Duration)> {
-        let remote_leader = self
-            .engine
-            .with_core(|core| core.leader().filter(|leader| core.replica.node().supports_relay(*leader)));
-        let Some(leader) = remote_leader else { return self.local_positions() };
+        let leader =
+            self.engine.with_core(|core| core.leader().filter(|id| core.replica.node().supports_relay(*id)));
+        let Some(leader) = leader else { return self.local_positions() };
         match self.engine.call_peer(leader, PeerRequest::Positions).await {
             Some(PeerResponse::Positions(positions)) => self.with_ages(positions),
             _ => Vec::new(),
@@ -34,11 +33,8 @@ impl MembershipHandle<'_> {
 
     fn with_ages(self, positions: Vec<ReplicationStatus>) -> Vec<(ReplicationStatus, Duration)> {
         let tick = self.engine.with_core(|core| core.options.heartbeat);
-        positions
-            .into_iter()
-            .map(|position| {
-                (position, tick.saturating_mul(position.age_ticks.try_into().unwrap_or(u32::MAX)))
-            })
-            .collect()
+        let age =
+            |status: &ReplicationStatus| tick.saturating_mul(status.age_ticks.try_into().unwrap_or(u32::MAX));
+        positions.into_iter().map(|status| (status, age(&status))).collect()
     }
 }

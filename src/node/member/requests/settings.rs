@@ -1,6 +1,7 @@
 //! Validates changes to the cluster settings.
 
-use solder_base::types::{AutopilotChange, ClusterRow, Error, NodeId, limits};
+use solder_base::types::limits::{self, REPLACE_AFTER_S_MAX, REPLACE_AFTER_S_MIN};
+use solder_base::types::{AutopilotChange, ClusterRow, Error, NodeId};
 use solder_core::autopilot::Contact;
 
 use crate::member::engine::core::autopilot::REPLACE_AFTER_S;
@@ -38,12 +39,7 @@ impl ClusterSettingsChange {
     pub(super) fn autopilot(&self, current: &ClusterRow) -> Result<Option<AutopilotChange>, Error> {
         let Self { voters_max, replace_after_s, learners_max, .. } = *self;
         check_range("voters", voters_max, 0, limits::VOTERS_MAX)?;
-        check_range(
-            "replaceAfter",
-            replace_after_s,
-            limits::REPLACE_AFTER_S_MIN,
-            limits::REPLACE_AFTER_S_MAX,
-        )?;
+        check_range("replaceAfter", replace_after_s, REPLACE_AFTER_S_MIN, REPLACE_AFTER_S_MAX)?;
         check_range("maxLearners", learners_max, 1, limits::LEARNERS_MAX)?;
         let is_enabling = voters_max.is_some_and(|voters| voters > 0);
         let with_default = |given: Option<u32>, current: u32, default_value: u32| {
@@ -60,12 +56,8 @@ impl ClusterSettingsChange {
 }
 
 fn check_range(name: &'static str, given: Option<u32>, least: u32, most: u32) -> Result<(), Error> {
-    match given {
-        Some(given) if !(least..=most).contains(&given) => {
-            Err(Error::OutOfRange { name, given, least, most })
-        }
-        _ => Ok(()),
-    }
+    let invalid = given.filter(|given| !(least..=most).contains(given));
+    invalid.map_or(Ok(()), |given| Err(Error::OutOfRange { name, given, least, most }))
 }
 
 pub(super) fn check_timeouts_ms(heartbeat: u32, election: u32) -> Result<(), Error> {
@@ -80,13 +72,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn which_timeouts_fit() {
+    fn timeouts_are_validated() {
         for (heartbeat, election) in [(1, 5), (100, 1000), (10_000, 50_000)] {
             assert_eq!(check_timeouts_ms(heartbeat, election), Ok(()));
         }
-        let text = |heartbeat, election| {
-            check_timeouts_ms(heartbeat, election).map_err(|error| error.to_string()).unwrap_err()
-        };
+        let text = |heartbeat, election| check_timeouts_ms(heartbeat, election).unwrap_err().to_string();
         assert_eq!(text(0, 1000), "--heartbeat-interval must be >0 (set to 0ms)");
         assert_eq!(text(100, 0), "--election-timeout must be >0 (set to 0ms)");
         assert_eq!(
@@ -100,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_cluster_that_chooses_its_voters_gets() {
+    fn enabling_autopilot_sets_defaults() {
         let current = ClusterRow::default();
         let change = ClusterSettingsChange { voters_max: Some(5), ..ClusterSettingsChange::default() };
         let all = AutopilotChange {

@@ -1,4 +1,4 @@
-//! `WatchStream`: the interface through which a client's task creates watches and receives messages from the watch hub.
+//! `WatchStream`, through which a client's task creates watches and receives messages from the watch hub.
 
 use std::{future::poll_fn, rc::Rc, task::Poll};
 
@@ -65,8 +65,8 @@ impl WatchStream {
         self.engine.with_core(|core| core.watches.hub.synced_revision(self.stream))
     }
 
-    /// Returns once there may be a message. Cancel-safe. History is read only for streams that are being polled here, so a
-    /// caller with other work should drop the future meanwhile.
+    /// Returns once there may be a message. Cancel-safe. History is read only for streams that are being polled here,
+    /// so a caller should drop the future while it does other work.
     ///
     /// Errors: `Corrupt`, as for all requests, if this member's data differs from the majority's.
     pub async fn ready(&mut self) -> Result<(), Error> {
@@ -103,7 +103,8 @@ impl WatchStream {
         events.iter().map(HubEvent::weight_bytes).sum::<u64>() > UNRESERVED_BYTES / 8
     }
 
-    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one slice is in memory at a time.
+    /// Adds up `size` for the events of a watch that follow `last` in the same revision. Only one slice is in
+    /// memory at a time.
     #[cfg(feature = "grpc")]
     pub async fn measure_remaining(
         &self,
@@ -120,15 +121,12 @@ impl WatchStream {
                 let interest = KeyInterest { prev: range.clone().filter(|_| watch.prev_kv), events: range };
                 let (mut events, next) = read_remaining(store_thread.store(), &interest, from)?;
                 events.retain(|event| {
-                    let is_filtered = if event.record.tombstone { watch.no_delete } else { watch.no_put };
-                    event.record.rev.main == last.main
-                        && watch.range.contains(&event.record.key)
-                        && !is_filtered
+                    let record = &event.record;
+                    let is_filtered = if record.tombstone { watch.no_delete } else { watch.no_put };
+                    record.rev.main == last.main && watch.range.contains(&record.key) && !is_filtered
                 });
-                Ok((
-                    next,
-                    events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64).sum::<u64>(),
-                ))
+                let sizes = events.iter().map(|event| size(&event.record, event.prev.as_ref()) as u64);
+                Ok((next, sizes.sum::<u64>()))
             });
             let (next, more) = measure.await?;
             (from, bytes) = (next, bytes + more);
@@ -153,8 +151,8 @@ impl WatchStream {
     /// Like `take`, but attaches the memory share to the message's events.
     pub fn take_with(&mut self, share: &mut Option<BudgetPermit>) -> Option<WatchMessage> {
         let message = self.take()?;
-        if let (HubPayload::Events(events) | HubPayload::Fragment(events), Some(share)) =
-            (&message.payload, share.take())
+        if let Some(share) = share.take()
+            && let HubPayload::Events(events) | HubPayload::Fragment(events) = &message.payload
         {
             let share = Rc::new(share);
             events.iter().for_each(|event| event.attach_reservation(&share));

@@ -2,8 +2,8 @@
 //! only over mutually authenticated connections (`peer`).
 //!
 //! ```text
-//!   leader wants to promote a learner --> Question::CaKey --> the learner fetches the key from the leader
-//!   leader promotes the learner       <-- Reply::CaKey    <-- and stores it
+//!   leader wants to promote a learner --> CaKey request   --> the learner fetches the key from the leader
+//!   leader promotes the learner       <-- CaKey response  <-- and stores it
 //!   a voter without the key (promoted manually, or its disk was full) asks the other voters until it has it
 //! ```
 
@@ -14,8 +14,8 @@ use futures_lite::future;
 use solder_base::{logging::Reminder, signal::within, types::NodeId};
 use solder_core::replica::{PeerRequest, PeerResponse};
 
-use crate::member::engine::core::Core;
 use crate::member::engine::handle::{CertificateHandle, Member};
+use crate::member::engine::{core::Core, event_loop::Engine};
 use crate::peer::TlsIdentity;
 
 /// A voter without the key asks for it this often.
@@ -50,6 +50,13 @@ pub(crate) async fn distribute_to_learners<T>(member: Member) -> T {
         let has_key = matches!(reply, Some(PeerResponse::CaKey(true)));
         member.engine.with_core(|core| core.record_key_result(id, has_key));
         Timer::after(RETRY_DELAY / if has_key { 50 } else { 1 }).await;
+    }
+}
+
+impl Engine {
+    /// Whether this board has the certificate of its cluster's CA. It may still lack the CA key.
+    pub(crate) fn has_ca(&self) -> bool {
+        self.board_tls.borrow().as_ref().is_some_and(|tls| tls.ca_fingerprint().is_some())
     }
 }
 

@@ -39,7 +39,7 @@ impl CertificateHandle<'_> {
     /// Requests a new HTTPS CA, which the leader creates once all members have agreed. Returns false if the cluster has
     /// no CA.
     pub async fn request_new_https_ca(self) -> Result<bool, Error> {
-        if self.engine.board_tls.borrow().as_ref().is_none_or(|tls| tls.ca_fingerprint().is_none()) {
+        if !self.engine.has_ca() {
             return Ok(false);
         }
         let row = HttpsCaRow { wanted: hex(random_secret()), ..self.https_ca_row() };
@@ -54,7 +54,7 @@ impl CertificateHandle<'_> {
     async fn write_row(self, row: &HttpsCaRow, others: Vec<TxnOp>) -> Result<(), Error> {
         let value: Bytes = serde_json::to_vec(row).expect("text").into();
         let put = put(format!("{ACCESS_PREFIX}{CA_ROW}"), value, LeaseId::NONE);
-        self.member.internal_txn(Vec::new(), [others, vec![put]].concat()).await.map(drop)
+        self.member.internal_write([others, vec![put]].concat()).await
     }
 
     fn next_rotation_step(self, core: &Core) -> Option<CaRotationStep> {
@@ -62,8 +62,8 @@ impl CertificateHandle<'_> {
         if row.wanted.is_empty() && certificate.is_empty() && !core.is_leader() {
             return None;
         }
-        let trust = self.engine.board_tls.borrow();
-        let tls = trust.as_ref().filter(|tls| tls.has_certificate())?;
+        let board_tls = self.engine.board_tls.borrow();
+        let tls = board_tls.as_ref().filter(|tls| tls.has_certificate())?;
         let state = core.tokens.https_ca();
         let mut members = core.membership().members();
         match tls.https_ca() {
@@ -71,10 +71,8 @@ impl CertificateHandle<'_> {
                 Some(CaRotationStep::Agree(row.wanted.clone()))
             }
             _ if !row.wanted.is_empty() => {
-                let can_create = core.is_leader()
-                    && tls.ca_fingerprint().is_some()
-                    && members.all(|id| state.has_agreed(id));
-                can_create.then_some(CaRotationStep::Create)
+                let can_create = core.is_leader() && tls.ca_fingerprint().is_some();
+                (can_create && members.all(|id| state.has_agreed(id))).then_some(CaRotationStep::Create)
             }
             own if !certificate.is_empty() => {
                 (own.as_ref() != Some(certificate)).then(|| CaRotationStep::Install(certificate.clone()))
@@ -98,12 +96,9 @@ impl CertificateHandle<'_> {
     async fn run_rotation_step(self, step: CaRotationStep) -> Result<(), String> {
         let result = match step {
             CaRotationStep::Agree(request_id) => {
-                let row = put(
-                    format!("{ACCESS_PREFIX}{CA_ROW}.{}", self.member.id()),
-                    request_id.into_bytes().into(),
-                    LeaseId::NONE,
-                );
-                self.member.internal_txn(Vec::new(), vec![row]).await.map(drop)
+                let key = format!("{ACCESS_PREFIX}{CA_ROW}.{}", self.member.id());
+                let row = put(key, request_id.into_bytes().into(), LeaseId::NONE);
+                self.member.internal_write(vec![row]).await
             }
             CaRotationStep::Create => {
                 let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;

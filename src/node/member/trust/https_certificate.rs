@@ -55,12 +55,8 @@ impl CertificateHandle<'_> {
                         log::warn!("{text}");
                         last_warning = Some(text.clone());
                     }
-                    self.member.health().report(
-                        HTTPS_NO_CERTIFICATE.with(
-                            text,
-                            "check that a voter is online, and that this board's disk is not full",
-                        ),
-                    );
+                    let fix = "check that a voter is online, and that this board's disk is not full";
+                    self.member.health().report(HTTPS_NO_CERTIFICATE.with(text, fix));
                 }
             }
             Timer::after(CHECK_INTERVAL).await;
@@ -80,8 +76,8 @@ impl CertificateHandle<'_> {
         distinct(named.chain(addresses).chain(LOOPBACK_NAMES.map(str::to_owned)).filter(is_valid))
     }
 
-    /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at` is the time of the last
-    /// signing request.
+    /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at` is the time of the
+    /// last signing request.
     async fn refresh_certificate(
         self,
         names: Vec<String>,
@@ -91,24 +87,23 @@ impl CertificateHandle<'_> {
     ) -> Result<Option<Arc<ServerConfig>>, String> {
         let dir = self.engine.tls_dir();
         let opened = smol::unblock(move || {
-            let listener = HttpsIdentity::open(&dir)?;
-            let is_valid = listener.is_current_for(&names, now_s);
+            let https = HttpsIdentity::open(&dir)?;
+            let is_valid = https.is_current_for(&names, now_s);
             let board = TlsIdentity::open(&dir)?.filter(TlsIdentity::has_ca_key);
-            Ok::<_, String>((listener, is_valid, board, names))
+            Ok::<_, String>((https, is_valid, board, names))
         });
-        let (mut listener, is_valid, board, names) = opened.await?;
+        let (mut https, is_valid, board, names) = opened.await?;
         let may_upgrade = requested_at.is_none_or(|at| at.elapsed() >= UPGRADE_INTERVAL);
-        let is_up_to_date = is_valid && (listener.has_authority_key_id() || !may_upgrade);
+        let is_up_to_date = is_valid && (https.has_authority_key_id() || !may_upgrade);
         if is_up_to_date && is_installed {
             return Ok(None);
         }
         if !is_up_to_date {
             *requested_at = Some(Instant::now());
-            match self.sign_certificate(board, listener.request(names, now_s)).await {
+            match self.sign_certificate(board, https.request(names, now_s)).await {
                 Ok(certificate) => {
-                    listener =
-                        smol::unblock(move || listener.install_certificate(&certificate).map(|()| listener))
-                            .await?;
+                    let install = move || https.install_certificate(&certificate).map(|()| https);
+                    https = smol::unblock(install).await?;
                 }
                 Err(why) if is_valid => {
                     log::debug!("the certificate for https is not replaced yet: {why}");
@@ -119,13 +114,12 @@ impl CertificateHandle<'_> {
                 Err(why) => return Err(why),
             }
         }
-        let (chain, key) = listener.chain_and_key().ok_or("it was lost")?;
-        *self.engine.https_key.borrow_mut() = hex(listener.key_hash());
+        let (chain, key) = https.chain_and_key().ok_or("it was lost")?;
+        *self.engine.https_key.borrow_mut() = hex(https.key_hash());
         self.engine.with_core(|core| core.tokens.wake());
         let policy = self.engine.options.https.policy;
-        ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy }
-            .config(Clock(SystemTime::now))
-            .map(Some)
+        let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };
+        settings.config(Clock(SystemTime::now)).map(Some)
     }
 
     /// Signs locally with `board`, which is set if this board holds the CA key. Otherwise asks a voter.

@@ -13,11 +13,11 @@
 use std::{sync::PoisonError, time::Duration};
 
 use async_io::Timer;
-use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, MemberRow, NodeId, crash_point, hex};
+use solder_base::types::{Bytes, Command, Error, LeaseId, MemberRow, NodeId, crash_point, hex};
 
 use crate::member::engine::handle::{CertificateHandle, Member};
 use crate::member::engine::{core::Core, event_loop::Engine, token_cache::RENEWAL_PREFIX};
-use crate::member::requests::internal_keys::{delete, put};
+use crate::member::requests::internal_keys::{delete_key, put};
 use crate::member::threads::token_feed::ACCESS_PREFIX;
 use crate::peer::{StagedKey, TlsIdentity};
 
@@ -72,13 +72,13 @@ impl CertificateHandle<'_> {
             return Err(Error::MemberNotFound.into());
         };
         let row = renewal_key(id);
-        self.member.internal_txn(Vec::new(), vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
+        self.member.internal_write(vec![put(row.clone(), Bytes::new(), LeaseId::NONE)]).await?;
         let refusal = |core: &Core| core.tokens.renewal(id).filter(|why| !why.is_empty()).cloned();
         let is_finished = |core: &mut Core| key_of(core).as_ref() != Some(&before) || refusal(core).is_some();
         self.engine.wait_with_timeout(RENEWAL_TIMEOUT, is_finished).await;
         let (key, why) = self.engine.with_core(|core| (key_of(core), refusal(core)));
         // Delete the request, so that an offline member does not act on it when it returns much later.
-        self.member.internal_txn(Vec::new(), vec![delete(KeyRange::single(&*row))]).await?;
+        self.member.internal_write(vec![delete_key(&row)]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
             (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
@@ -98,11 +98,7 @@ impl CertificateHandle<'_> {
             let is_requested = |core: &Core| core.tokens.renewal(me).is_some_and(|why| why.is_empty());
             self.member.auth().wait_until(is_requested).await;
             let result = match self.renew_key().await {
-                Ok(_) => {
-                    self.member
-                        .internal_txn(Vec::new(), vec![delete(KeyRange::single(&*renewal_key(me)))])
-                        .await
-                }
+                Ok(_) => self.member.internal_write(vec![delete_key(&renewal_key(me))]).await,
                 Err(error) => {
                     let why = match error {
                         RenewalError::Refused(why) => why,
@@ -110,7 +106,7 @@ impl CertificateHandle<'_> {
                     };
                     log::warn!("another board has asked this one to renew its key, which failed: {why}");
                     let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
-                    self.member.internal_txn(Vec::new(), vec![why]).await
+                    self.member.internal_write(vec![why]).await
                 }
             };
             if let Err(error) = result {
@@ -132,11 +128,8 @@ impl CertificateHandle<'_> {
             return refused("this cluster is being founded: renew keys once all its boards have joined");
         }
         let command = identify_command(self.member, Bytes::new());
-        if self.engine.with_core(|core| core.is_supported_by_all(&command)) {
-            Ok(())
-        } else {
-            Err(Error::NotCapable.into())
-        }
+        let is_supported = self.engine.with_core(|core| core.is_supported_by_all(&command));
+        if is_supported { Ok(()) } else { Err(Error::NotCapable.into()) }
     }
 
     /// Signs the new key locally if this board has the CA key. Otherwise asks a voter to sign it.
@@ -193,14 +186,12 @@ fn renewal_key(member: NodeId) -> String {
 /// Builds the command that registers `key`. If the member's row already has a key, its hardware ID is kept as it is. An
 /// ID that was cleared because another board has the same one must not be restored.
 fn identify_command(member: &Member, key: Bytes) -> Command {
-    let me = member.id();
+    let (me, engine) = (member.id(), &member.engine);
     let has_key = |row: &&MemberRow| !row.key.is_empty();
-    let stored = member
-        .engine
-        .with_core(|core| core.member_table.row(me).filter(has_key).map(|row| row.board.clone()));
-    let options = &member.engine.options;
-    let mark = || options.peer_network.as_ref().map(|reach| options.hardware.fingerprint(reach.port()));
-    let board = stored.or_else(mark).unwrap_or_default();
+    let stored = engine.with_core(|core| Some(core.member_table.row(me).filter(has_key)?.board.clone()));
+    let options = &engine.options;
+    let detect = || Some(options.hardware.fingerprint(options.peer_network.as_ref()?.port()));
+    let board = stored.or_else(detect).unwrap_or_default();
     Command::Identify { member: me, key, board }
 }
 
@@ -215,7 +206,6 @@ impl Engine {
 
     /// Returns the key hash that belongs in the member table, or `None` if this board has no certified key.
     fn own_key(&self) -> Option<Bytes> {
-        let trust = self.board_tls.borrow();
-        trust.as_ref().filter(|tls| tls.has_certificate()).map(TlsIdentity::key_hash)
+        self.board_tls.borrow().as_ref().filter(|tls| tls.has_certificate()).map(TlsIdentity::key_hash)
     }
 }

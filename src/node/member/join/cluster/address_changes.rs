@@ -14,7 +14,7 @@
 //! ```
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use futures_lite::future::{or, zip};
@@ -93,9 +93,8 @@ impl JoiningHandle<'_> {
         if network.has_fixed_urls() {
             return;
         }
-        let (urls, known) =
-            (network.urls(address), self.engine.with_core(|core| core.member_table.row(me).cloned()));
-        let Some(known) = known else { return };
+        let Some(known) = self.engine.with_core(|core| core.member_table.row(me).cloned()) else { return };
+        let urls = network.urls(address);
         if !should_publish(previous.as_deref(), &urls, &known.peer_urls) {
             *previous = Some(urls);
             return;
@@ -103,10 +102,8 @@ impl JoiningHandle<'_> {
         let url_list = urls.join(",");
         match self.engine.propose(&Command::UpdateMember { member: me, peer_urls: urls.clone() }).await {
             Ok(_) => {
-                log::info!(
-                    "this board's peer URLs have changed from {} to {url_list}",
-                    known.peer_urls.join(",")
-                );
+                let old_list = known.peer_urls.join(",");
+                log::info!("this board's peer URLs have changed from {old_list} to {url_list}");
                 *previous = Some(urls);
             }
             Err(error) => log::debug!("cannot publish this board's new peer URLs {url_list} yet: {error}"),
@@ -154,31 +151,29 @@ impl JoiningHandle<'_> {
 
     /// Asks all candidate hosts for their member ID, and uses the addresses of the members that it finds.
     async fn search(self, network: &PeerNetwork) {
-        let asker = match MemberListClient::new(
-            Some(Tls::Board(self.engine.tls_dir())),
-            std::time::SystemTime::now,
-        ) {
-            Ok(asker) => asker,
+        let tls = Tls::Board(self.engine.tls_dir());
+        let client = match MemberListClient::new(Some(tls), SystemTime::now) {
+            Ok(client) => client,
             Err(why) => return log::warn!("cannot search for members: {why}"),
         };
         // Run the searches in parallel. Each can take long if the members or a DNS server are no longer at their
         // addresses.
         let (named, known): (Vec<_>, _) =
             self.candidates(network).into_iter().partition(|url| is_host_name(&url.host));
-        let by_mdns = async { self.query_urls(&asker, browse_mdns().await).await };
-        let by_name = join_all(named.into_iter().take(NAMES_MAX).map(|url| self.query_host(&asker, url)));
-        let searched = async { drop(zip(zip(self.query_urls(&asker, known), by_mdns), by_name).await) };
+        let by_mdns = async { self.query_urls(&client, browse_mdns().await).await };
+        let by_name = join_all(named.into_iter().take(NAMES_MAX).map(|url| self.query_host(&client, url)));
+        let searched = async { drop(zip(zip(self.query_urls(&client, known), by_mdns), by_name).await) };
         let found = self.engine.wait_until(|core| core.leader().is_some());
         within(SEARCH_TIMEOUT, or(searched, found)).await;
     }
 
     /// Resolves a host name and queries its addresses. A `.local` name is also resolved by mDNS, because the system
     /// resolver may depend on an unreachable DNS server.
-    async fn query_host(self, asker: &MemberListClient, url: PeerUrl) {
+    async fn query_host(self, client: &MemberListClient, url: PeerUrl) {
         let by_system = async {
-            match asker.resolve(&url).await {
+            match client.resolve(&url).await {
                 Ok(found) => {
-                    self.query_urls(asker, found.into_iter().map(PeerUrl::from_address).collect()).await
+                    self.query_urls(client, found.into_iter().map(PeerUrl::from_address).collect()).await
                 }
                 Err(why) => log::debug!("searching for members: {why}"),
             }
@@ -188,19 +183,19 @@ impl JoiningHandle<'_> {
                 let found = mdns::resolve(&url.host, &mdns_source_addresses()).await;
                 let found = found.into_iter().filter(is_advertisable);
                 let urls = found.map(|address| PeerUrl::from_address(SocketAddr::new(address, url.port)));
-                self.query_urls(asker, urls.collect()).await;
+                self.query_urls(client, urls.collect()).await;
             }
         };
         zip(by_system, by_mdns).await;
     }
 
-    async fn query_urls(self, asker: &MemberListClient, urls: Vec<PeerUrl>) {
+    async fn query_urls(self, client: &MemberListClient, urls: Vec<PeerUrl>) {
         let me = self.member.id();
         for url in urls {
             if self.member.health().has_leader() {
                 return;
             }
-            match asker.fetch(std::slice::from_ref(&url), QUERY_TIMEOUT).await {
+            match client.fetch(std::slice::from_ref(&url), QUERY_TIMEOUT).await {
                 Ok(list) if list.member == me => {}
                 // Connect to find out whether that member was recovered into a new cluster. A learner would not connect
                 // otherwise.
@@ -290,17 +285,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operators_word_stays() {
+    fn urls_set_by_an_operator_are_kept() {
         let urls = |host: &str| vec![format!("https://{host}:2380")];
-        let is_told = |previous: Option<&str>, now: &str, known: &str| {
+        let publishes = |previous: Option<&str>, now: &str, known: &str| {
             should_publish(previous.map(urls).as_deref(), &urls(now), &urls(known))
         };
-        assert!(is_told(Some("10.0.0.1"), "10.0.0.2", "10.0.0.1"), "it has moved");
-        assert!(is_told(Some("10.0.0.1"), "10.0.0.2", "kitchen"), "it has moved, whatever was said before");
-        assert!(!is_told(Some("10.0.0.1"), "10.0.0.1", "10.0.0.9"), "somebody has said so");
-        assert!(!is_told(Some("10.0.0.1"), "10.0.0.2", "10.0.0.2"), "it is known");
-        assert!(is_told(None, "10.0.0.2", "10.0.0.1"), "it has moved while it was off");
-        assert!(!is_told(None, "10.0.0.2", "kitchen.local"), "nobody but an operator says names");
-        assert!(is_told(None, "10.0.0.2", "localhost"), "that is a default");
+        assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.1"), "it has moved");
+        assert!(publishes(Some("10.0.0.1"), "10.0.0.2", "kitchen"), "it has moved, whatever was said before");
+        assert!(!publishes(Some("10.0.0.1"), "10.0.0.1", "10.0.0.9"), "an operator set the URL");
+        assert!(!publishes(Some("10.0.0.1"), "10.0.0.2", "10.0.0.2"), "it is known");
+        assert!(publishes(None, "10.0.0.2", "10.0.0.1"), "it has moved while it was off");
+        assert!(!publishes(None, "10.0.0.2", "kitchen.local"), "only an operator sets host names");
+        assert!(publishes(None, "10.0.0.2", "localhost"), "that is a default");
     }
 }

@@ -45,7 +45,7 @@ impl JoinHandler for Admissions {
                 let member = self.member()?;
                 match member.joining().token(&token).await {
                     Ok(Some(stored)) => return stored.token.verifier().ok_or_else(|| unknown_token(&token)),
-                    Ok(None) if !member.joining().starts_formation() => return Err(unknown_token(&token)),
+                    Ok(None) if !member.joining().is_token_pending() => return Err(unknown_token(&token)),
                     Ok(None) => {}
                     Err(error) => log::debug!("cannot look up the token {token} now: {error}"),
                 }
@@ -104,6 +104,7 @@ impl JoiningHandle<'_> {
     async fn try_admit(self, token: &str, request: &JoinRequest) -> Result<(NodeId, String), AdmissionError> {
         validate_request(request).map_err(AdmissionError::Rejected)?;
         let key = Bytes::from(&sha256(&request.public_key));
+        let membership = self.member.membership();
         self.member.read_barrier().await?;
         if let Some((id, row)) = self.member_with_key(&key) {
             return if row.has_served() {
@@ -117,7 +118,7 @@ impl JoiningHandle<'_> {
             };
         }
         // A version that does not support the cluster's log entries would fail as a member.
-        let level = self.member.membership().cluster_level();
+        let level = membership.cluster_level();
         if request.level < level {
             return Err(AdmissionError::Rejected(format!(
                 "the cluster uses feature level {level}, and this board's build supports levels up to {}: install the newer \
@@ -130,14 +131,11 @@ impl JoiningHandle<'_> {
             return Err(AdmissionError::Rejected(name_taken_message(request)));
         }
         // Check this before counting a use of the token, so that a rejected board does not consume one.
-        if self.engine.with_core(|core| core.membership().learners.len())
-            >= self.member.membership().learners_max()
-        {
+        if !membership.has_learner_slot() {
             return Err(Error::TooManyLearners.into());
         }
-        let (role, id) =
-            self.use_token(token, &hex(&key), self.member.membership().new_id(&request.peer_urls)).await?;
-        if self.engine.with_core(|core| core.membership().removed.contains(&id)) {
+        let (role, id) = self.use_token(token, &hex(&key), membership.new_id(&request.peer_urls)).await?;
+        if membership.was_removed(id) {
             return Err(AdmissionError::Rejected(format!(
                 "this board joined as member {id}, which was removed: to join again it needs a new key; clear the whole data \
                  directory, tls/ in it too, and make another invitation if this one was for a number of boards"
@@ -148,10 +146,10 @@ impl JoiningHandle<'_> {
             key: key.clone(),
             board: request.board.clone(),
             is_replica: role == JoinRole::Replica,
-            since_s: self.member.membership().role_timestamp(),
+            since_s: membership.role_timestamp(),
             ..MemberRow::default()
         };
-        self.member.membership().wait_founder_settings().await?;
+        membership.wait_founder_settings().await?;
         let added = self.add_learner(id, row, request).await;
         if let Err(AdmissionError::Rejected(_)) = &added
             && let Err(error) = self.undo_token_use(token, &hex(&key), id).await
@@ -196,14 +194,14 @@ impl JoiningHandle<'_> {
     /// Whether a member has this name. A board that lost its data may reuse the name of its own former member, if that
     /// member is unreachable.
     fn is_name_taken(self, name: &str, request: &JoinRequest) -> bool {
-        let reached = self.engine.reachable_peers();
+        let reachable = self.engine.reachable_peers();
         let me = self.member.id();
         self.engine.with_core(|core| {
             core.membership().members().any(|id| {
                 core.member_table.latest_row(id).is_some_and(|row| {
                     let is_same_board =
                         !row.board.is_empty() && row.board == request.board && row.has_served();
-                    row.name == name && !(is_same_board && id != me && !reached.contains(&id))
+                    row.name == name && !(is_same_board && id != me && !reachable.contains(&id))
                 })
             })
         })
@@ -273,17 +271,12 @@ fn validate_request(request: &JoinRequest) -> Result<(), String> {
             request.name
         ));
     }
-    if request.suffix.len() > 8 || !request.suffix.chars().all(|c| c.is_ascii_alphanumeric()) {
-        return Err(format!(
-            "{:?} cannot be appended to a name: at most 8 letters and digits",
-            request.suffix
-        ));
+    let suffix = &request.suffix;
+    if suffix.len() > 8 || !suffix.chars().all(|c| c.is_ascii_alphanumeric()) {
+        return Err(format!("{suffix:?} cannot be appended to a name: at most 8 letters and digits"));
     }
     let is_url = |url: &String| PeerUrl::parse(url).is_ok_and(|url| url.is_tls);
-    if request.peer_urls.is_empty()
-        || request.peer_urls.len() > URLS_MAX
-        || !request.peer_urls.iter().all(is_url)
-    {
+    if !(1..=URLS_MAX).contains(&request.peer_urls.len()) || !request.peer_urls.iter().all(is_url) {
         return Err(format!("{:?} are no peer URLs of a board: https://HOST:PORT", request.peer_urls));
     }
     if request.board.len() > 32 {

@@ -43,13 +43,13 @@ impl JoiningHandle<'_> {
     }
 
     /// Whether founding has begun but the token is not stored yet, so that no board can join.
-    pub(super) fn starts_formation(self) -> bool {
+    pub(super) fn is_token_pending(self) -> bool {
         self.engine.with_core(|core| core.member_table.cluster.forming) == ClusterRow::FORMING_NOT_READY
     }
 
     async fn try_start_formation(self, formation: &Formation, secret: [u8; 16]) -> Result<(), Error> {
         self.member.read_barrier().await?;
-        if !self.starts_formation() {
+        if !self.is_token_pending() {
             return Ok(());
         }
         if self.token(&formation.token).await?.is_none() {
@@ -67,7 +67,7 @@ impl JoiningHandle<'_> {
     /// no board is missing.
     fn missing_boards(self) -> Option<(u32, u32)> {
         let missing = |core: &mut Core| core.missing_boards().filter(|_| core.is_leader());
-        self.engine.with_core(missing).filter(|_| !self.starts_formation())
+        self.engine.with_core(missing).filter(|_| !self.is_token_pending())
     }
 
     fn is_formed(self) -> bool {
@@ -88,7 +88,7 @@ impl JoiningHandle<'_> {
     /// members.
     pub(crate) async fn set_formation_size(self, size: u32) -> Result<(), Error> {
         let awaited =
-            self.engine.with_core(|core| core.missing_boards()).filter(|_| !self.starts_formation());
+            self.engine.with_core(|core| core.missing_boards()).filter(|_| !self.is_token_pending());
         let Some((_, most)) = awaited else { return Err(Error::AlreadyFormed) };
         if !(1..=most).contains(&size) {
             return Err(Error::OutOfRange { name: "size", given: size, least: 1, most });

@@ -85,7 +85,7 @@ impl JoiningHandle<'_> {
         Ok(NewInvitation { url, id, ttl_s, mdns_url })
     }
 
-    /// Grants a lease and returns it with the granted TTL. A `granted_ttl_s` of 0 means no expiry, and no lease is granted.
+    /// Grants a lease and returns it with the granted TTL. A `ttl_s` of 0 means no expiry, and no lease is granted.
     pub(crate) async fn grant_internal_lease(self, ttl_s: i64) -> Result<(LeaseId, i64), Error> {
         if ttl_s == 0 {
             return Ok((LeaseId::NONE, 0));
@@ -166,24 +166,19 @@ impl JoiningHandle<'_> {
         let is_fixed = |network: &PeerNetwork| {
             network.has_fixed_urls() || published.iter().any(|url| has_host_name(url))
         };
-        let Some(network) = self.engine.options.peer_network.as_ref().filter(|network| !is_fixed(network))
-        else {
-            return published;
-        };
+        let network = self.engine.options.peer_network.as_ref().filter(|network| !is_fixed(network));
+        let Some(network) = network else { return published };
         let addresses = if is_alone { addresses() } else { self.own_address().into_iter().collect() };
         if addresses.is_empty() {
-            published
-        } else {
-            addresses.into_iter().flat_map(|address| network.urls(address)).collect()
+            return published;
         }
+        addresses.into_iter().flat_map(|address| network.urls(address)).collect()
     }
 
-    /// Returns the fingerprint of the CA that members (`TlsIdentity::ca_fingerprint`) or clients (`TlsIdentity::https_ca_fingerprint`) trust.
-    pub(crate) fn fingerprint(
-        self,
-        pin_of: fn(&TlsIdentity) -> Option<Bytes>,
-    ) -> Result<String, InviteError> {
-        let pin = self.engine.board_tls.borrow().as_ref().and_then(pin_of);
+    /// Returns the fingerprint of the CA that members (`TlsIdentity::ca_fingerprint`) or clients
+    /// (`TlsIdentity::https_ca_fingerprint`) trust.
+    pub(crate) fn fingerprint(self, get: fn(&TlsIdentity) -> Option<Bytes>) -> Result<String, InviteError> {
+        let pin = self.engine.board_tls.borrow().as_ref().and_then(get);
         pin.map(hex).ok_or_else(|| InviteError::Refused("this board has no CA certificate".into()))
     }
 
@@ -191,22 +186,19 @@ impl JoiningHandle<'_> {
     /// client disconnects.
     pub(crate) async fn enable_joining(self) -> Result<(), InviteError> {
         let key_guard = self.engine.key_lock.lock_arc().await;
-        let address = self.own_urls()?;
+        let peer_urls = self.own_urls()?;
         // After startup, wait until the cluster's feature level is known. The level does not rise while members run
         // older versions, so the timeout is short.
         let has_level = self.engine.wait_until(|core| core.member_table.cluster.level >= autopilot::LEVEL);
         within(LEVEL_TIMEOUT, has_level).await;
-        let has_ca =
-            self.engine.board_tls.borrow().as_ref().is_some_and(|tls| tls.ca_fingerprint().is_some());
+        let has_ca = self.engine.has_ca();
         if !has_ca {
             self.check_can_create_ca()?;
             self.create_ca(key_guard).await?;
         }
         let me = self.member.id();
-        let (row, cluster) = self
-            .engine
-            .with_core(|core| (core.member_table.row(me).cloned(), core.member_table.cluster.clone()));
-        let row = row.unwrap_or_default();
+        let row = self.engine.with_core(|core| core.member_table.row(me).cloned()).unwrap_or_default();
+        let has_autopilot = self.engine.with_core(|core| core.member_table.cluster.voters_max != 0);
         let key = self.engine.board_tls.borrow().as_ref().map(TlsIdentity::key_hash).unwrap_or_default();
         if row.key != key {
             let board = if row.key.is_empty() {
@@ -217,9 +209,9 @@ impl JoiningHandle<'_> {
             self.engine.propose(&Command::Identify { member: me, key, board }).await?;
         }
         if !has_ca || !row.peer_urls.iter().all(|url| url.starts_with("https:")) {
-            self.engine.propose(&Command::UpdateMember { member: me, peer_urls: address }).await?;
+            self.engine.propose(&Command::UpdateMember { member: me, peer_urls }).await?;
         }
-        if cluster.voters_max == 0 {
+        if !has_autopilot {
             let change = self.engine.options.join_autopilot.change();
             self.engine.propose(&Command::Autopilot(change)).await?;
         }
@@ -248,9 +240,8 @@ impl JoiningHandle<'_> {
 
     fn peer_network(self) -> Result<PeerNetwork, InviteError> {
         let network = self.engine.options.peer_network.clone();
-        network.ok_or_else(|| {
-            InviteError::Refused("this board uses the certificates of --peer-cert-file".into())
-        })
+        let why = "this board uses the certificates of --peer-cert-file";
+        network.ok_or_else(|| InviteError::Refused(why.into()))
     }
 
     /// Binds the peer listeners, then creates the keys and the CA. The next start acts on the keys on disk, so they
@@ -262,11 +253,11 @@ impl JoiningHandle<'_> {
         let dir = self.engine.tls_dir();
         let created = smol::unblock({
             let (dir, options) = (dir.clone(), &self.engine.options);
-            let (hardware, has_made_keys) = (options.hardware.clone(), options.on_keys_created);
+            let (hardware, on_keys_created) = (options.hardware.clone(), options.on_keys_created);
             move || {
                 let mut tls = TlsIdentity::open_or_create(&dir)?;
-                if let Some(has_made_keys) = has_made_keys {
-                    has_made_keys(&dir, &hardware);
+                if let Some(on_keys_created) = on_keys_created {
+                    on_keys_created(&dir, &hardware);
                 }
                 tls.found_cluster()?;
                 Ok::<_, String>((tls, key_guard))
@@ -304,9 +295,8 @@ impl JoiningHandle<'_> {
             self.check_can_create_ca()?;
         }
         let network = self.peer_network()?;
-        let Some(address) =
-            primary_address().or_else(|| network.has_fixed_urls().then_some(PLACEHOLDER_ADDRESS))
-        else {
+        let placeholder = network.has_fixed_urls().then_some(PLACEHOLDER_ADDRESS);
+        let Some(address) = primary_address().or(placeholder) else {
             return Err(InviteError::Refused(
                 "this board has no address at which other boards could reach it: connect it to a network, or give \
                  --initial-advertise-peer-urls"

@@ -39,6 +39,7 @@ struct LastContact {
     since: Instant,
 }
 
+/// What a pending replacement does next.
 enum ReplacementStep {
     Wait(String),
     /// The name is free, or autopilot will free it. `was_free` means that no member had it when this board joined.
@@ -83,8 +84,8 @@ impl JoiningHandle<'_> {
     /// Decides the next step, and removes the old member if it has been unreachable for long enough.
     async fn next_step(self, name: &str, last: &mut LastContact) -> Result<ReplacementStep, Error> {
         let members = self.member.membership().list(true).await?;
-        let Some(other) = members.iter().find(|member| member.name == name && member.id != self.member.id())
-        else {
+        let me = self.member.id();
+        let Some(other) = members.iter().find(|info| info.name == name && info.id != me) else {
             return Ok(ReplacementStep::TakeName { was_free: self.member.name() == name });
         };
         if self.is_same_board(other.id) {
@@ -93,9 +94,8 @@ impl JoiningHandle<'_> {
         }
         let roles = self.member.membership().roles().await?;
         if roles.is_empty() {
-            return Ok(ReplacementStep::KeepName(
-                "the operators of this cluster choose its voters, and remove members".to_owned(),
-            ));
+            let reason = "the operators of this cluster choose its voters, and remove members";
+            return Ok(ReplacementStep::KeepName(reason.to_owned()));
         }
         let reported = roles.iter().find(|role| role.id == other.id);
         last.update(reported.map_or(Contact::Pending, |role| role.contact));
@@ -159,10 +159,9 @@ impl JoiningHandle<'_> {
         if let Err(error) = self.engine.update_identity(|identity| identity.replaces = None) {
             log::warn!("this board tries again to replace {name} at its next start: {error}");
         }
-        let details = format!(
-            "{name} is not replaced: {reason}. This board has joined beside it, as {}",
-            self.member.name()
-        );
+        let own_name = self.member.name();
+        let details =
+            format!("{name} is not replaced: {reason}. This board has joined beside it, as {own_name}");
         let fix = format!(
             "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this board with --name={name}"
         );

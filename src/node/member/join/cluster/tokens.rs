@@ -28,7 +28,7 @@ use solder_base::types::{
 
 use crate::member::engine::core::Core;
 use crate::member::engine::handle::{JoiningHandle, Member};
-use crate::member::requests::internal_keys::{compare, delete, put};
+use crate::member::requests::internal_keys::{compare, delete, delete_key, put};
 use crate::peer::JoinVerifier;
 
 const TOKEN_PREFIX: &str = "/_solder/join/";
@@ -132,7 +132,7 @@ impl JoinToken {
     /// Returns the token with its secret replaced by the derived public key.
     fn without_secret(self) -> JoinToken {
         match self.verifier() {
-            Some(known) => JoinToken { secret: String::new(), public: hex(known.public_key()), ..self },
+            Some(verifier) => JoinToken { secret: String::new(), public: hex(verifier.public_key()), ..self },
             None => self,
         }
     }
@@ -147,12 +147,10 @@ impl JoiningHandle<'_> {
     pub(super) async fn store_token(self, id: &str, token: &JoinToken, lease: LeaseId) -> Result<(), Error> {
         let key = token_key(id);
         let absent = compare(&key, CompareValue::Create(Revision(0)));
-        let token = JoinToken { cluster: self.engine.identity.cluster.to_string(), ..token.clone() };
-        let token = if self.member.membership().cluster_level() >= PUBLIC_KEY_LEVEL {
-            token.without_secret()
-        } else {
-            token
-        };
+        let mut token = JoinToken { cluster: self.engine.identity.cluster.to_string(), ..token.clone() };
+        if self.member.membership().cluster_level() >= PUBLIC_KEY_LEVEL {
+            token = token.without_secret();
+        }
         self.member.internal_txn(vec![absent], vec![put(key, token.encode(), lease)]).await.map(drop)
     }
 
@@ -169,14 +167,12 @@ impl JoiningHandle<'_> {
     async fn read_tokens(self, range: KeyRange) -> Result<Vec<StoredToken>, Error> {
         let reader = self.member.range_with_hidden(RangeRequest { range, ..RangeRequest::default() }).await?;
         // Keys that do not hold a token are skipped.
-        reader
-            .filter_map(|row| {
-                let id = str::from_utf8(row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?).ok()?.to_owned();
-                let token =
-                    serde_json::from_slice(row.value).ok().filter(|token| self.is_of_this_cluster(token))?;
-                Some(StoredToken { id, token, lease: row.lease, mod_revision: row.rev.main })
-            })
-            .await
+        let tokens = reader.filter_map(|row| {
+            let id = str::from_utf8(row.key.strip_prefix(TOKEN_PREFIX.as_bytes())?).ok()?.to_owned();
+            let token = serde_json::from_slice(row.value).ok().filter(|token| self.is_ours(token))?;
+            Some(StoredToken { id, token, lease: row.lease, mod_revision: row.rev.main })
+        });
+        tokens.await
     }
 
     /// Replaces the secrets that early builds of 0.1.0 stored with public keys. Old revisions still contain the secrets
@@ -202,7 +198,7 @@ impl JoiningHandle<'_> {
     }
 
     /// Whether the token belongs to this cluster, or to the cluster from whose data this one was created.
-    fn is_of_this_cluster(self, token: &JoinToken) -> bool {
+    fn is_ours(self, token: &JoinToken) -> bool {
         let follows = self.engine.with_core(|core| core.member_table.cluster.follows);
         [self.engine.identity.cluster, ClusterId(follows)].iter().any(|id| id.to_string() == token.cluster)
     }
@@ -217,9 +213,8 @@ impl JoiningHandle<'_> {
                 Err(error) => return Err(error),
             }
         }
-        let ranges =
-            [KeyRange::single(token_key(id).as_bytes()), KeyRange::prefix(use_key(id, "").as_bytes())];
-        self.member.internal_txn(Vec::new(), ranges.map(delete).into()).await?;
+        let uses = KeyRange::prefix(use_key(id, "").as_bytes());
+        self.member.internal_write(vec![delete_key(&token_key(id)), delete(uses)]).await?;
         Ok(true)
     }
 
@@ -266,7 +261,7 @@ impl JoiningHandle<'_> {
                 return Ok(());
             }
             let count = stored.token.used.saturating_sub(1);
-            match self.set_use_count(stored, count, delete(KeyRange::single(used.as_bytes()))).await {
+            match self.set_use_count(stored, count, delete_key(&used)).await {
                 Ok(false) => {}
                 // The token expired at this moment, and its uses with it.
                 Ok(true) | Err(Error::LeaseNotFound) => return Ok(()),
@@ -276,21 +271,18 @@ impl JoiningHandle<'_> {
         Err(Error::TooManyRequests)
     }
 
-    /// Writes the new use count and applies `use_op` in one transaction. Returns false if the token changed since it was
-    /// read.
+    /// Writes the new use count and applies `use_op` in one transaction. Returns false if the token changed since it
+    /// was read.
     async fn set_use_count(self, stored: StoredToken, used: u32, use_op: TxnOp) -> Result<bool, Error> {
         let key = token_key(&stored.id);
         let unchanged = compare(&key, CompareValue::Mod(stored.mod_revision));
-        let counted = JoinToken { used, ..stored.token };
-        self.member
-            .internal_txn(vec![unchanged], vec![put(key, counted.encode(), stored.lease), use_op])
-            .await
+        let update = put(key, JoinToken { used, ..stored.token }.encode(), stored.lease);
+        self.member.internal_txn(vec![unchanged], vec![update, use_op]).await
     }
 
     async fn recorded_member(self, key: &str) -> Result<Option<NodeId>, Error> {
-        let range = KeyRange::single(key.as_bytes());
-        let mut reader =
-            self.member.range_with_hidden(RangeRequest { range, ..RangeRequest::default() }).await?;
+        let request = RangeRequest { range: KeyRange::single(key.as_bytes()), ..RangeRequest::default() };
+        let mut reader = self.member.range_with_hidden(request).await?;
         let slice = reader.next().await?;
         let id =
             slice.rows.iter().find_map(|row| u64::from_str_radix(str::from_utf8(row.value).ok()?, 16).ok());
@@ -334,7 +326,7 @@ mod tests {
     use crate::member::{self, board::options::Options};
 
     /// Starts a member, waits until it is ready, and runs `test`.
-    fn with<F: Future<Output = ()>>(test: impl FnOnce(Member, Rc<LocalExecutor<'static>>) -> F) {
+    fn with_member<F: Future<Output = ()>>(test: impl FnOnce(Member, Rc<LocalExecutor<'static>>) -> F) {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let options = Options { wal_segment_bytes: 2 << 20, ..Options::new(dir.path()) };
         let (member, life) = member::open(options).expect("it opens").start(None);
@@ -349,8 +341,8 @@ mod tests {
 
     /// All boards read the same use count before the first use is committed.
     #[test]
-    fn boards_that_use_it_at_one_moment() {
-        with(|member, executor| async move {
+    fn concurrent_uses_are_counted() {
+        with_member(|member, executor| async move {
             let token = JoinToken { role: JoinRole::Replica, uses: 2, ..JoinToken::from_secret([0; 16]) };
             member.joining().store_token("t", &token, LeaseId::NONE).await.expect("it is kept");
             let uses = (1..=8).map(|board| {
@@ -360,10 +352,10 @@ mod tests {
                 })
             });
             let uses: Vec<_> = uses.collect();
-            let mut let_in = Vec::new();
+            let mut admitted = Vec::new();
             for used in uses {
                 match used.await {
-                    Ok((role, id)) => let_in.push((role, id)),
+                    Ok((role, id)) => admitted.push((role, id)),
                     Err(error) => {
                         let is_used_up =
                             matches!(&error, AdmissionError::Rejected(why) if why.contains("as many boards"));
@@ -371,9 +363,9 @@ mod tests {
                     }
                 }
             }
-            assert_eq!(let_in.len(), 2, "{let_in:?}");
+            assert_eq!(admitted.len(), 2, "{admitted:?}");
             // A board that was admitted stays a member, under the id by which its use was counted.
-            let (_, first) = let_in[0];
+            let (_, first) = admitted[0];
             let again = member.joining().use_token("t", &first.0.to_string(), NodeId(99)).await;
             assert_eq!(again.ok(), Some((JoinRole::Replica, first)));
             let used = async || {
@@ -396,13 +388,10 @@ mod tests {
 
     /// Revoking a token also deletes its recorded uses.
     #[test]
-    fn what_is_revoked_leaves_nothing() {
-        with(|member, _| async move {
-            member
-                .joining()
-                .store_token("t", &JoinToken::from_secret([7; 16]), LeaseId::NONE)
-                .await
-                .expect("it is kept");
+    fn revoking_leaves_no_keys() {
+        with_member(|member, _| async move {
+            let token = JoinToken::from_secret([7; 16]);
+            member.joining().store_token("t", &token, LeaseId::NONE).await.expect("it is kept");
             member.joining().use_token("t", "key", NodeId(5)).await.expect("it is good");
             let keys = async || {
                 let range = KeyRange::prefix(b"/_solder/");
@@ -419,11 +408,9 @@ mod tests {
     /// Covers a token stored by an early build of 0.1.0 and a newly stored token.
     #[test]
     fn secrets_are_replaced_once_no_member_needs_them() {
-        with(|member, _| async move {
-            let token = JoinToken {
-                cluster: member.engine.identity.cluster.to_string(),
-                ..JoinToken::from_secret([7; 16])
-            };
+        with_member(|member, _| async move {
+            let cluster = member.engine.identity.cluster.to_string();
+            let token = JoinToken { cluster, ..JoinToken::from_secret([7; 16]) };
             let old = put(token_key("old"), token.encode(), LeaseId::NONE);
             assert_eq!(member.internal_txn(Vec::new(), vec![old]).await, Ok(true));
             member.engine.wait_until(|core| core.member_table.cluster.level >= PUBLIC_KEY_LEVEL).await;
@@ -438,28 +425,20 @@ mod tests {
     }
 
     #[test]
-    fn a_token_as_it_is_kept() {
+    fn stored_format() {
         let secret = [0x0f; 16];
-        let token = JoinToken {
-            role: JoinRole::Auto,
-            uses: 3,
-            used: 1,
-            cluster: "c".into(),
-            ..JoinToken::from_secret(secret)
-        };
+        let token = JoinToken { uses: 3, used: 1, cluster: "c".into(), ..JoinToken::from_secret(secret) };
         let text =
             br#"{"secret":"0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f0f","role":"auto","uses":3,"used":1,"cluster":"c"}"#;
-        assert_eq!(token.encode()[..], text[..], "as older builds keep it");
+        assert_eq!(token.encode()[..], text[..], "the format of older versions");
         assert_eq!(token.verifier(), Some(JoinVerifier::Secret(secret)));
         assert_eq!(serde_json::from_slice::<JoinToken>(text).ok(), Some(token.clone()));
-        let sealed = token.without_secret();
-        let stored = String::from_utf8(sealed.encode().to_vec()).expect("text");
+        let stripped = token.without_secret();
+        let stored = String::from_utf8(stripped.encode().to_vec()).expect("text");
         assert!(stored.starts_with(r#"{"public":""#) && !stored.contains("0f0f0f0f"), "{stored}");
-        assert_eq!(
-            sealed.verifier(),
-            Some(JoinVerifier::PublicKey(JoinVerifier::Secret(secret).public_key()))
-        );
-        assert_eq!(sealed.clone().without_secret(), sealed);
-        assert_eq!(serde_json::from_str::<JoinToken>(&stored).ok(), Some(sealed));
+        let public = JoinVerifier::Secret(secret).public_key();
+        assert_eq!(stripped.verifier(), Some(JoinVerifier::PublicKey(public)));
+        assert_eq!(stripped.clone().without_secret(), stripped);
+        assert_eq!(serde_json::from_str::<JoinToken>(&stored).ok(), Some(stripped));
     }
 }

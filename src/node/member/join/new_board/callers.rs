@@ -26,7 +26,7 @@ pub(super) struct CallerListener {
 
 impl CallerListener {
     /// Binds the peer listen addresses. Skips any address whose port is in use.
-    pub(super) fn bind(reach: &PeerNetwork) -> CallerListener {
+    pub(super) fn bind(network: &PeerNetwork) -> CallerListener {
         let bind = |url: &PeerUrl| {
             let bound = url.host.parse().map_err(io::Error::other).and_then(|host| {
                 let listener = listen(SocketAddr::new(host, url.port))?;
@@ -35,8 +35,8 @@ impl CallerListener {
             });
             bound.inspect_err(|error| log::debug!("cannot listen for members at {url}: {error}")).ok()
         };
-        let listeners = reach.listen.iter().filter_map(bind).collect();
-        CallerListener { listeners, port: reach.port(), addresses: Vec::new() }
+        let listeners = network.listen.iter().filter_map(bind).collect();
+        CallerListener { listeners, port: network.port(), addresses: Vec::new() }
     }
 
     /// Tells whether this URL leads to this board.
@@ -51,18 +51,14 @@ impl CallerListener {
         for listener in &self.listeners {
             while let Ok((_, from)) = listener.accept() {
                 let address = from.ip().to_canonical();
-                if !self.addresses.contains(&address)
-                    && self.addresses.len() < CALLERS_MAX
-                    && !is_own_address(address)
-                {
+                let is_new = !self.addresses.contains(&address);
+                if is_new && self.addresses.len() < CALLERS_MAX && !is_own_address(address) {
                     self.addresses.push(address);
                 }
             }
         }
-        let candidate = |address: &IpAddr| {
-            Candidate::guessed(PeerUrl::from_address(SocketAddr::new(*address, self.port)))
-        };
-        self.addresses.iter().map(candidate).collect()
+        let urls = self.addresses.iter().map(|ip| PeerUrl::from_address(SocketAddr::new(*ip, self.port)));
+        urls.map(Candidate::guessed).collect()
     }
 }
 
@@ -72,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    fn reach(url: &str) -> PeerNetwork {
+    fn network(url: &str) -> PeerNetwork {
         PeerNetwork {
             listen: vec![PeerUrl::parse(url).expect("a URL")],
             fixed_urls: Vec::new(),
@@ -86,12 +82,12 @@ mod tests {
     fn a_connection_from_this_board_itself_is_ignored() {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a free port");
         let url = format!("https://{free}");
-        let mut callers = CallerListener::bind(&reach(&url));
+        let mut callers = CallerListener::bind(&network(&url));
         assert!(callers.is_own(&PeerUrl::parse(&url).expect("a URL")));
         assert!(!callers.is_own(&PeerUrl::parse("https://192.0.2.1:2380").expect("a URL")));
         let _call = TcpStream::connect(free).expect("it is heard");
         assert_eq!(callers.candidates(), []);
-        let taken = CallerListener::bind(&reach(&url));
+        let taken = CallerListener::bind(&network(&url));
         assert!(!taken.is_own(&PeerUrl::parse(&url).expect("a URL")), "another listens there");
     }
 }

@@ -80,12 +80,11 @@ pub enum JoinStep<'r> {
 pub fn next_step<'r>(registrations: &'r Registrations, id: &str, has_certificate: bool) -> JoinStep<'r> {
     let Registrations { size, boards, .. } = registrations;
     let is_registered = boards.iter().any(|board| board.id == id);
+    let is_too_few = boards.len() < registrations.required_to_found();
     match boards.first() {
         _ if !is_registered && boards.len() < *size as usize => JoinStep::Register,
         Some(first) if first.id == id && has_certificate => JoinStep::AlreadyFounded,
-        Some(first) if first.id == id && boards.len() < registrations.required_to_found() => {
-            JoinStep::WaitForMore
-        }
+        Some(first) if first.id == id && is_too_few => JoinStep::WaitForMore,
         Some(first) if first.id == id => JoinStep::FoundCluster(first),
         _ => JoinStep::Join(boards.iter().filter(|board| board.id != id).collect()),
     }
@@ -101,16 +100,12 @@ mod tests {
     }
 
     #[test]
-    fn turns_without_strangers() {
-        let at = |size, ids: &[&str], has_certificate| match next_step(
-            &registered(size, ids),
-            "b",
-            has_certificate,
-        ) {
+    fn steps_without_foreign_registrations() {
+        let at = |size, ids: &[&str], has_cert| match next_step(&registered(size, ids), "b", has_cert) {
             JoinStep::Register => "registers".to_owned(),
             JoinStep::FoundCluster(_) => "founds".to_owned(),
             JoinStep::AlreadyFounded => "has founded".to_owned(),
-            JoinStep::WaitForMore => panic!("there are no strangers"),
+            JoinStep::WaitForMore => panic!("there are no foreign registrations"),
             JoinStep::Join(boards) => {
                 format!("asks {}", boards.iter().map(|board| board.id.as_str()).collect::<String>())
             }
@@ -126,37 +121,37 @@ mod tests {
     }
 
     #[test]
-    fn founding_beside_strangers() {
-        let turn_of = |size, ids: &[&str], has_certificate| {
+    fn steps_with_foreign_registrations() {
+        let step = |size, ids: &[&str], has_certificate| {
             let foreign = registered(size, &["x"]).boards;
             let registrations = Registrations { foreign, ..registered(size, ids) };
             match next_step(&registrations, "b", has_certificate) {
                 JoinStep::FoundCluster(_) => "founds",
-                JoinStep::WaitForMore => "doubts",
+                JoinStep::WaitForMore => "waits",
                 JoinStep::AlreadyFounded => "has founded",
                 JoinStep::Register => "registers",
                 JoinStep::Join(_) => "asks",
             }
         };
-        // Strangers do not use up slots.
-        assert_eq!(turn_of(1, &[], false), "registers");
-        assert_eq!(turn_of(3, &["a", "c"], false), "registers");
+        // Foreign registrations do not use up slots.
+        assert_eq!(step(1, &[], false), "registers");
+        assert_eq!(step(3, &["a", "c"], false), "registers");
         for (size, ids, what) in [
-            (1, &["b"][..], "doubts"),
-            (2, &["b"], "doubts"),
+            (1, &["b"][..], "waits"),
+            (2, &["b"], "waits"),
             (2, &["b", "a"], "founds"),
             (3, &["b", "a"], "founds"),
-            (5, &["b", "a"], "doubts"),
+            (5, &["b", "a"], "waits"),
             (5, &["b", "a", "c"], "founds"),
             (5, &["a", "b", "c"], "asks"),
         ] {
-            assert_eq!(turn_of(size, ids, false), what, "{size}: {ids:?}");
+            assert_eq!(step(size, ids, false), what, "{size}: {ids:?}");
         }
-        assert_eq!(turn_of(5, &["b", "a"], true), "has founded");
+        assert_eq!(step(5, &["b", "a"], true), "has founded");
     }
 
     #[test]
-    fn a_registration_without_the_secret_is_a_stranger() {
+    fn a_registration_without_the_secret_is_foreign() {
         let (secret, token) = ([7; SECRET_BYTES], "0123");
         let value = "b=https://10.0.0.1:2380";
         let own = crate::member::join::registration_id(&secret, token, &[1; 32]);

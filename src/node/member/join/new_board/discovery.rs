@@ -9,10 +9,8 @@ use super::decision::next_step;
 use super::discovery_client::{DiscoveryClient, DiscoveryError};
 use super::retry::{AttemptResult, JoinState, NO_ADDRESS, WaitReason};
 use super::search::Candidate;
-use crate::member::board::{
-    addresses::{primary_address, source_address_for, urls_for_name},
-    options::{Bootstrap, Formation},
-};
+use crate::member::board::addresses::{primary_address, source_address_for, urls_for_name};
+use crate::member::board::options::{Bootstrap, Formation};
 use crate::member::join::{
     FounderState, JoinOutcome, JoinStep, RegisteredBoard, Registrations, registration_id,
 };
@@ -32,7 +30,8 @@ impl JoinState<'_> {
             Ok(registrations) => registrations,
             Err(error) => return self.join_without_service(error, identity).await,
         };
-        if next_step(&registrations, &id, identity.has_certificate()) == JoinStep::Register {
+        let has_certificate = identity.has_certificate();
+        if next_step(&registrations, &id, has_certificate) == JoinStep::Register {
             let Some(urls) = self.urls_for_service().await else {
                 return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
             };
@@ -48,9 +47,7 @@ impl JoinState<'_> {
             match rejection {
                 // A rejection matters only if the token still has a free slot. If other boards filled it first, they
                 // can admit this board.
-                Some(message)
-                    if next_step(&registrations, &id, identity.has_certificate()) == JoinStep::Register =>
-                {
+                Some(message) if next_step(&registrations, &id, has_certificate) == JoinStep::Register => {
                     let message = format!("{message}{}", foreign_note(&registrations.foreign));
                     return self.join_without_service(DiscoveryError::Permanent(message), identity).await;
                 }
@@ -63,7 +60,7 @@ impl JoinState<'_> {
             }
         }
         self.verify_own(&registrations, &id).await?;
-        match next_step(&registrations, &id, identity.has_certificate()) {
+        match next_step(&registrations, &id, has_certificate) {
             JoinStep::FoundCluster(me) => {
                 self.found_cluster(me, registrations.size, identity).map(AttemptResult::Done)
             }
@@ -114,8 +111,7 @@ impl JoinState<'_> {
 
     /// Persists that this board has registered, along with the other registered boards.
     fn save_registration(&mut self, registrations: &Registrations, id: &str) -> Result<(), String> {
-        let others: Vec<&RegisteredBoard> =
-            registrations.boards.iter().filter(|board| board.id != id).collect();
+        let others: Vec<_> = registrations.boards.iter().filter(|board| board.id != id).collect();
         self.origin.save_registration(self.options.key_dir, &self.options.url.token, &others)
     }
 
@@ -141,17 +137,14 @@ impl JoinState<'_> {
     /// of the discovery URL, and their host names. Guessing is safe, because a candidate must prove that it knows the
     /// secret.
     fn candidates(&self, others: &[RegisteredBoard]) -> Vec<Candidate> {
-        let urls = || others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
+        let urls = others.iter().flat_map(|board| &board.urls).filter(|url| url.is_tls);
         let hosts = self.options.url.member_hosts();
         let by_name = others.iter().flat_map(|board| {
             let port = board.urls.iter().find(|url| url.is_tls).map(|url| url.port);
             port.map_or_else(Vec::new, |port| urls_for_name(&board.name, port))
         });
-        urls()
-            .cloned()
-            .map(Candidate::given)
-            .chain(hosts.into_iter().chain(by_name).map(Candidate::guessed))
-            .collect()
+        let guessed = hosts.into_iter().chain(by_name).map(Candidate::guessed);
+        urls.cloned().map(Candidate::given).chain(guessed).collect()
     }
 
     /// Tries to join after the service failed, using the boards that it listed earlier and the hosts of the discovery
@@ -163,7 +156,7 @@ impl JoinState<'_> {
     ) -> Result<AttemptResult, String> {
         let others = self.origin.others(&self.options.url.token);
         let errors = match self.search(self.candidates(&others), identity).await? {
-            Ok(begun) => return Ok(AttemptResult::Done(begun)),
+            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
             Err(errors) => errors,
         };
         let (message, is_final) = match error {
@@ -209,16 +202,15 @@ impl JoinState<'_> {
     /// Returns this board's URLs as the service's host would see them. If the service runs on this machine, the outward
     /// address replaces loopback.
     async fn urls_for_service(&self) -> Option<Vec<String>> {
-        let reach = self.options.reach;
+        let network = self.options.reach;
         for host in self.service().hosts {
             let addresses = host.resolve().await.unwrap_or_default();
             let local_ip = addresses.iter().find_map(|address| source_address_for(address.ip()));
-            if let Some(address) = local_ip.filter(|address| !address.is_loopback()).or_else(primary_address)
-            {
-                return Some(reach.urls(address));
+            if let Some(ip) = local_ip.filter(|ip| !ip.is_loopback()).or_else(primary_address) {
+                return Some(network.urls(ip));
             }
         }
-        reach.has_fixed_urls().then(|| reach.urls(IpAddr::V4(Ipv4Addr::LOCALHOST)))
+        network.has_fixed_urls().then(|| network.urls(IpAddr::V4(Ipv4Addr::LOCALHOST)))
     }
 
     /// This board registered first, so it founds the cluster.
@@ -259,12 +251,10 @@ fn foreign_note(foreign: &[RegisteredBoard]) -> String {
 fn explain_foreign(registrations: &Registrations) -> String {
     let Registrations { size, boards, foreign } = registrations;
     let advice = match registrations.required_to_found() {
-        needed if needed <= *size as usize => {
-            format!(
-                "this board founds the cluster once {needed} boards with its URL have registered ({} so far)",
-                boards.len()
-            )
-        }
+        needed if needed <= *size as usize => format!(
+            "this board founds the cluster once {needed} boards with its URL have registered ({} so far)",
+            boards.len()
+        ),
         _ => "make a new token with `solder discovery new`".to_owned(),
     };
     format!(

@@ -135,14 +135,13 @@ impl<'a> DiscoveryClient<'a> {
             }
         }
         // An unreachable host may know the token, so the error is not permanent.
-        unknown_token
-            .filter(|_| errors.is_empty())
-            .ok_or_else(|| DiscoveryError::Unreachable(errors.join("; ")))
+        let response = unknown_token.filter(|_| errors.is_empty());
+        response.ok_or_else(|| DiscoveryError::Unreachable(errors.join("; ")))
     }
 
     fn parse_node(&self, response: &PlainAnswer) -> Result<EtcdNode, DiscoveryError> {
-        if let (200 | 201, Ok(parsed)) =
-            (response.status, serde_json::from_slice::<NodeResponse>(&response.body))
+        if matches!(response.status, 200 | 201)
+            && let Ok(parsed) = serde_json::from_slice::<NodeResponse>(&response.body)
         {
             return Ok(parsed.node);
         }
@@ -190,12 +189,10 @@ fn parse_registration(node: &EtcdNode) -> Option<RegisteredBoard> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{BufRead as _, BufReader, Write as _},
-        net::TcpListener,
-        thread,
-    };
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::{net::TcpListener, thread};
 
+    use super::DiscoveryError::Permanent;
     use super::*;
 
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -210,7 +207,7 @@ mod tests {
         let text = response.map(head).unwrap_or_default();
         thread::spawn(move || {
             for socket in listener.incoming() {
-                let mut reader = BufReader::new(socket.expect("somebody calls"));
+                let mut reader = BufReader::new(socket.expect("a connection"));
                 let mut line = String::new();
                 while reader.read_line(&mut line).is_ok_and(|bytes| bytes > 2) {
                     line.clear();
@@ -242,16 +239,10 @@ mod tests {
         };
         for (first, second) in [(&unknown, &page), (&page, &unknown), (&unknown, &missing)] {
             let error = fails(first, second);
-            assert!(
-                matches!(&error, DiscoveryError::Permanent(why) if why.contains("does not know")),
-                "{error:?}"
-            );
+            assert!(matches!(&error, Permanent(why) if why.contains("does not know")), "{error:?}");
         }
         let error = fails(&page, &missing);
-        assert!(
-            matches!(&error, DiscoveryError::Permanent(why) if why.contains("is no discovery")),
-            "{error:?}"
-        );
+        assert!(matches!(&error, Permanent(why) if why.contains("is no discovery")), "{error:?}");
         for (first, second) in [(&unknown, &dead), (&dead, &page)] {
             let error = fails(first, second);
             assert!(matches!(error, DiscoveryError::Unreachable(_)), "who is not there may know: {error:?}");
@@ -265,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn boards_of_an_answer() {
+    fn registrations_are_sorted() {
         let text = br#"{"action":"get","node":{"key":"/T","dir":true,"nodes":[
             {"key":"/T/b","value":"b=https://h:2","createdIndex":3,"modifiedIndex":3},
             {"key":"/T/_config","dir":true,"createdIndex":1},
@@ -279,20 +270,19 @@ mod tests {
     }
 
     #[test]
-    fn what_answers_say() {
+    fn error_responses_are_explained() {
         let hosts = ["h:1".parse().expect("an endpoint")];
         let url = JoinUrl::parse(&format!("http://h/{TOKEN}")).expect("a URL");
         let service = DiscoveryClient::new(&hosts, &url);
-        let said = |status, body: &str| {
+        let error_of = |status, body: &str| {
             let response = PlainAnswer { status, body: body.into() };
             service.parse_node(&response).map(|_| ()).expect_err("no answer")
         };
-        let DiscoveryError::Permanent(unknown) = said(404, r#"{"errorCode":100,"message":"Key not found"}"#)
-        else {
+        let Permanent(unknown) = error_of(404, r#"{"errorCode":100,"message":"Key not found"}"#) else {
             panic!()
         };
         assert!(unknown.contains(&format!("does not know the token {TOKEN}")), "{unknown}");
-        let DiscoveryError::Permanent(other) = said(404, "404 page not found") else { panic!() };
+        let Permanent(other) = error_of(404, "404 page not found") else { panic!() };
         assert!(other.contains("is no discovery service"), "{other}");
     }
 }

@@ -27,8 +27,8 @@ struct FormationFile {
 }
 
 impl FounderState {
-    /// Returns `None` if this board is not founding a cluster. All errors of this type are one line that names the
-    /// file.
+    /// Returns `None` if this board is not founding a cluster. Every error of `FounderState` is one line that names
+    /// the file.
     pub fn read(
         dir: &Path,
         identity: &TlsIdentity,
@@ -74,12 +74,8 @@ mod tests {
         let hardware = Hardware::detect();
         let read = || FounderState::read(&folder, &identity, &hardware, 2380);
         assert!(read().expect("nothing wrong").is_none());
-        let formation = Formation {
-            token: "t".into(),
-            size: 3,
-            key: identity.key_hash(),
-            hardware_id: hardware.fingerprint(2380),
-        };
+        let (key, hardware_id) = (identity.key_hash(), hardware.fingerprint(2380));
+        let formation = Formation { token: "t".into(), size: 3, key, hardware_id };
         let state = FounderState { formation, secret: [7; 16] };
         state.save(&folder).expect("room");
         assert!(read().expect("nothing wrong").is_some_and(|kept| kept == state));

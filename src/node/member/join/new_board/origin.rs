@@ -40,8 +40,8 @@ pub struct KeyOrigin {
 }
 
 impl KeyOrigin {
-    /// Deletes the key directory if it was copied from another board. Only for a board without data. All errors of this
-    /// type are one line that names the file.
+    /// Deletes the key directory if it was copied from another board. Only for a board without data. Every error of
+    /// `KeyOrigin` is one line that names the file.
     pub fn discard_if_cloned(dir: &Path, hardware: &Hardware) -> Result<(), String> {
         let (stored, current_id) = (KeyOrigin::read(dir)?, hardware_id(hardware));
         if stored.is_from_other_hardware(&current_id) {
@@ -68,11 +68,8 @@ impl KeyOrigin {
                  stop one of the two now and clear its whole data directory: two boards must not run as one member"
             );
         }
-        let urls = stored
-            .others
-            .iter()
-            .flat_map(|value| RegisteredBoard::parse(String::new(), value).urls)
-            .collect();
+        let others = stored.others.iter().map(|value| RegisteredBoard::parse(String::new(), value));
+        let urls = others.flat_map(|board| board.urls).collect();
         if !current_id.is_empty() && stored.board != current_id {
             let updated = KeyOrigin { board: current_id, ..stored }.save(dir);
             updated.unwrap_or_else(|error| {
@@ -181,7 +178,7 @@ mod tests {
 
     const TOKEN: &str = "0123";
 
-    fn is_there(dir: &Path) -> bool {
+    fn has_key(dir: &Path) -> bool {
         dir.join("member.key").exists()
     }
 
@@ -189,14 +186,14 @@ mod tests {
     fn a_copied_card_gets_another_key() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let folder = dir.path().join("tls");
-        let current_id = Hardware::with_id("here");
-        KeyOrigin::discard_if_cloned(&folder, &current_id).expect("nothing is there");
+        let here = Hardware::with_id("here");
+        KeyOrigin::discard_if_cloned(&folder, &here).expect("nothing is there");
         fs::create_dir(&folder).expect("room");
         fs::write(folder.join("member.key"), "").expect("room");
-        KeyOrigin::open(&folder, &current_id).expect("room");
+        KeyOrigin::open(&folder, &here).expect("room");
         for (hardware, stays) in [("here", true), ("", true), ("elsewhere", false)] {
             KeyOrigin::discard_if_cloned(&folder, &Hardware::with_id(hardware)).expect("it can be removed");
-            assert_eq!(is_there(&folder), stays, "{hardware:?}");
+            assert_eq!(has_key(&folder), stays, "{hardware:?}");
         }
     }
 
@@ -207,12 +204,10 @@ mod tests {
         fs::write(folder.join("member.key"), "").expect("room");
         for hardware in ["here", "elsewhere", ""] {
             KeyOrigin::check_member_data(folder, &Hardware::with_id(hardware));
-            assert!(is_there(folder));
+            assert!(has_key(folder));
         }
-        assert_eq!(
-            KeyOrigin::read(folder).expect("it is good").board,
-            hardware_id(&Hardware::with_id("elsewhere"))
-        );
+        let origin = KeyOrigin::read(folder).expect("it is good");
+        assert_eq!(origin.board, hardware_id(&Hardware::with_id("elsewhere")));
     }
 
     #[test]
@@ -236,11 +231,11 @@ mod tests {
         KeyOrigin::open(&folder, &Hardware::with_id("elsewhere")).expect("room");
         fs::write(folder.join("ca.key"), "").expect("room");
         fs::create_dir(folder.join(KEY_FILE)).expect("room");
-        let current_id = Hardware::with_id("here");
-        KeyOrigin::discard_if_cloned(&folder, &current_id).expect_err("that is no file");
+        let here = Hardware::with_id("here");
+        KeyOrigin::discard_if_cloned(&folder, &here).expect_err("that is no file");
         assert!(folder.join("ca.key").exists() && folder.join(FILE).exists(), "the key goes first");
         fs::remove_dir(folder.join(KEY_FILE)).expect("it is there");
-        KeyOrigin::discard_if_cloned(&folder, &current_id).expect("it can be removed");
+        KeyOrigin::discard_if_cloned(&folder, &here).expect("it can be removed");
         assert!(!folder.exists());
     }
 
@@ -258,10 +253,7 @@ mod tests {
         assert!(again.others("4567").is_empty());
         assert_eq!(KeyOrigin::check_member_data(folder, &Hardware::with_id("here")), other.urls);
         fs::write(folder.join(FILE), "board = 1").expect("room");
-        assert!(
-            KeyOrigin::discard_if_cloned(folder, &Hardware::with_id("here"))
-                .expect_err("damaged")
-                .contains(FILE)
-        );
+        let error = KeyOrigin::discard_if_cloned(folder, &Hardware::with_id("here")).expect_err("damaged");
+        assert!(error.contains(FILE));
     }
 }

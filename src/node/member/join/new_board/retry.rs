@@ -10,11 +10,8 @@ use solder_base::logging::Reminder;
 use super::search::{Candidate, SearchErrors};
 use super::{callers::CallerListener, discovery_client::DiscoveryClient};
 use crate::mdns;
-use crate::member::board::{
-    addresses::mdns_source_addresses,
-    hardware::Hardware,
-    options::{Bootstrap, PeerNetwork},
-};
+use crate::member::board::options::{Bootstrap, PeerNetwork};
+use crate::member::board::{addresses::mdns_source_addresses, hardware::Hardware};
 use crate::member::join::{Discovery, JoinUrl, KeyOrigin};
 use crate::peer::{JoinClient, PeerUrl, TlsIdentity};
 
@@ -63,14 +60,14 @@ pub async fn join_cluster(
         _ => CallerListener::default(),
     };
     let mut state = JoinState { service, client: JoinClient::new()?, options: &options, origin, callers };
-    let (begun, mut reminder) = (Instant::now(), Reminder::after(RETRY_DELAYS[1]));
+    let (started_at, mut reminder) = (Instant::now(), Reminder::after(RETRY_DELAYS[1]));
     loop {
         let (reason, message) = match state.attempt(identity).await? {
-            AttemptResult::Done(begun) => return Ok(begun),
+            AttemptResult::Done(outcome) => return Ok(outcome),
             AttemptResult::Retry(reason, message) => (reason, message),
         };
         (options.on_wait)(&message);
-        let waited = begun.elapsed();
+        let waited = started_at.elapsed();
         if reminder.is_due(reason, waited) {
             log::warn!("waiting to join the cluster{}: {message}", format_waited(waited));
         }
@@ -151,22 +148,16 @@ impl JoinState<'_> {
         if sources.is_empty() {
             return Ok(AttemptResult::Retry(WaitReason::Network, NO_ADDRESS.into()));
         }
-        match mdns::browse(&sources).await {
-            Ok(found) if found.is_empty() => Ok(AttemptResult::Retry(
-                WaitReason::Members,
-                "no member in this network answers by mDNS".into(),
-            )),
-            Ok(found) => {
+        let (reason, message) = match mdns::browse(&sources).await {
+            Ok(found) if !found.is_empty() => {
                 // Any host can claim by mDNS to be a member.
-                let candidates =
-                    found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect();
-                self.join_candidates(candidates, identity).await
+                let candidates = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed);
+                return self.join_candidates(candidates.collect(), identity).await;
             }
-            Err(error) => {
-                let message = format!("cannot search the local network by mDNS: {error}");
-                Ok(AttemptResult::Retry(WaitReason::Network, message))
-            }
-        }
+            Ok(_) => (WaitReason::Members, "no member in this network answers by mDNS".to_owned()),
+            Err(error) => (WaitReason::Network, format!("cannot search the local network by mDNS: {error}")),
+        };
+        Ok(AttemptResult::Retry(reason, message))
     }
 
     pub(super) async fn join_candidates(
@@ -175,7 +166,7 @@ impl JoinState<'_> {
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, String> {
         let errors = match self.search(candidates, identity).await? {
-            Ok(begun) => return Ok(AttemptResult::Done(begun)),
+            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
             Err(errors) => errors,
         };
         let no_other_errors = errors.transient.is_empty() && errors.untrusted_guesses.is_empty();

@@ -16,10 +16,8 @@ use solder_base::signal::within;
 use solder_base::types::{Command, MemberRow, NodeId};
 
 use super::retry::JoinState;
-use crate::member::board::{
-    addresses::{is_advertisable, primary_address},
-    options::Bootstrap,
-};
+use crate::member::board::addresses::{is_advertisable, primary_address};
+use crate::member::board::options::Bootstrap;
 use crate::member::join::{JoinOptions, JoinOutcome};
 use crate::peer::{
     JoinClient, JoinConnection, JoinCredentials, JoinError, JoinRequest, JoinResponse, LocalBoxFuture,
@@ -74,7 +72,8 @@ pub(super) struct SearchErrors {
     can_retry: bool,
 }
 
-type ConnectFuture<'a> = LocalBoxFuture<'a, (Candidate, Result<JoinConnection, JoinError>)>;
+type ConnectOutcome = (Candidate, Result<JoinConnection, JoinError>);
+type ConnectFuture<'a> = LocalBoxFuture<'a, ConnectOutcome>;
 
 /// The state of one pass over the candidates.
 struct Search<'a> {
@@ -191,8 +190,7 @@ impl Search<'_> {
     /// Builds the join request, with this board's address as the connected member sees it.
     fn build_request(&self, connection: &JoinConnection) -> Option<JoinRequest> {
         let options = self.options;
-        let local_ip =
-            connection.local_ip().filter(|address| !address.is_loopback() && is_advertisable(address));
+        let local_ip = connection.local_ip().filter(|ip| !ip.is_loopback() && is_advertisable(ip));
         let local_ip = local_ip.or_else(primary_address);
         let loopback = options.reach.has_fixed_urls().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
         Some(JoinRequest {
@@ -241,9 +239,7 @@ fn member_hints(admitted_by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<Pee
 }
 
 /// Returns the connection attempt that ends first, and removes it.
-async fn next_finished(
-    connecting: &mut Vec<ConnectFuture<'_>>,
-) -> (Candidate, Result<JoinConnection, JoinError>) {
+async fn next_finished(connecting: &mut Vec<ConnectFuture<'_>>) -> ConnectOutcome {
     poll_fn(|context| {
         for index in 0..connecting.len() {
             if let Poll::Ready(result) = connecting[index].as_mut().poll(context) {

@@ -64,13 +64,8 @@ impl JoinUrl {
     pub fn parse(text: &str) -> Result<JoinUrl, String> {
         let text = input::clean_url(text);
         if text.eq_ignore_ascii_case("mdns") {
-            let secret = [0; SECRET_BYTES];
-            return Ok(JoinUrl {
-                discovery: Discovery::AnnounceOnly,
-                token: String::new(),
-                secret,
-                token_is_secret: false,
-            });
+            let (discovery, secret) = (Discovery::AnnounceOnly, [0; SECRET_BYTES]);
+            return Ok(JoinUrl { discovery, token: String::new(), secret, token_is_secret: false });
         }
         if text.matches("://").count() > 1 {
             return Err(invalid_url("there are two URLs in it, and one is needed"));
@@ -122,12 +117,8 @@ fn parse_service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, Str
     let token_is_secret = fragment.is_empty();
     let secret = if token_is_secret { Some(token_bytes) } else { from_hex(fragment) };
     let secret = secret.ok_or_else(|| invalid_url("what follows # is not 32 hexadecimal digits"))?;
-    Ok(JoinUrl {
-        discovery: Discovery::Service { hosts },
-        token: token.to_ascii_lowercase(),
-        secret,
-        token_is_secret,
-    })
+    let token = token.to_ascii_lowercase();
+    Ok(JoinUrl { discovery: Discovery::Service { hosts }, token, secret, token_is_secret })
 }
 
 fn parse_members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
@@ -164,12 +155,8 @@ fn parse_invitation(
     let secret = from_hex(secret).ok_or_else(|| invalid_url("its secret is not 32 hexadecimal digits"))?;
     let pin =
         from_hex::<PIN_BYTES>(pin).ok_or_else(|| invalid_url("its pin is not 64 hexadecimal digits"))?;
-    Ok(JoinUrl {
-        discovery: discovery(pin.to_vec().into()),
-        token: token.to_owned(),
-        secret,
-        token_is_secret: false,
-    })
+    let discovery = discovery(pin.to_vec().into());
+    Ok(JoinUrl { discovery, token: token.to_owned(), secret, token_is_secret: false })
 }
 
 fn split_hosts(hosts: &str) -> Result<impl Iterator<Item = &str>, String> {
@@ -212,8 +199,8 @@ mod tests {
         assert_eq!(hosts.iter().map(ToString::to_string).collect::<Vec<_>>(), ["10.0.0.9:2379", "b:99"]);
         assert_eq!((url.token.as_str(), url.secret[0], url.token_is_secret), (TOKEN, 0xff, false));
         assert_eq!(url.member_hosts()[1].to_string(), "https://b:2380");
-        let token_bytes = JoinUrl::parse(&format!("http://10.0.0.9/{TOKEN}")).expect("etcd's form");
-        assert_eq!((token_bytes.secret[1], token_bytes.token_is_secret), (0x23, true));
+        let plain = JoinUrl::parse(&format!("http://10.0.0.9/{TOKEN}")).expect("etcd's form");
+        assert_eq!((plain.secret[1], plain.token_is_secret), (0x23, true));
     }
 
     #[test]
@@ -224,8 +211,8 @@ mod tests {
         let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         assert_eq!(hosts, ["https://10.0.0.1:2380", "https://[fe80::1]:99"]);
         assert_eq!((url.token.as_str(), pin.len()), ("89ab0123cdef4567", 32));
-        let near = format!("mdns:///join/89ab0123cdef4567#{SECRET}.{}", self::pin());
-        assert!(matches!(JoinUrl::parse(&near).expect("a URL").discovery, Discovery::Mdns { .. }));
+        let mdns = format!("mdns:///join/89ab0123cdef4567#{SECRET}.{}", self::pin());
+        assert!(matches!(JoinUrl::parse(&mdns).expect("a URL").discovery, Discovery::Mdns { .. }));
     }
 
     #[test]
