@@ -32,8 +32,8 @@ impl Budget {
 
     /// Waits for a share of `bytes`. A request larger than the whole budget is granted once nothing else is in use.
     pub async fn acquire(self: &Rc<Budget>, bytes: usize) -> BudgetPermit {
-        let mut place = QueueGuard { budget: self, ticket: None };
-        poll_fn(|context| place.poll(bytes, context)).await;
+        let mut guard = QueueGuard { budget: self, ticket: None };
+        poll_fn(|context| guard.poll(bytes, context)).await;
         self.grant(bytes)
     }
 
@@ -135,8 +135,8 @@ impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
         let mut waiting = self.budget.waiters.borrow_mut();
-        let place = waiting.iter().position(|waiter| waiter.ticket == ticket);
-        let entry = place.and_then(|place| waiting.remove(place));
+        let index = waiting.iter().position(|waiter| waiter.ticket == ticket);
+        let entry = index.and_then(|index| waiting.remove(index));
         drop(waiting);
         drop(entry);
         self.budget.wake_first();

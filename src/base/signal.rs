@@ -41,8 +41,8 @@ impl Signal {
     }
 }
 
-/// Waits until `deadline`, or forever if it is `None`. Always yields, even if `deadline` has passed. All tasks share the main
-/// thread, so a loop on an expired deadline would otherwise block the whole member.
+/// Waits until `deadline`, or forever if it is `None`. Always yields, even if `deadline` has passed. All tasks share
+/// the main thread, so a loop on an expired deadline would otherwise block the whole member.
 pub async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => drop(Timer::at(deadline).await),
@@ -95,13 +95,12 @@ pub struct PollOnWake<F> {
 
 struct WakeFlag {
     is_woken: AtomicBool,
-    task_waker: Mutex<Waker>,
+    waker: Mutex<Waker>,
 }
 
 impl<F> PollOnWake<F> {
     pub fn new(future: F) -> PollOnWake<F> {
-        let flag =
-            WakeFlag { is_woken: AtomicBool::new(true), task_waker: Mutex::new(Waker::noop().clone()) };
+        let flag = WakeFlag { is_woken: AtomicBool::new(true), waker: Mutex::new(Waker::noop().clone()) };
         PollOnWake { future: Box::pin(future), flag: flag.into() }
     }
 }
@@ -109,8 +108,8 @@ impl<F> PollOnWake<F> {
 impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
-            let task_waker = self.task_waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            task_waker.wake();
+            let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            waker.wake();
         }
     }
 }
@@ -120,7 +119,7 @@ impl<F: Future> Future for PollOnWake<F> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         // Store the waker before checking the flag, so that a concurrent wake-up is not lost.
-        self.flag.task_waker.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
+        self.flag.waker.lock().unwrap_or_else(PoisonError::into_inner).clone_from(context.waker());
         if !self.flag.is_woken.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }

@@ -8,8 +8,8 @@
 //!   \r\n
 //! ```
 //!
-//! Line ends must be CR LF. Everything that is not data is bounded, so that a body of one-byte chunks with long extensions
-//! costs its sender more than the board.
+//! Line ends must be CR LF. Everything that is not data is bounded, so that a body of one-byte chunks with long
+//! extensions costs its sender more than the board.
 
 use std::ops::Range;
 
@@ -84,7 +84,8 @@ impl ChunkedDecoder {
         Ok(Decoded { consumed: at, data: at..at, ended: self.state == State::Ended })
     }
 
-    /// The number of data bytes that come next. The caller may read them directly and report it with [`ChunkedDecoder::consume_data`].
+    /// The number of data bytes that come next. The caller may read them directly and report it with
+    /// [`ChunkedDecoder::consume_data`].
     pub fn pending_data(&self) -> u64 {
         if self.state == State::Data { self.remaining } else { 0 }
     }

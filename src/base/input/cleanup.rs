@@ -14,7 +14,7 @@ const TYPOGRAPHIC_QUOTES: [(char, &[char], char); 7] = [
     ('’', &['’'], '\''),
 ];
 
-/// Is this a quotation mark, in any language?
+/// Returns whether this is a quotation mark in any language.
 fn is_quote(char: char) -> bool {
     "\"'`´“”„‟«»‘’‚‛‹›′″＂＇".contains(char)
 }

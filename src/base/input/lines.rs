@@ -50,10 +50,10 @@ impl<R: BufRead> LineReader<R> {
                 }
                 _ => format!("cannot read the input: {error}"),
             })?;
-            let after_return = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
+            let after_cr = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
             match unit {
                 None => break true,
-                Some(0x0a) if after_return => {}
+                Some(0x0a) if after_cr => {}
                 Some(0x0a | 0x0d) => break false,
                 Some(unit) => units.push(unit),
             }
@@ -61,23 +61,8 @@ impl<R: BufRead> LineReader<R> {
         if is_unterminated && units.is_empty() {
             return Ok(None);
         }
-        let decoded = match encoding {
-            Encoding::Utf8 => {
-                String::from_utf8(units.iter().map(|unit| *unit as u8).collect()).map_err(|error| {
-                    let valid =
-                        String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()])
-                            .into_owned();
-                    format!(
-                        "line {}: what follows {valid:?} is not UTF-8: save the file in the encoding UTF-8",
-                        self.line_number
-                    )
-                })?
-            }
-            _ => String::from_utf16(&units).map_err(|_| {
-                format!("line {}: not UTF-16: save the file in the encoding UTF-8", self.line_number)
-            })?,
-        };
-        Ok(Some(Line { content: decoded, is_unterminated }))
+        let content = decode_units(&units, encoding, self.line_number)?;
+        Ok(Some(Line { content, is_unterminated }))
     }
 
     /// Detects the encoding by the byte-order mark, which is skipped, or by the zero bytes of ASCII in UTF-16.
@@ -111,6 +96,18 @@ impl<R: BufRead> LineReader<R> {
     fn read_byte(&mut self) -> io::Result<Option<u8>> {
         (&mut self.input).bytes().next().transpose()
     }
+}
+
+/// Decodes the code units of the line with this number.
+fn decode_units(units: &[u16], encoding: Encoding, number: usize) -> Result<String, String> {
+    if encoding != Encoding::Utf8 {
+        return String::from_utf16(units)
+            .map_err(|_| format!("line {number}: not UTF-16: save the file in the encoding UTF-8"));
+    }
+    String::from_utf8(units.iter().map(|unit| *unit as u8).collect()).map_err(|error| {
+        let valid = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
+        format!("line {number}: what follows {valid:?} is not UTF-8: save the file in the encoding UTF-8")
+    })
 }
 
 /// Decodes a whole file, and normalizes its line endings to `\n`.

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an IPv6 address in brackets. Names
-/// are resolved again at each attempt to connect.
+/// `https://host:port`, or `http://host:port` for plain TCP. A host is a name, an address, or an IPv6 address in
+/// brackets. Names are resolved again at each attempt to connect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
     pub is_tls: bool,

@@ -8,21 +8,21 @@ const INTERVALS: (Duration, Duration) = (Duration::from_secs(30), Duration::from
 /// Decides when to log the reason for a long wait: first after a delay, then less and less often. A wait may take
 /// weeks, and the log is on an SD card. A new reason is logged soon.
 #[derive(Clone, Debug)]
-pub struct Reminder<What> {
+pub struct Reminder<Reason> {
     initial_delay: Duration,
     /// The reason that was logged last, and how long the wait had lasted then.
-    last_logged: Option<(What, Duration)>,
+    last_logged: Option<(Reason, Duration)>,
     interval: Duration,
 }
 
-impl<What: PartialEq> Reminder<What> {
+impl<Reason: PartialEq> Reminder<Reason> {
     /// Nothing is logged before this time has passed.
-    pub fn after(delay: Duration) -> Reminder<What> {
+    pub fn after(delay: Duration) -> Reminder<Reason> {
         Reminder { initial_delay: delay, last_logged: None, interval: INTERVALS.0 }
     }
 
-    /// Returns whether to log the reason `reason` now. `waited` is the time since the wait began.
-    pub fn is_due(&mut self, reason: What, waited: Duration) -> bool {
+    /// Returns whether to log `reason` now. `waited` is the time since the wait began.
+    pub fn is_due(&mut self, reason: Reason, waited: Duration) -> bool {
         let is_due = match &self.last_logged {
             None => waited >= self.initial_delay,
             Some((logged, at)) if *logged == reason => waited >= *at + self.interval,

@@ -1,8 +1,8 @@
 //! Lets commands find the server on their own board, whatever its address and port are.
 //!
-//! The server binds an abstract Unix socket whose name is the address for clients. Nothing is ever sent to it. The kernel lists
-//! such names for all users of the same network namespace, and removes this one when the process ends in any way. So there is
-//! no file to write, find or clean up.
+//! The server binds an abstract Unix socket whose name is the address for clients. Nothing is ever sent to it. The
+//! kernel lists such names for all users of the same network namespace, and removes this one when the process ends in
+//! any way. So there is no file to write, find or clean up.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::{linux::net::SocketAddrExt as _, unix::net};

@@ -59,8 +59,8 @@ fn bind_dual_stack(port: u16) -> io::Result<TcpListener> {
     Ok(TcpListener::from(socket))
 }
 
-/// Does this board have that address now? Only its own addresses can be bound. (Link-local addresses are not found, because
-/// they need their link as well.)
+/// Returns whether this board has the address now. Only its own addresses can be bound. (Link-local addresses are not
+/// found, because they need their link as well.)
 pub fn is_own_address(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }

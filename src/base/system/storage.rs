@@ -112,23 +112,18 @@ pub fn disable_copy_on_write(directory: &Path) {
     if statfs(directory).map_or(true, |stat| fs_type(&stat) != BTRFS) {
         return;
     }
-    let result = File::open(directory)
-        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
-        .and_then(|handle| {
-            let flags = ioctl_getflags(&handle)?;
-            if flags.contains(IFlags::NOCOW) {
-                Ok(())
-            } else {
-                ioctl_setflags(&handle, flags | IFlags::NOCOW)
-            }
-        });
+    let handle = File::open(directory).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
+    let result = handle.and_then(|handle| match ioctl_getflags(&handle)? {
+        flags if flags.contains(IFlags::NOCOW) => Ok(()),
+        flags => ioctl_setflags(&handle, flags | IFlags::NOCOW),
+    });
     if let Err(error) = result {
         log::debug!("{}: files are copied on write: {error}", directory.display());
     }
 }
 
-/// Returns whether this file is on btrfs and uses copy-on-write. It then predates `disable_copy_on_write`, or was created
-/// in another directory.
+/// Returns whether this file is on btrfs and uses copy-on-write. It then predates `disable_copy_on_write`, or was
+/// created in another directory.
 pub fn is_copy_on_write(file: &Path) -> bool {
     let Ok(handle) = File::open(file) else { return false };
     let is_btrfs = fstatfs(&handle).is_ok_and(|stat| fs_type(&stat) == BTRFS);

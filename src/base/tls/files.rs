@@ -58,10 +58,9 @@ impl<T: Clone> Reloadable<T> {
         let stamps = stamps(&paths);
         let (value, expiry) = load()?;
         let load = Box::new(load);
-        let mut watched =
-            Reloadable { description, paths, load, clock, value, stamps, expiry, warnings_logged: 0 };
-        watched.warn_about_expiry();
-        Ok(watched)
+        let mut this = Self { description, paths, load, clock, value, stamps, expiry, warnings_logged: 0 };
+        this.warn_about_expiry();
+        Ok(this)
     }
 
     /// The value from the current files, or from the last ones that could be used.
@@ -184,23 +183,21 @@ fn is_pfx(bytes: &[u8]) -> bool {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let explain = |error: std::io::Error| format!("{} cannot be read: {error}", path.display());
+    let shown = path.display();
+    let explain = |error: std::io::Error| format!("{shown} cannot be read: {error}");
     let bytes = fs::metadata(path).map_err(explain)?.len();
     if bytes > FILE_BYTES_MAX {
-        return Err(format!("{} has {bytes} bytes: it cannot be a certificate or key", path.display()));
+        return Err(format!("{shown} has {bytes} bytes: it cannot be a certificate or key"));
     }
     let bytes = fs::read(path).map_err(explain)?;
     if is_pfx(&bytes) {
-        let shown = path.display();
         return Err(format!(
             "{shown} is in PKCS#12, as .pfx and .p12 files are: write its certificate and key in PEM by `openssl pkcs12 -in {shown} -noenc \
              -out NEW`"
         ));
     }
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        input::decode_text(&bytes)
-            .map(String::into_bytes)
-            .map_err(|error| format!("{}: {error}", path.display()))
+        input::decode_text(&bytes).map(String::into_bytes).map_err(|error| format!("{shown}: {error}"))
     } else {
         Ok(bytes)
     }

@@ -101,11 +101,8 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.0.verify_client_cert(
-            end_entity,
-            intermediates,
-            ServerVerifier::verification_time(now, end_entity, intermediates),
-        )
+        let now = ServerVerifier::verification_time(now, end_entity, intermediates);
+        self.0.verify_client_cert(end_entity, intermediates, now)
     }
 
     fn verify_tls12_signature(

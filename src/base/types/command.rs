@@ -327,7 +327,7 @@ impl Command {
     /// The highest level that this version supports. It is raised for each new kind of command. Commands above the
     /// cluster's level (`ClusterRow::level`) are not proposed.
     #[cfg(not(feature = "testing"))]
-    pub fn level_known() -> u32 {
+    pub fn supported_level() -> u32 {
         LEVEL
     }
 

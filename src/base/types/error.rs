@@ -1,4 +1,4 @@
-//! Request errors, with etcd's messages. A single table elsewhere maps them to gRPC codes and HTTP statuses.
+//! Request errors, with etcd's messages. The server maps them to gRPC codes and HTTP statuses.
 
 use std::fmt;
 
@@ -127,7 +127,7 @@ pub fn lacks_voters(message: &str) -> bool {
     errors.iter().any(|error| message.ends_with(&error.to_string()))
 }
 
-/// Appends the reason `reason` to an etcd error message, without repeating text that they share.
+/// Appends `reason` to an etcd error message, without repeating text that they share.
 pub fn append_reason(message: &str, reason: &str) -> String {
     let mut starts = std::iter::once(0).chain(message.match_indices(": ").map(|(start, _)| start + 2));
     let start = starts.find(|start| reason.starts_with(&message[*start..]));

@@ -1,7 +1,7 @@
 //! etcd's users and roles, replicated on all members.
 //!
-//! They are stored in one row of the `members` table, under the reserved id `USERS_ROW`. That makes them part of snapshots,
-//! of the state hash, and of the data that a board receives when it catches up.
+//! They are stored in one row of the `members` table, under the reserved id `USERS_ROW`. That makes them part of
+//! snapshots, of the state hash, and of the data that a board receives when it catches up.
 //!
 //! ```text
 //! | 0       | 1 ..                                                |
@@ -170,8 +170,8 @@ impl AuthState {
         Ok(postcard::take_from_bytes(fields).map_err(DecodeError::Malformed)?.0)
     }
 
-    /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `authorized_at` of
-    /// 0 means that authentication was disabled at the time.
+    /// If authentication is enabled, rejects a write that was authorized at an older auth revision. An `authorized_at`
+    /// of 0 means that authentication was disabled at the time.
     pub fn check_revision((is_enabled, revision): (bool, u64), authorized_at: u64) -> Result<(), AuthError> {
         match authorized_at {
             _ if !is_enabled => Ok(()),
@@ -315,11 +315,9 @@ impl AuthState {
     /// Returns whether the user may read at least one key of the range.
     pub fn can_read_any(&self, user: &str, range: &KeyRange) -> bool {
         let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles);
-        let permissions = roles.filter_map(|role| self.roles.get(role)).flatten();
-        self.is_root(user)
-            || permissions
-                .filter(|granted| granted.reads)
-                .any(|granted| granted.range.intersection(range).is_some())
+        let mut readable =
+            roles.filter_map(|role| self.roles.get(role)).flatten().filter(|grant| grant.reads);
+        self.is_root(user) || readable.any(|grant| grant.range.intersection(range).is_some())
     }
 
     /// Returns whether the user may read (or, with `writes`, write) every key of the range. Several permissions may
@@ -330,9 +328,8 @@ impl AuthState {
             return true;
         }
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
-        let permissions =
-            roles.flatten().filter(|granted| if writes { granted.writes } else { granted.reads });
-        let mut ranges: Vec<&KeyRange> = permissions.map(|granted| &granted.range).collect();
+        let permissions = roles.flatten().filter(|grant| if writes { grant.writes } else { grant.reads });
+        let mut ranges: Vec<&KeyRange> = permissions.map(|grant| &grant.range).collect();
         ranges.sort();
         is_covered(range, &ranges)
     }

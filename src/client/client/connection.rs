@@ -1,7 +1,8 @@
 //! One HTTP/1.1 client connection. It sends a request and reads the response before it sends the next request.
 
+use std::io::{self, ErrorKind};
 use std::task::{Poll, ready};
-use std::{future::poll_fn, io, net::TcpStream, pin::Pin, time::Duration};
+use std::{future::poll_fn, net::TcpStream, pin::Pin, time::Duration};
 
 use async_io::Async;
 use futures_lite::AsyncWriteExt as _;
@@ -57,7 +58,7 @@ pub(super) struct Connection {
     input: Vec<u8>,
     /// The framing of the current response.
     framing: Framing,
-    /// Can the connection be used for another request?
+    /// The connection can be used for another request.
     is_reusable: bool,
 }
 
@@ -69,7 +70,7 @@ impl Connection {
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
         let open = async {
-            let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+            let mut last_error = io::Error::new(ErrorKind::NotFound, "the name has no address");
             for address in endpoint.resolve().await? {
                 match Async::<TcpStream>::connect(address).await {
                     Ok(socket) => return wrap_transport(endpoint, socket).await,
@@ -78,9 +79,8 @@ impl Connection {
             }
             Err(last_error)
         };
-        let transport = within(timeout, open)
-            .await
-            .ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "timed out"))??;
+        let timed_out = || io::Error::new(ErrorKind::TimedOut, "timed out");
+        let transport = within(timeout, open).await.ok_or_else(timed_out)??;
         configure_socket(transport.socket(), keepalive)?;
         Ok(Connection {
             endpoint: endpoint.clone(),
@@ -95,10 +95,8 @@ impl Connection {
 
     /// Returns true if the connection can be reused: it is open and has no unexpected input.
     pub(super) fn can_reuse(&mut self) -> bool {
-        self.is_reusable
-            && self.input.is_empty()
-            && matches!(self.framing, Framing::Done)
-            && self.transport.is_idle()
+        let is_drained = self.input.is_empty() && matches!(self.framing, Framing::Done);
+        self.is_reusable && is_drained && self.transport.is_idle()
     }
 
     /// The certificate chain that the server presented, in DER.
@@ -107,12 +105,8 @@ impl Connection {
     }
 
     /// The error for a failure of this connection. If `kind` is `Write`, it says that the outcome is unknown.
-    pub(super) fn broken(&self, problem: String, kind: Kind) -> ClientError {
-        ClientError::Broken {
-            endpoint: self.endpoint.to_string(),
-            what: problem,
-            unknown: kind == Kind::Write,
-        }
+    pub(super) fn broken(&self, what: String, kind: Kind) -> ClientError {
+        ClientError::Broken { endpoint: self.endpoint.to_string(), what, unknown: kind == Kind::Write }
     }
 
     /// Sends a request and reads the head of its response.
@@ -171,9 +165,7 @@ impl Connection {
                 Ok(Progress::End) => break Ok(false),
                 Ok(Progress::NeedMore) if used > 0 => break Ok(true),
                 Ok(Progress::NeedMore) => match self.read_some().await {
-                    Err(error)
-                        if error.kind() == io::ErrorKind::UnexpectedEof && self.framing.allows_eof() =>
-                    {
+                    Err(error) if error.kind() == ErrorKind::UnexpectedEof && self.framing.allows_eof() => {
                         self.framing = Framing::Done;
                         self.is_reusable = false;
                     }
@@ -202,7 +194,7 @@ impl Connection {
             Poll::Ready(Ok::<_, io::Error>(bytes))
         });
         match read.await? {
-            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed it")),
+            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed it")),
             _ => Ok(()),
         }
     }
@@ -274,5 +266,5 @@ fn has_token(headers: &[httparse::Header<'_>], name: &str, token: &str) -> bool 
 }
 
 fn malformed(problem: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, problem)
+    io::Error::new(ErrorKind::InvalidData, problem)
 }

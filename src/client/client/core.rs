@@ -109,7 +109,7 @@ impl Client {
         self.state.borrow().failovers
     }
 
-    /// Fails over to the next endpoint. `failovers` is the value that `failovers()` returned before the failed call.
+    /// Fails over to the next endpoint. `failovers` is the value that `moves` returned before the failed call.
     ///
     /// Concurrent calls fail at the same endpoint, so only the first of them fails over. With two endpoints, a second
     /// failover would return to the failed endpoint.
@@ -152,8 +152,9 @@ impl Client {
         decoded
     }
 
-    /// Tries the endpoints in turn, and moves to the next one if `should_retry` returns true for the error. `timeout` is the
-    /// timeout per endpoint. Returns the connection, the value of `failovers()` before the request, and the response body.
+    /// Tries the endpoints in turn, and moves to the next one if `should_retry` returns true for the error. `timeout`
+    /// is the timeout per endpoint. Returns the connection, the value of `moves` before the request, and the response
+    /// body.
     async fn send_with_failover(
         &self,
         request: &Request<'_>,
@@ -194,8 +195,9 @@ impl Client {
         self.fetch_text(method, path, self.options.command_timeout, |_| false).await
     }
 
-    /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per endpoint. A GET is retried
-    /// after any transient error. Other methods are retried only if the server rejected the request as unavailable.
+    /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per endpoint. A GET is
+    /// retried after any transient error. Other methods are retried only if the server rejected the request as
+    /// unavailable.
     pub async fn page_of_led(&self, method: &str, path: &str, timeout: Duration) -> Result<String> {
         let should_retry = |error: &ClientError| match error {
             _ if method == "GET" => error.is_transient(),
@@ -246,9 +248,7 @@ impl Client {
         }
         let received = Cell::new(0);
         let read = read_body(&mut connection, self.options.answer_bytes_max, Kind::Read, &received);
-        let body = signal::within(self.options.command_timeout, read)
-            .await
-            .ok_or(ClientError::DeadlineExceeded)??;
+        let body = within(self.options.command_timeout, read).await?;
         Err(parse_error_response(status, connection.retry_after_s, &body))
     }
 
@@ -273,7 +273,8 @@ impl Client {
         self.connect_untried(&mut BTreeSet::new()).await
     }
 
-    /// Like `connect`, but skips the endpoints in `attempted` and adds those it tries. A call thus tries each only once.
+    /// Like `connect`, but skips the endpoints in `attempted` and adds those it tries. A call thus tries each only
+    /// once.
     async fn connect_untried(&self, attempted: &mut BTreeSet<usize>) -> Result<Connection> {
         let idle = self.state.borrow_mut().idle.take();
         let first = self.state.borrow().current;
@@ -326,7 +327,7 @@ async fn read_body(
     Ok(body)
 }
 
-/// Like `signal::within`, but reports a timeout as `DeadlineExceeded`. Only `solder mirror` uses it.
+/// Like `signal::within`, but reports a timeout as `DeadlineExceeded`.
 pub async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     signal::within(timeout, work).await.ok_or(ClientError::DeadlineExceeded)?
 }

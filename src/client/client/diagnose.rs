@@ -93,12 +93,11 @@ fn explain(reports: &[Report]) -> Option<String> {
         (_, _) => {
             let mut lines: Vec<String> =
                 problems.iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
-            let healthy = reports
-                .iter()
-                .find(|(_, report)| report.as_ref().is_ok_and(|status| blocking_reason(status).is_none()));
-            lines.extend(
-                healthy.map(|(name, _)| format!("{name} knows a leader: ask it with --endpoints {name}")),
-            );
+            let is_healthy = |status: &Vec<Condition>| blocking_reason(status).is_none();
+            let healthy = reports.iter().find(|(_, report)| report.as_ref().is_ok_and(is_healthy));
+            if let Some((name, _)) = healthy {
+                lines.push(format!("{name} knows a leader: ask it with --endpoints {name}"));
+            }
             Some(lines.join("; "))
         }
     }

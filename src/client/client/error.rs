@@ -41,8 +41,8 @@ impl ClientError {
     pub const NOT_FOUND: u32 = 5;
     /// The revision is compacted, or does not exist yet.
     pub const OUT_OF_RANGE: u32 = 11;
-    /// A watch cannot continue, because the cluster was restored from a backup or replaced. Read the keys again, and start a new watch.
-    /// The number is gRPC's ABORTED.
+    /// A watch cannot continue, because the cluster was restored from a backup or replaced. Read the keys again, and
+    /// start a new watch. The number is gRPC's ABORTED.
     pub const HISTORY_CHANGED: u32 = 10;
 
     /// Returns true if a retry at another member may succeed.

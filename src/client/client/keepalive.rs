@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use solder_base::signal::within;
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, within};
 use crate::rpc::{self, LeaseKeepAliveRequest, LeaseKeepAliveResponse, StreamCall};
 
 /// A lease is renewed after a third of its TTL, as in etcd's client.
@@ -28,18 +27,9 @@ impl<'a> KeepAlive<'a> {
     }
 
     /// For a lease that was just granted. `requested` is when the grant was requested.
-    pub(super) fn granted(
-        client: &'a Client,
-        lease: i64,
-        requested: Instant,
-        ttl: Duration,
-    ) -> KeepAlive<'a> {
-        KeepAlive {
-            client,
-            lease,
-            ends: requested.checked_add(ttl),
-            next: requested.checked_add(ttl / RENEWALS_PER_TTL),
-        }
+    pub(super) fn granted(client: &'a Client, lease: i64, requested: Instant, ttl: Duration) -> Self {
+        let (ends, next) = (requested.checked_add(ttl), requested.checked_add(ttl / RENEWALS_PER_TTL));
+        KeepAlive { client, lease, ends, next }
     }
 
     /// The earliest time at which the lease can expire. `None` if it has not been renewed yet.
@@ -55,10 +45,7 @@ impl<'a> KeepAlive<'a> {
         }
         loop {
             let (requested, failovers) = (Instant::now(), self.client.moves());
-            match within(self.attempt_timeout(requested), self.once())
-                .await
-                .unwrap_or(Err(ClientError::DeadlineExceeded))
-            {
+            match within(self.attempt_timeout(requested), self.once()).await {
                 Ok(response) if response.ttl <= 0 => return Ok(None),
                 Ok(response) => {
                     let ttl = Duration::from_secs(response.ttl.unsigned_abs());
@@ -94,6 +81,6 @@ impl<'a> KeepAlive<'a> {
             stream.next_or_fail("it did not answer").await
         };
         let timeout = self.client.options().command_timeout + self.client.options().dial_timeout;
-        within(timeout, exchange).await.ok_or(ClientError::DeadlineExceeded)?
+        within(timeout, exchange).await
     }
 }

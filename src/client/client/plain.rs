@@ -52,8 +52,8 @@ pub async fn ask_plain(
 /// Sends a GET and returns the status code. Does not follow redirects or read the body.
 pub async fn ask_status(endpoint: &Endpoint, path: &str, timeout: Duration) -> Result<u16, String> {
     let headers = &[("Connection", "close")];
-    let http_request = Request { method: "GET", path, headers, content_type: "", body: b"" };
-    describe_error(within(timeout, send(endpoint, &http_request, timeout)).await, timeout)
+    let request = Request { method: "GET", path, headers, content_type: "", body: b"" };
+    describe_error(within(timeout, send(endpoint, &request, timeout)).await, timeout)
         .map(|(status, _)| status)
 }
 

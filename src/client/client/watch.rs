@@ -62,7 +62,8 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called at the start of each outage.
+    /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called at the start of each
+    /// outage.
     pub fn patient(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {
         (self.is_established, self.on_disconnect) = (true, Some(on_disconnect));
         self
@@ -86,9 +87,8 @@ impl<'a> Watch<'a> {
                 Ok(None) => {}
                 Err(error) if self.is_established && error.is_transient() => {
                     log::debug!("watch: {error}: going on at revision {}", self.request.start_revision);
-                    if let Some(on_disconnect) =
-                        self.on_disconnect.filter(|_| self.retry_delay == RETRY_DELAY)
-                    {
+                    let is_new_outage = self.retry_delay == RETRY_DELAY;
+                    if let Some(on_disconnect) = self.on_disconnect.filter(|_| is_new_outage) {
                         on_disconnect(&error);
                     }
                     self.stream = None;
@@ -183,7 +183,8 @@ pub struct Seen {
     /// 0 until the first response header has been seen.
     cluster_id: u64,
     revision: i64,
-    /// The newest value: its key, mod revision and checksum. It reveals a restore even after the revision has caught up.
+    /// The newest value: its key, mod revision and checksum. It reveals a restore even after the revision has caught
+    /// up.
     sample: Option<(Bytes, i64, u32)>,
 }
 

@@ -100,7 +100,7 @@ message! {
     pub struct SnapshotRequest {}
 
     /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority` is a valid proof from
-    /// `AuthorityCopy::proof`. Solder extension.
+    /// `CaBackup::proof`. Solder extension.
     pub struct FullSnapshotRequest {
         authority: Bytes = 1001,
     }

@@ -6,7 +6,7 @@ use std::{borrow::Cow, cell::Cell, fmt, marker::PhantomData};
 use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::proto::{self, Malformed, Wire, Writer};
+use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
 use super::write;
 
 /// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
@@ -233,7 +233,8 @@ impl<M: Message + Value> Value for Option<M> {
 }
 
 thread_local! {
-    /// How many more list items may be decoded. `None`: the limit was exceeded. serde has no way to pass state to nested values.
+    /// How many more list items may be decoded. `None`: the limit was exceeded. serde has no way to pass state to
+    /// nested values.
     static ITEMS_LEFT: Cell<Option<usize>> = const { Cell::new(Some(usize::MAX)) };
 }
 
@@ -292,8 +293,7 @@ impl<T: Value + Default> Value for Vec<T> {
 
     fn put_wire(&self, number: u32, out: &mut Writer) {
         if T::IS_NUMBER {
-            return out
-                .nested(number, &|out| self.iter().for_each(|item| item.put_wire(proto::PACKED_ITEM, out)));
+            return out.nested(number, &|out| self.iter().for_each(|item| item.put_wire(PACKED_ITEM, out)));
         }
         self.iter().for_each(|item| item.put_wire(number, out));
     }

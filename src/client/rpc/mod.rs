@@ -13,8 +13,8 @@
 //! | names of fields | as in etcd's rpc.proto | these, or in lowerCamelCase |
 //! | zero or empty values | not written, except for a member of a oneof | as if absent; so is `null` |
 //!
-//! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is given twice is refused.
-//! Decoding never recurses deeper than serde_json's limit of 128 levels.
+//! Fields are written in the order of the proto file. Unknown fields are skipped; a field that is given twice is
+//! refused. Decoding never recurses deeper than serde_json's limit of 128 levels.
 //!
 //! Each file of messages starts by declaring its calls, with their routes and their request and response types (see
 //! `call`). `proto` implements the protobuf form, for gRPC.

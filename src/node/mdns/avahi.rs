@@ -52,8 +52,7 @@ pub(super) struct Unpublished {
 impl Avahi {
     /// Publishes the service, and returns when avahi stops or fails.
     pub(super) async fn publish(&mut self, service: &MdnsService, logger: &DedupLog) -> Unpublished {
-        let mut publisher =
-            AvahiPublisher { service, name: service.name.clone(), was_published: false, logger };
+        let mut publisher = Publisher { service, name: service.name.clone(), was_published: false, logger };
         let reason = match self.try_publish(&mut publisher).await {
             Ok(()) => "avahi is not running".into(),
             Err(Error::Remote { text, .. }) => format!("avahi refuses it: {text}"),
@@ -65,7 +64,7 @@ impl Avahi {
         Unpublished { reason, was_published: publisher.was_published }
     }
 
-    async fn try_publish(&mut self, publisher: &mut AvahiPublisher<'_>) -> Result<(), Error> {
+    async fn try_publish(&mut self, publisher: &mut Publisher<'_>) -> Result<(), Error> {
         let bus = self.connect().await?;
         while bus.name_has_owner(AVAHI).await? {
             let group = bus.call(server_method("EntryGroupNew"), Body::default()).await?.body().text()?;
@@ -110,7 +109,7 @@ impl Avahi {
     }
 }
 
-struct AvahiPublisher<'a> {
+struct Publisher<'a> {
     service: &'a MdnsService,
     /// The service's name, or another one if that is taken.
     name: String,
@@ -118,7 +117,7 @@ struct AvahiPublisher<'a> {
     logger: &'a DedupLog,
 }
 
-impl AvahiPublisher<'_> {
+impl Publisher<'_> {
     /// Keeps an entry group up to date. Returns when avahi exits or restarts.
     async fn maintain(&mut self, bus: &mut Bus, group: &str) -> Result<(), Error> {
         if bus.call(server_method("GetState"), Body::default()).await?.body().u32()? == RUNNING {

@@ -35,8 +35,8 @@ pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
     Ok(found)
 }
 
-/// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`. The result is empty if the
-/// name is unknown or there is no network.
+/// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`. The result is empty
+/// if the name is unknown or there is no network.
 pub async fn resolve(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
     let Ok(socket) = send_query(from, &packets::address_query(name)).await else { return Vec::new() };
     let mut found = Vec::new();

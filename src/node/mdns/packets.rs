@@ -82,20 +82,16 @@ pub(super) struct MatchedQuery {
     pub(super) is_unicast: bool,
 }
 
-/// Finds the names in `own_names` for which the query requests an address of this family. Returns `None` if the packet is not
-/// a query or matches no name.
-pub(super) fn match_query(
-    packet: &[u8],
-    own_names: &BTreeSet<String>,
-    address: IpAddr,
-) -> Option<MatchedQuery> {
+/// Finds the names in `ours` for which the query requests an address of this family. Returns `None` if the packet is
+/// not a query or matches no name.
+pub(super) fn match_query(packet: &[u8], ours: &BTreeSet<String>, address: IpAddr) -> Option<MatchedQuery> {
     let query = Message::from_slice(packet).ok().filter(|message| !message.header().qr())?;
     let rtype = if address.is_ipv4() { Rtype::A } else { Rtype::AAAA };
     let (mut names, mut is_unicast) = (BTreeSet::new(), true);
     for question in query.question() {
         let question: Question<_> = question.ok()?;
         let name = question.qname().to_string().to_ascii_lowercase();
-        if [rtype, Rtype::ANY].contains(&question.qtype()) && own_names.contains(&name) {
+        if [rtype, Rtype::ANY].contains(&question.qtype()) && ours.contains(&name) {
             is_unicast &= question.qclass().to_int() & UNICAST_BIT != 0;
             names.insert(name);
         }

@@ -170,10 +170,8 @@ async fn run_responder(names: &SharedNames) -> io::Result<()> {
         let sockets = MulticastSockets::open(&desired.networks)?;
         let announce = |ttl_s| {
             for network in &desired.networks {
-                sockets.multicast(
-                    network,
-                    &packets::address_response(&desired.names, network.address, ttl_s, None),
-                );
+                let response = packets::address_response(&desired.names, network.address, ttl_s, None);
+                sockets.multicast(network, &response);
             }
         };
         announce(TTL_S);
@@ -198,12 +196,8 @@ async fn serve(sockets: &MulticastSockets, desired: &NameRecords) -> io::Result<
         let Some(network) = network_of(&desired.networks, from) else { continue };
         let Some(matched) = packets::match_query(&query, &desired.names, network.address) else { continue };
         let is_plain_dns = from.port() != super::PORT;
-        let response = packets::address_response(
-            &matched.names,
-            network.address,
-            TTL_S,
-            is_plain_dns.then_some(&query[..]),
-        );
+        let echoed = is_plain_dns.then_some(&query[..]);
+        let response = packets::address_response(&matched.names, network.address, TTL_S, echoed);
         if is_plain_dns || matched.is_unicast {
             sockets.unicast(from, &response);
         } else {

@@ -4,8 +4,9 @@
 //! A pending connection that sends invalid data is closed without a response. If a valid greeting is rejected, the
 //! response gives the reason.
 
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
-use std::{io, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use async_io::{Async, Timer};
 use futures_lite::future::yield_now;
@@ -16,7 +17,8 @@ use super::protocol::{BYE_TIMEOUT, Greeting, Purpose, greeting_check, with_timeo
 use super::tls::PeerStream;
 use super::tls::stream::{self, configure_socket};
 
-/// The delay after `accept_loop` fails, for example because the system has run out of file descriptors or memory.
+/// The delay after accepting a connection fails, for example because the system has run out of file descriptors or
+/// memory.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) async fn accept_loop(shared: Rc<Shared>, listener: PeerListener) {
@@ -24,12 +26,10 @@ pub(super) async fn accept_loop(shared: Rc<Shared>, listener: PeerListener) {
         match listener.socket.accept().await {
             Ok((socket, address)) => spawn_connection(&shared, socket, address, listener.is_tls),
             // The caller gave up before the connection was accepted.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                log::warn!(
-                    "accepting peers on {}: {error}; trying again in {RETRY_DELAY:?}",
-                    listener.address()
-                );
+                let address = listener.address();
+                log::warn!("accepting peers on {address}: {error}; trying again in {RETRY_DELAY:?}");
                 Timer::after(RETRY_DELAY).await;
             }
         }
@@ -53,8 +53,7 @@ fn spawn_connection(shared: &Rc<Shared>, socket: Async<TcpStream>, address: Sock
 async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
     let timeout = shared.limits.greeting_timeout;
     let result = with_timeout(timeout, handshake(&shared, socket, is_tls)).await;
-    let result =
-        result.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::TimedOut, "no greeting in time")));
+    let result = result.unwrap_or_else(|| Err(io::Error::new(ErrorKind::TimedOut, "no greeting in time")));
     let release_slot = || remove_pending(&shared, id);
     match result {
         Err(error) => {
@@ -64,7 +63,7 @@ async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: S
                 format!("a connection from {address} ended before it was accepted as a peer's: {error}");
             // A peer closes silently if this board is not the member that it wanted to reach.
             match error.kind() {
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => log::debug!("{message}"),
+                ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => log::debug!("{message}"),
                 _ => shared.warn_throttled(&message),
             }
         }
@@ -118,9 +117,8 @@ async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greet
         peer.close_stale_connections(theirs.start);
     }
     let ours = shared.greeting(theirs.from, theirs.purpose, refusal);
-    if greeting_check::is_wrong_incarnation(&ours, &theirs)
-        && shared.is_authenticated_as(theirs.from, &stream)
-    {
+    let is_mismatch = greeting_check::is_wrong_incarnation(&ours, &theirs);
+    if is_mismatch && shared.is_authenticated_as(theirs.from, &stream) {
         shared.on_incarnation_mismatch(&theirs);
     }
     if greeting_check::is_split_by_recovery(&theirs, &ours) {
@@ -134,7 +132,7 @@ async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greet
         return;
     }
     let sent = with_timeout(BYE_TIMEOUT, write_greeting(&mut stream, &ours)).await;
-    match sent.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
+    match sent.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())) {
         Ok(()) => {
             let greetings = Greetings { ours, theirs };
             session::run(shared.clone(), shared.get_or_add_peer(theirs.from), stream, false, greetings).await;

@@ -1,9 +1,9 @@
 //! The peer transport: carries messages between members over TCP or TLS.
 //!
 //! ```text
-//!   Peers::send --> Peer --+--> Lane urgent: Queue --> session ==> TCP or TLS ==> its board
-//!                          +--> Lane bulk:   Queue --> session ==> TCP or TLS ==>
-//!   Peers::take_events <-- Inbox <---------------------- session <== both ways
+//!   Peers::send --> Peer --+--> Lane urgent: SendQueue --> session ==> TCP or TLS ==> its board
+//!                          +--> Lane bulk:   SendQueue --> session ==> TCP or TLS ==>
+//!   Peers::take_events <-- PeerInbox <---------------------- session <== both ways
 //! ```
 //!
 //! | layer, from the top | holds |
@@ -26,17 +26,17 @@
 //! - If both sides dial at the same time, both send on the connection that the member with the smaller ID dialled. The
 //!   other connection goes idle, and the side that dialled it closes it. This keeps the two sides from repeatedly
 //!   closing each other's connections.
-//! - Voters keep urgent connections to each other open (`MemberAddress::keep_alive`). All other connections are opened on
-//!   demand and closed when idle, so a hundred learners do not connect to each other.
+//! - Voters keep urgent connections to each other open (`MemberAddress::keep_alive`). All other connections are opened
+//!   on demand and closed when idle, so a hundred learners do not connect to each other.
 //! - Each connection starts with a *greeting*, the protocol's hello message, which is limited in time and size. No
 //!   messages are read until the greeting shows that the sender is a member of this cluster (see `greeting`).
 //! - If the member table lists a key for a member, the member must present that key on every connection, in either
 //!   direction, before anything it sends is trusted. A successor key signed by the listed key is also accepted
 //!   (`identity::handover`).
-//! - TCP detects failed links. Each side sends a ping or pong about every `Limits::tick_interval`, and the connection fails if
-//!   data is not acknowledged within `Limits::ack_timeout`. Raft detects a peer that is connected but hangs.
-//! - The engine is notified immediately of a new connection (`PeerEvent::Connected`), and of a peer process that exited and
-//!   thereby closed its connections (`PeerEvent::Disconnected`).
+//! - TCP detects failed links. Each side sends a ping or pong about every `Limits::tick_interval`, and the connection
+//!   fails if data is not acknowledged within `Limits::ack_timeout`. Raft detects a peer that is connected but hangs.
+//! - The engine is notified immediately of a new connection (`PeerEvent::Connected`), and of a peer process that exited
+//!   and thereby closed its connections (`PeerEvent::Disconnected`).
 //!
 //! An idle connection uses about 15 KB, including its share of the peer and the dial task but not the kernel's socket
 //! memory. TLS adds at most 28 KB. An active connection also holds up to 32 KB of pending writes, the frame being read

@@ -71,12 +71,8 @@ impl Peers {
         let ids = (options.cluster, options.member, options.incarnation, options.start);
         let shared = Rc::new(Shared::new(ids, options.limits, tls, executor.clone(), rng));
         let ticker = executor.spawn(tick_loop(shared.clone()));
-        let peers = Peers {
-            shared,
-            accept_tasks: RefCell::default(),
-            wall_clock: options.wall_clock,
-            _ticker: ticker,
-        };
+        let wall_clock = options.wall_clock;
+        let peers = Peers { shared, accept_tasks: RefCell::default(), wall_clock, _ticker: ticker };
         peers.spawn_acceptors(listeners);
         Ok(peers)
     }
@@ -110,7 +106,8 @@ impl Peers {
     }
 
     /// Requests the CA key, and the HTTPS CA key if there is one, from each other voter in turn, or just from `only`.
-    /// Pass the result to `TlsIdentity::install_ca_key`, which verifies and stores it. The error lists each voter's failure.
+    /// Pass the result to `TlsIdentity::install_ca_key`, which verifies and stores it. The error lists each voter's
+    /// failure.
     pub fn request_ca_key(
         &self,
         only: Option<NodeId>,
@@ -118,13 +115,10 @@ impl Peers {
         ca_key::request(self.shared.clone(), only)
     }
 
-    /// Requests a certificate for this public key from each voter in turn, for use with `TlsIdentity::finish_renewal`. The error
-    /// lists each voter's failure.
-    pub fn request_certificate(
-        &self,
-        public_key: Bytes,
-    ) -> impl Future<Output = Result<Bytes, String>> + use<> {
-        certificate::request_certificate(self.shared.clone(), Frame::Certify(public_key))
+    /// Requests a certificate for this public key from each voter in turn, for use with `TlsIdentity::finish_renewal`.
+    /// The error lists each voter's failure.
+    pub fn request_certificate(&self, key: Bytes) -> impl Future<Output = Result<Bytes, String>> + use<> {
+        certificate::request_certificate(self.shared.clone(), Frame::Certify(key))
     }
 
     /// Like `request_certificate`, but requests this board's HTTPS certificate.
@@ -144,21 +138,17 @@ impl Peers {
         }
     }
 
-    /// Sets `Memory::last_candidacy`, which peers learn when they connect.
+    /// Sets `PeerMemory::last_candidacy`, which peers learn when they connect.
     pub fn set_last_candidacy(&self, term: Term) {
         self.shared.last_candidacy.set(term);
     }
 
     /// Sets the state that this board reports to peers: its last log entry, the voters if there are exactly two, and
-    /// `Memory::is_rolled_back`. Peers learn the last entry when they connect. Changes to the other two are sent immediately.
-    pub fn set_raft_status(
-        &self,
-        last_entry: EntryId,
-        two_voters: Option<[NodeId; 2]>,
-        is_rolled_back: bool,
-    ) {
+    /// `PeerMemory::is_rolled_back`. Peers learn the last entry when they connect. Changes to the other two are sent
+    /// immediately.
+    pub fn set_raft_status(&self, last: EntryId, two_voters: Option<[NodeId; 2]>, is_rolled_back: bool) {
         let shared = &self.shared;
-        shared.last_entry.set(last_entry);
+        shared.last_entry.set(last);
         let previous = (shared.two_voters.replace(two_voters), shared.is_rolled_back.replace(is_rolled_back));
         if previous != (two_voters, is_rolled_back) {
             for peer in shared.peers.borrow().values() {
@@ -168,7 +158,7 @@ impl Peers {
     }
 
     /// Sets the first entry of the term in which this board leads. Call it before sending that entry. See
-    /// `Memory::observe`.
+    /// `PeerMemory::observe`.
     pub fn set_term_start(&self, start: EntryId) {
         self.shared.term_start.set(Some(start));
     }
@@ -254,7 +244,7 @@ impl Peers {
         self.shared.metrics.borrow().clone()
     }
 
-    /// Sends `CloseReason` to all peers, and waits up to a second for the connections to close.
+    /// Sends `Bye` to all peers, and waits up to a second for the connections to close.
     pub async fn stop(self) {
         self.accept_tasks.borrow_mut().clear();
         self.disconnect_all();

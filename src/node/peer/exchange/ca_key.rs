@@ -1,7 +1,7 @@
 //! Transfers the cluster's CA key between voters, so that boards can still join after a minority of voters is lost.
 //!
 //! ```text
-//!   client  | greeting: purpose ca_key, as a member |
+//!   client  | greeting: purpose CA key, as a member |
 //!   server  | greeting, or a refusal | frame: CaKey | frame: CaKey for HTTPS, if that CA exists |     both close
 //! ```
 //!
@@ -44,7 +44,7 @@ pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<
 pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
     let refusal = shared.authorize_ca_request(theirs, &stream, true);
     let ca_keys = if refusal.is_none() { load_ca_keys(shared).await } else { None };
-    // The member table may have changed meanwhile.
+    // The member table may have changed while the keys were loaded.
     let refusal = shared.authorize_ca_request(theirs, &stream, ca_keys.is_some());
     let ours = shared.greeting(theirs.from, Purpose::CaKey, refusal);
     let mut bytes = ours.encode().to_vec();
@@ -54,10 +54,8 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
                 let encoded = Frame::CaKey(CaKey(key)).encode(&mut bytes, CA_FRAME_BYTES_MAX);
                 assert!(encoded.is_ok(), "a key has a few hundred bytes: {encoded:?}");
             }
-            log::info!(
-                "sending the CA key to member {}, which is a voter or about to become one",
-                theirs.from
-            );
+            let member = theirs.from;
+            log::info!("sending the CA key to member {member}, which is a voter or about to become one");
         }
         (refusal, _) => {
             shared.metrics.borrow_mut().refused += 1;

@@ -54,7 +54,7 @@ pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Gree
 async fn handle_request(shared: &Shared, stream: &mut PeerStream, theirs: &Greeting) -> Result<(), String> {
     let frame = read_frame(stream, CA_FRAME_BYTES_MAX).await.map_err(|error| error.to_string())?;
     let certificate = issue(shared.key_dir(), frame, theirs.from).await?;
-    // The member table may have changed meanwhile.
+    // The member table may have changed during signing.
     if let Some(reason) = shared.authorize_ca_request(theirs, stream, true) {
         let ours = shared.greeting(theirs.from, Purpose::Certificate, Some(reason));
         return Err(reason.describe(theirs, &ours));

@@ -1,7 +1,7 @@
 //! Requests the member list from a board. The requester does not have to be a member.
 //!
 //! ```text
-//!   client  | greeting: purpose ask; cluster, from, to are 0 |
+//!   client  | greeting: purpose member list; cluster, from, to are 0 |
 //!   server  | greeting | frame: MemberList |                       both close
 //! ```
 //!
@@ -88,9 +88,8 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
     if refusal.is_none() {
         let response = Frame::MemberList(shared.member_list());
         if let Err(error) = response.encode(&mut bytes, theirs.frame_bytes_max.min(MEMBER_LIST_BYTES_MAX)) {
-            shared.warn_throttled(&format!(
-                "cannot send the list of members to a board that asked for it: {error}"
-            ));
+            let message = format!("cannot send the list of members to a board that asked for it: {error}");
+            shared.warn_throttled(&message);
             return;
         }
     }

@@ -45,8 +45,7 @@ pub(crate) async fn request_any<T>(
         }
     }
     if errors.is_empty() {
-        Err(format!("no other voter is known that could send {what}"))
-    } else {
-        Err(errors.join("; "))
+        return Err(format!("no other voter is known that could send {what}"));
     }
+    Err(errors.join("; "))
 }

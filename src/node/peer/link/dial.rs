@@ -47,22 +47,20 @@ impl DialError {
     /// Describes a failed attempt to connect to `url`.
     pub(crate) fn describe(&self, url: &Url) -> String {
         match self {
-            DialError::Io(error) => describe(url, error),
-            DialError::TimedOut => format!("{url}: no answer in time"),
-            DialError::WipedDisk => {
-                format!(
-                    "{url}: the board there has other data than this member had: its disk may have been wiped"
-                )
-            }
-            DialError::WrongKey => format!(
+            Self::Io(error) => describe(url, error),
+            Self::TimedOut => format!("{url}: no answer in time"),
+            Self::WipedDisk => format!(
+                "{url}: the board there has other data than this member had: its disk may have been wiped"
+            ),
+            Self::WrongKey => format!(
                 "{url}: the board there has not shown the key that the list of members has for this member: it may be another \
                  board"
             ),
-            DialError::OtherMember(id) => format!("{url} belongs to member {id}"),
-            DialError::LeftCluster => {
+            Self::OtherMember(id) => format!("{url} belongs to member {id}"),
+            Self::LeftCluster => {
                 format!("{url}: this member was recovered, and now belongs to another cluster")
             }
-            DialError::Rejected { text, .. } => text.clone(),
+            Self::Rejected { text, .. } => text.clone(),
         }
     }
 }
@@ -104,10 +102,8 @@ async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
         let index = attempt % peer.urls.borrow().len().max(1);
         let Some(url) = peer.urls.borrow().get(index).cloned() else { continue };
         let interrupted = returning(lane.redial_now.notified(), None);
-        let Some(resolved) = or(async { Some(resolve(&shared.lookups, &url).await) }, interrupted).await
-        else {
-            continue;
-        };
+        let lookup = async { Some(resolve(&shared.lookups, &url).await) };
+        let Some(resolved) = or(lookup, interrupted).await else { continue };
         attempt += 1;
         match connect(&shared, &peer, purpose, &url, resolved).await {
             Ok((stream, greetings)) => {
@@ -153,17 +149,15 @@ async fn run_session(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: PeerStream, g
 /// Waits until a connection is needed. New messages, lost connections and member table changes can cause that.
 async fn wait_until_needed(peer: &Peer, lane: &Lane) {
     let is_needed = || {
-        let keep_alive = peer.keeps_alive(lane.purpose);
-        !lane.is_connected()
-            && (keep_alive || !lane.queue.borrow().is_empty())
-            && !peer.urls.borrow().is_empty()
+        let is_wanted = peer.keeps_alive(lane.purpose) || !lane.queue.borrow().is_empty();
+        is_wanted && !lane.is_connected() && !peer.urls.borrow().is_empty()
     };
     while !is_needed() {
         lane.wake_dialer.notified().await;
     }
 }
 
-/// Handles a failed attempt. `last_warning` holds the last warning, so that a repeated failure is logged only once.
+/// Handles a failed attempt. `last_warning` ensures that a repeated failure is logged only once.
 fn handle_failure(
     shared: &Shared,
     peer: &Peer,
@@ -182,7 +176,7 @@ fn handle_failure(
         // A board that lost its disk has rejoined as another member. Stop dialling this address for the old member
         // until the table changes.
         log::debug!("{text}");
-        peer.urls.borrow_mut().retain(|known| known != url);
+        peer.urls.borrow_mut().retain(|other| other != url);
     } else if matches!(failure, DialError::Io(error) if error.kind() == io::ErrorKind::UnexpectedEof) {
         // A peer closes silently if it has just started and knows no members yet, or if it is shutting down.
         log::debug!("{text}");

@@ -62,14 +62,11 @@ impl Lane {
     }
 
     pub(crate) fn add(&self, connection: Rc<Connection>) {
-        let same_direction = |other: &&Rc<Connection>| other.is_outbound == connection.is_outbound;
         // A peer that reconnects has lost its old connection. An impostor has the same effect, which shows up in the
         // log.
-        self.connections
-            .borrow()
-            .iter()
-            .filter(same_direction)
-            .for_each(|other| other.close(CloseReason::Replaced));
+        for old in self.connections.borrow().iter().filter(|old| old.is_outbound == connection.is_outbound) {
+            old.close(CloseReason::Replaced);
+        }
         if !connection.is_outbound {
             self.redial_now.notify();
         }

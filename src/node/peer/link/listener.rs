@@ -25,10 +25,7 @@ impl PeerListener {
         PeerListener::bind_with(url, system::listen_freebind)
     }
 
-    fn bind_with(
-        url: &Url,
-        listen: fn(SocketAddr) -> io::Result<TcpListener>,
-    ) -> Result<PeerListener, String> {
+    fn bind_with(url: &Url, listen: fn(SocketAddr) -> io::Result<TcpListener>) -> Result<Self, String> {
         let explain = |error| system::explain_bind_error(url, "--listen-peer-urls", &error);
         let listener = bind(url, listen).map_err(explain)?;
         if !url.is_tls && !url.is_loopback() {

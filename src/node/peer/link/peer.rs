@@ -115,14 +115,13 @@ impl Peer {
     /// Closes connections from earlier runs of the peer's process. Their unread messages are discarded, because the
     /// process that sent them can no longer learn the outcome.
     pub(crate) fn close_stale_connections(&self, start: ProcessStart) {
-        self.connections()
-            .iter()
-            .filter(|old| old.peer_start != start)
-            .for_each(|old| old.close(CloseReason::Replaced));
+        for old in self.connections().iter().filter(|old| old.peer_start != start) {
+            old.close(CloseReason::Replaced);
+        }
     }
 
-    /// Records the peer's current `ProcessStart` once it has sent a frame, which shows that it has read this board's greeting.
-    /// Later greetings then need not mention its earlier starts.
+    /// Records the peer's current `ProcessStart` once it has sent a frame, which shows that it has read this board's
+    /// greeting. Later greetings then need not mention its earlier starts.
     pub(super) fn record_start(&self, connection: &Connection) {
         if connection.peer_start != ProcessStart::NONE && connection.close_reason().is_none() {
             self.memory.set(PeerMemory { start: connection.peer_start, ..self.memory.get() });

@@ -7,8 +7,8 @@
 //!
 //! Raft tolerates the loss of any message, so the queue drops the messages whose loss costs least.
 //!
-//! - A message replaces a queued message that it supersedes (`supersedes`). A peer that was unreachable for a while gets
-//!   the newest heartbeat, not two hundred.
+//! - A message replaces a queued message that it supersedes (`supersedes`). A peer that was unreachable for a while
+//!   gets the newest heartbeat, not two hundred.
 //! - Control messages overtake data. They never depend on earlier data: a heartbeat refers only to acknowledged
 //!   entries, and Raft tolerates reordering.
 //! - If there are too many control messages, the oldest is dropped. Its sender has repeated it since.
@@ -157,7 +157,8 @@ fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
 fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     match (new, old) {
         (PeerMessage::Raft(new), PeerMessage::Raft(old)) => supersedes_raft(new, old),
-        // A transfer has only one chunk in flight, so a newer message of the same kind is for that chunk or a later one.
+        // A transfer has only one chunk in flight, so a newer message of the same kind is for that chunk or a later
+        // one.
         (
             PeerMessage::Transfer { session: new_session, message: new, .. },
             PeerMessage::Transfer { session: old_session, message: old, .. },

@@ -34,9 +34,7 @@ impl Peer {
         PeerReachability {
             id: self.id,
             disconnected_for,
-            tried_for: disconnected_for
-                .zip(keep_alive_for)
-                .map(|(disconnected, kept)| disconnected.min(kept)),
+            tried_for: disconnected_for.zip(keep_alive_for).map(|(down, kept)| down.min(kept)),
             attempts: urls.iter().map(|url| (url.clone(), reason(url))).chain(reassigned).collect(),
         }
     }

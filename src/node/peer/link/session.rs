@@ -6,7 +6,7 @@
 //!   stream --> buffer --> frames --> inbox, pongs, the peer's bye
 //! ```
 //!
-//! To close a connection, a side sends `CloseReason` with a reason, shuts down its write half, and briefly waits for the other
+//! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly waits for the other
 //! side to close. Otherwise a TCP reset could discard data that it has sent.
 
 use std::{io, rc::Rc, time::Instant};
@@ -30,7 +30,7 @@ enum SessionEnd {
     ClosedLocally,
     /// The other side closed it, or its process ended.
     ClosedByPeer,
-    /// The other side sent `CloseReason`.
+    /// The other side sent `Bye`.
     Bye(CloseReason),
     Malformed(FrameError),
     /// A message that does not belong on this connection.
@@ -114,11 +114,8 @@ impl PeerSession<'_> {
         if self.lane.purpose == Purpose::Bulk {
             self.peer.on_bulk_lost();
         }
-        let end = if self.connection.close_reason().is_some_and(|bye| bye != CloseReason::Malformed) {
-            SessionEnd::ClosedLocally
-        } else {
-            end
-        };
+        let is_local = self.connection.close_reason().is_some_and(|bye| bye != CloseReason::Malformed);
+        let end = if is_local { SessionEnd::ClosedLocally } else { end };
         self.report_end(&end, is_last);
         self.shared.remove_idle_guest(self.peer);
     }
@@ -213,7 +210,8 @@ impl PeerSession<'_> {
         let mut messages = 0;
         while out.len() < WRITE_BYTES {
             let Some(message) = queue.pop() else { break };
-            // This is checked here because the peer may have restarted with an older version since the message was queued.
+            // This is checked here because the peer may have restarted with an older version since the message was
+            // queued.
             if !self.connection.capabilities.supports(&message) {
                 if let Some(reply) = compat::fallback_reply(&message) {
                     self.shared.inbox.push(PeerEvent::Received(reply), 0);
@@ -253,7 +251,7 @@ impl PeerSession<'_> {
     async fn read(&self, mut reader: ReadHalf<PeerStream>) -> SessionEnd {
         let mut buffer = ReadBuffer::new();
         let end = self.read_loop(&mut reader, &mut buffer).await;
-        let description = match &end {
+        let problem = match &end {
             SessionEnd::Malformed(error) => error.to_string(),
             SessionEnd::Misdirected => "a message from or for another member".to_owned(),
             _ => return end,
@@ -261,10 +259,10 @@ impl PeerSession<'_> {
         self.peer.counters.borrow_mut().malformed += 1;
         let (id, purpose) = (self.peer.id, self.lane.purpose);
         self.shared
-            .warn_throttled(&format!("member {id} sent {description}: its {purpose} connection is closed"));
+            .warn_throttled(&format!("member {id} sent {problem}: its {purpose} connection is closed"));
         self.connection.close(CloseReason::Malformed);
         drop(buffer);
-        // Discard input until the other side closes, so that this side's `CloseReason` is not lost in a reset.
+        // Discard input until the other side closes, so that this side's `Bye` is not lost in a reset.
         let mut discard = [0; 1024];
         while reader.read(&mut discard).await.is_ok_and(|bytes| bytes > 0) {
             yield_now().await;

@@ -212,11 +212,8 @@ impl Shared {
 
     /// The member that has this key in the member table.
     pub(super) fn member_with_key(&self, presented: Option<&PresentedKeys>) -> Option<NodeId> {
-        self.peers
-            .borrow()
-            .values()
-            .find(|peer| peer.has_key() && peer.key_matches(presented))
-            .map(|peer| peer.id)
+        let peers = self.peers.borrow();
+        peers.values().find(|peer| peer.has_key() && peer.key_matches(presented)).map(|peer| peer.id)
     }
 
     /// Returns the peer with this ID. Call it only after accepting the peer's greeting. An unknown ID is added as a
@@ -265,10 +262,10 @@ impl Shared {
     /// Reports that a caller knows this board's ID with a different incarnation. The caller need not be a member and
     /// may repeat this on every connection, so it is reported only once.
     pub(crate) fn on_incarnation_mismatch(&self, theirs: &Greeting) {
-        let report = Some((theirs.from, theirs.has_leader));
+        let (by, has_leader) = (theirs.from, theirs.has_leader);
+        let report = Some((by, has_leader));
         if self.reported_mismatch.replace(report) != report {
-            self.inbox
-                .push(PeerEvent::IncarnationMismatch { by: theirs.from, has_leader: theirs.has_leader }, 0);
+            self.inbox.push(PeerEvent::IncarnationMismatch { by, has_leader }, 0);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | the peer runs | it lacks | what this board does |
 //! |---|---|---|
-//! | 0.2 or older | `Question::Conditions` | replies in the peer's place (`fallback_reply`) |
+//! | 0.2 or older | `PeerRequest::Conditions` | replies in the peer's place (`fallback_reply`) |
 //! | 0.2 or older | the greeting's last fields | reads them as 0 (`Greeting::decode`) |
 //! | 0.1 | relay messages | drops them |
 //! | early 0.1 | `Frame::Reminder` | does not send it |

@@ -50,7 +50,7 @@ pub enum Frame {
     Certify(Bytes),
     /// The certificate (DER) that a member asked for; the last frame.
     Certificate(Bytes),
-    /// Updates the `PeerMemory` from the sender's greeting. Sent only to peers whose greeting has a `Start`.
+    /// Updates the `PeerMemory` from the sender's greeting. Sent only to peers whose greeting has a `ProcessStart`.
     Reminder(PeerMemory),
     /// Requests a certificate for a member's HTTPS listener. The response is a `Certificate`.
     CertifyListener(HttpsCertRequest),

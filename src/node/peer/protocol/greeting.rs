@@ -11,8 +11,8 @@
 //! Version 0.2 ends after `flags`, and version 0.1 may also end after `incarnation` or `has_leader`. Newer versions may
 //! add fields before the CRC, which is always last and covers everything before it.
 //! min_v, max_v      protocol versions that the sender supports; the highest common one is used
-//! purpose           0 urgent, 1 bulk, 2 ask: a non-member (cluster, from and to are 0) requests the member list,
-//!                   3 join: a non-member asks to join, 4 authority: a voter requests the CA key,
+//! purpose           0 urgent, 1 bulk, 2 member list: a non-member (cluster, from and to are 0) requests it,
+//!                   3 join: a non-member asks to join, 4 CA key: a voter requests the CA key,
 //!                   5 certificate: a member requests a certificate
 //! refusal           0 in the first greeting and in a response that accepts; otherwise the reason for rejecting
 //! frame_bytes_max   the longest frame payload that the sender accepts
@@ -26,7 +26,7 @@
 //!                   2: the sender's storage was rolled back, so it does not vote
 //!                   4: the sender supports the relay messages for learners
 //!                   8: the entry at `index` is from `term`
-//!                   16: the sender supports `Question::Conditions`
+//!                   16: the sender supports `PeerRequest::Conditions`
 //! last_candidacy    the highest term in which the sender may have been a candidate
 //!
 //! Example: member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection to member 2, accepting
@@ -83,7 +83,7 @@ pub struct Greeting {
     pub incarnation: u64,
     pub your_incarnation: u64,
     pub has_leader: bool,
-    /// The sender supports `Question::Conditions`.
+    /// The sender supports `PeerRequest::Conditions`.
     pub reports_conditions: bool,
     /// Identifies the current run of the sender's process.
     pub start: ProcessStart,
@@ -193,17 +193,12 @@ impl PeerRejection {
 
     /// Explains the refusal to users of either board, with the next step. `caller` and `callee` are the two greetings.
     pub(in crate::peer) fn describe(self, caller: &Greeting, callee: &Greeting) -> String {
-        let (caller_id, callee_id) = (caller.from, callee.from);
+        let Greeting { from: caller_id, min_version: caller_min, max_version: caller_max, .. } = caller;
+        let Greeting { from: callee_id, min_version: callee_min, max_version: callee_max, .. } = callee;
         match self {
             PeerRejection::VersionMismatch => format!(
-                "member {} speaks protocol versions {} to {}, member {} {} to {}: install the newer build on both, one after \
-                 the other",
-                caller.from,
-                caller.min_version,
-                caller.max_version,
-                callee.from,
-                callee.min_version,
-                callee.max_version
+                "member {caller_id} speaks protocol versions {caller_min} to {caller_max}, member {callee_id} {callee_min} to \
+                 {callee_max}: install the newer build on both, one after the other"
             ),
             PeerRejection::OtherCluster => format!(
                 "member {} belongs to cluster {}, member {} to cluster {}: a peer URL leads to a board of another cluster, or \
@@ -316,26 +311,16 @@ impl Greeting {
         bytes[44..52].copy_from_slice(&self.incarnation.to_le_bytes());
         bytes[52..60].copy_from_slice(&self.your_incarnation.to_le_bytes());
         bytes[60] = self.has_leader.into();
-        let PeerMemory {
-            start,
-            term,
-            index,
-            last,
-            is_one_of_two,
-            is_rolled_back,
-            relays,
-            is_entry_of_term,
-            last_candidacy,
-        } = self.memory;
+        let memory @ PeerMemory { start, term, index, last, last_candidacy, .. } = self.memory;
         let starts = [self.start.number, self.start.mark, start.number, start.mark];
         let positions = [term.0, index.0, last.term.0, last.index.0];
-        for (offset, value) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(positions)) {
-            offset.copy_from_slice(&value.to_le_bytes());
+        for (field, value) in bytes[61..125].chunks_exact_mut(8).zip(starts.into_iter().chain(positions)) {
+            field.copy_from_slice(&value.to_le_bytes());
         }
-        bytes[125] = u8::from(is_one_of_two)
-            | u8::from(is_rolled_back) << 1
-            | u8::from(relays) << 2
-            | u8::from(is_entry_of_term) << 3
+        bytes[125] = u8::from(memory.is_one_of_two)
+            | u8::from(memory.is_rolled_back) << 1
+            | u8::from(memory.relays) << 2
+            | u8::from(memory.is_entry_of_term) << 3
             | u8::from(self.reports_conditions) << 4;
         bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
         let checksum = crc32fast::hash(&bytes[..134]);

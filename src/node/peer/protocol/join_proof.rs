@@ -66,14 +66,9 @@ impl JoinVerifier {
     }
 
     /// Verifies the joining board's signature.
-    pub(in crate::peer) fn verify_signature(
-        &self,
-        token: &str,
-        exporter: &Exporter,
-        signature: &[u8],
-    ) -> bool {
+    pub(in crate::peer) fn verify_signature(&self, token: &str, exporter: &Exporter, proof: &[u8]) -> bool {
         let key = UnparsedPublicKey::new(&ED25519, self.public_key());
-        key.verify(&transcript(Role::Joiner, token, exporter), signature).is_ok()
+        key.verify(&transcript(Role::Joiner, token, exporter), proof).is_ok()
     }
 }
 

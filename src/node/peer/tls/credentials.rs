@@ -16,8 +16,8 @@ use super::verifier;
 pub enum Tls {
     /// Files that an administrator provides. The certificates are for host names, and they expire.
     Files(TlsFiles),
-    /// The directory of a [`crate::peer::TlsIdentity`] that has a certificate. The certificates identify keys, and never
-    /// expire.
+    /// The directory of a [`crate::peer::TlsIdentity`] that has a certificate. The certificates identify keys, and
+    /// never expire.
     Board(PathBuf),
 }
 

@@ -42,9 +42,7 @@ pub(crate) struct HandshakeThread {
 
 impl HandshakeThread {
     /// The thread also runs `background`.
-    pub(crate) fn start(
-        background: impl Future<Output = ()> + Send + 'static,
-    ) -> Result<HandshakeThread, String> {
+    pub(crate) fn start(background: impl Future<Output = ()> + Send + 'static) -> Result<Self, String> {
         let executor = Arc::new(Executor::new());
         let (running, stopped) = bounded(1);
         let tasks = executor.clone();

@@ -35,10 +35,8 @@ impl PeerStream {
 
     /// Tells whether the other side's certificate is for this member.
     pub(crate) fn has_certificate_for(&self, member: NodeId) -> bool {
-        let chain = self.tls().and_then(|tls| tls.session.get_ref().1.peer_certificates());
-        chain
-            .and_then(|chain| chain.first())
-            .is_some_and(|certificate| identity::is_for_member(certificate, member))
+        let leaf = self.tls().and_then(|tls| tls.session.get_ref().1.peer_certificates()?.first());
+        leaf.is_some_and(|certificate| identity::is_for_member(certificate, member))
     }
 
     pub(crate) fn is_tls(&self) -> bool {

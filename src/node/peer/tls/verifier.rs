@@ -1,8 +1,8 @@
 //! Decides which peer certificates TLS accepts. Only the cluster's own CA is trusted, not the system's roots. The peer
 //! must also prove that it holds the certificate's private key.
 //!
-//! webpki checks the chain, the name and the key usage, at a time that `solder_base::tls` chooses. The dialling side also
-//! checks that the certificate matches the URL's host. The accepting side cannot know the caller's host, so it
+//! webpki checks the chain, the name and the key usage, at a time that `solder_base::tls` chooses. The dialling side
+//! also checks that the certificate matches the URL's host. The accepting side cannot know the caller's host, so it
 //! identifies the member from the greeting and the member table.
 //!
 //! Boards without configured certificate files (`identity`) use certificates that share one name and never expire. The
@@ -36,11 +36,11 @@ pub(super) fn build_configs(
     allow_anonymous: bool,
     clock: Clock,
 ) -> Result<(ServerConfig, ClientConfig), Error> {
-    let client_verifier = ClientVerifier::new(authorities.clone(), allow_anonymous)?;
+    let verifier = ClientVerifier::new(authorities.clone(), allow_anonymous)?;
     // Members offer no protocol, so none is selected for them.
     let protocols = [JOIN_BY_SIGNATURE];
     let server =
-        server_config(chain.clone(), key.clone_key(), Some(client_verifier), &protocols, ONLY_TLS13, clock)?;
+        server_config(chain.clone(), key.clone_key(), Some(verifier), &protocols, ONLY_TLS13, clock)?;
     let client = ServerVerifier::new(authorities)?.config(Some((chain, key)), ONLY_TLS13, clock)?;
     Ok((server, client))
 }
@@ -51,9 +51,8 @@ pub(super) fn check_member(
     certificate: &CertificateDer<'_>,
 ) -> Result<(), Error> {
     check_server(ca, certificate, MEMBER_NAME)?;
-    ClientVerifier::new(roots([ca.clone()])?, false)?
-        .verify_client_cert(certificate, &[], FIXED_CLOCK.now())
-        .map(drop)
+    let clients = ClientVerifier::new(roots([ca.clone()])?, false)?;
+    clients.verify_client_cert(certificate, &[], FIXED_CLOCK.now()).map(drop)
 }
 
 /// Checks that this certificate is signed by this CA, and is for this name.
@@ -67,11 +66,10 @@ pub(super) fn check_server(
     servers.verify_server_cert(certificate, &[], &name, &[], FIXED_CLOCK.now()).map(drop)
 }
 
-/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `fingerprint`. Without a
-/// pin any server is accepted, and the join protocol authenticates it.
+/// Builds the configuration for a joining board, which has no certificate. The server's CA must match `fingerprint`.
+/// Without a fingerprint any server is accepted, and the join protocol authenticates it.
 pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfig {
-    let trust = fingerprint
-        .map_or(Trust::Any, |fingerprint| Trust::Pinned(fingerprint[..].try_into().unwrap_or_default()));
+    let trust = fingerprint.map_or(Trust::Any, |hash| Trust::Pinned(hash[..].try_into().unwrap_or_default()));
     let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
     config

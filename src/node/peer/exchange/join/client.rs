@@ -58,9 +58,8 @@ impl JoinClient {
         }
         let unreachable = |error: io::Error| JoinError::Unreachable(format!("{url}: {error}"));
         let addresses = dial::resolve(&self.lookups, url).await.map_err(unreachable)?;
-        let socket = connect_within(CONNECT_TIMEOUT, dial::connect_tcp(&addresses, HANDSHAKE_TIMEOUT))
-            .await
-            .map_err(unreachable)?;
+        let connecting = dial::connect_tcp(&addresses, HANDSHAKE_TIMEOUT);
+        let socket = connect_within(CONNECT_TIMEOUT, connecting).await.map_err(unreachable)?;
         Ok(JoinConnection { url: url.clone(), socket })
     }
 

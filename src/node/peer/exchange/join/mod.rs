@@ -9,7 +9,7 @@
 //!   Proof: token, signature  --------------->  checks that it was made with the secret of that token
 //!   checks it with the public key     <-----   Proof: HMAC, or Refused
 //!   JoinRequest  --------------------------->  admits the board, through Raft
-//!                         <-----------------   JoinAnswer                              both close
+//!                         <-----------------   JoinResponse                            both close
 //! ```
 //!
 //! - The URL's secret is never sent, and a proof is valid only on its own connection (`join_proof`). So a man in the

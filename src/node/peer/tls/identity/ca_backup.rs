@@ -44,9 +44,7 @@ impl CaBackup {
     pub fn from_key_dir(dir: &Path, cluster: ClusterId) -> Result<(CaBackup, Bytes), String> {
         let identity = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
         match identity.map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https)) {
-            Some((key_hash, Some(ca), Some(key), https)) => {
-                Ok((CaBackup { cluster, ca, key, https }, key_hash))
-            }
+            Some((hash, Some(ca), Some(key), https)) => Ok((CaBackup { cluster, ca, key, https }, hash)),
             _ => Err(format!(
                 "{} has no CA key: in a cluster that boards join by a URL, its voters have it",
                 dir.display()
@@ -64,8 +62,7 @@ impl CaBackup {
             }
         });
         let bytes = bytes.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-        CaBackup::parse(&bytes)
-            .map_err(|problem| format!("{} is not a copy of a CA: {problem}", path.display()))
+        CaBackup::parse(&bytes).map_err(|error| format!("{} is not a copy of a CA: {error}", path.display()))
     }
 
     fn parse(bytes: &[u8]) -> Result<CaBackup, String> {

@@ -61,17 +61,13 @@ pub(super) struct CaSigner<'a> {
 
 impl CaSigner<'_> {
     /// Signs a certificate for this public key, and checks it as other boards will.
-    pub(super) fn issue_for_member(
-        &self,
-        public_key: &[u8],
-        member: Option<NodeId>,
-    ) -> Result<Vec<u8>, String> {
+    pub(super) fn issue_for_member(&self, public_key: &[u8], id: Option<NodeId>) -> Result<Vec<u8>, String> {
         let mut params = params(MEMBER_NAME)?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         // A founder has no ID yet, so it gets a wildcard. That grants nothing extra, because it holds the CA key.
-        let id = member.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
-        let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), id], public_key)?;
+        let name = id.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
+        let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), name], public_key)?;
         verify(self.ca, certificate.der(), public_key)
             .map_err(|problem| format!("a certificate that was just made {problem}"))?;
         Ok(certificate.der().to_vec())

@@ -17,6 +17,9 @@ use super::certificates;
 /// Keys and certificates take a few hundred bytes, so a larger file must be the wrong file.
 pub(super) const FILE_BYTES_MAX: u64 = 64 << 10;
 
+/// The certificates of one PEM file, in order.
+pub(super) type Chain = Vec<CertificateDer<'static>>;
+
 /// The directory that holds a board's keys and certificates.
 pub(super) struct KeyDir(PathBuf);
 
@@ -56,10 +59,7 @@ impl KeyDir {
     }
 
     /// The certificates of a file, at least one.
-    pub(super) fn read_certificates(
-        &self,
-        name: &str,
-    ) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+    pub(super) fn read_certificates(&self, name: &str) -> Result<Option<Chain>, String> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         let problem = match read {

@@ -207,9 +207,9 @@ impl TlsIdentity {
         Ok(())
     }
 
-    /// Like `found_cluster`, but for a board whose cluster was founded by another board and has no member left that can admit
-    /// boards. If this board lacks the CA key, it creates a new CA, which invalidates the old certificates. Call it
-    /// again to resume after an interruption.
+    /// Like `found_cluster`, but for a board whose cluster was founded by another board and has no member left that can
+    /// admit boards. If this board lacks the CA key, it creates a new CA, which invalidates the old certificates. Call
+    /// it again to resume after an interruption.
     pub fn refound_cluster(&mut self) -> Result<(), String> {
         if self.ca.is_none() || self.ca_key.is_none() {
             self.ca.iter().try_for_each(|ca| self.dir.write_certificate(FORMER_CA_CERTIFICATE, ca))?;
@@ -306,8 +306,8 @@ mod tests {
 
     use super::*;
 
-    /// After an interruption at any step, `refound_cluster` ends with a CA and a matching certificate. It creates a new CA
-    /// only if the CA key is missing.
+    /// After an interruption at any step, `refound_cluster` ends with a CA and a matching certificate. It creates a new
+    /// CA only if the CA key is missing.
     #[test]
     fn a_new_ca_replaces_the_old_one() {
         let dir = tempfile::TempDir::new().expect("room");
