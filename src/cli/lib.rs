@@ -33,7 +33,7 @@ use self::commands::server::{check_config, serve, wal};
 use self::commands::{client, tools::demo};
 use self::output::print::{Format, Response};
 use self::output::{Output, go, help, print_line};
-use self::support::error::{CliError, Status};
+use self::support::error::{CliError, CliResult, Status};
 use self::support::session::{GlobalArgs, Session, os_bytes};
 use self::support::{argument_file, child, flags, store, values};
 
@@ -123,7 +123,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
     }
 }
 
-fn parse_and_run() -> Result<(), CliError> {
+fn parse_and_run() -> CliResult {
     let name = std::env::args_os().next().unwrap_or_default();
     let as_etcdctl = Path::new(&name).file_name().is_some_and(|name| name == "etcdctl");
     let command = values::use_config_parsers(command(as_etcdctl));
@@ -162,7 +162,7 @@ fn hide_global_flags(command: clap::Command) -> clap::Command {
         .mut_subcommand("discovery", |command| command.mut_subcommand("serve", hide))
 }
 
-fn run(args: Cli) -> Result<(), CliError> {
+fn run(args: Cli) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags).map_err(CliError::daemon),
         Command::Join(args) => join::run(args),
@@ -193,7 +193,7 @@ fn parse<T: clap::FromArgMatches>(
     command: clap::Command,
     args: Vec<OsString>,
     status: Status,
-) -> Result<T, CliError> {
+) -> CliResult<T> {
     let name = OsString::from(command.get_name());
     let matches = command.try_get_matches_from(std::iter::once(name).chain(args));
     let parsed = matches.and_then(|matches| T::from_arg_matches(&matches));

@@ -7,7 +7,7 @@ use super::cluster::{access, admin, endpoint, invite, member, snapshot, status, 
 use super::edge::service;
 use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
 use super::tools::{mirror, queue, render};
-use crate::{CliError, GlobalArgs, Session};
+use crate::{CliResult, GlobalArgs, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum ClientCommand {
@@ -135,7 +135,7 @@ impl ClientCommand {
     }
 }
 
-pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool) -> Result<(), CliError> {
+pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool) -> CliResult {
     let session = Session::new(globals, command.needs_server(), as_etcdctl)?;
     async_io::block_on(async {
         let done = session.run_diagnosed(dispatch(command, &session)).await;
@@ -145,7 +145,7 @@ pub(crate) fn run(command: ClientCommand, globals: GlobalArgs, as_etcdctl: bool)
     })
 }
 
-async fn dispatch(command: ClientCommand, session: &Session) -> Result<(), CliError> {
+async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
     let with_advice = |error| if session.as_etcdctl { error } else { users::with_advice(error) };
     match command {
         ClientCommand::Status => status::run(session).await,

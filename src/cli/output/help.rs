@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Arg, Args, Command, ValueHint, builder::PossibleValuesParser};
 use solder_server::config::Profile;
 
-use crate::{CliError, Output};
+use crate::{CliResult, Output};
 
 /// The first lines of `solder --help`.
 pub(crate) const GET_STARTED: &str = "Get started:
@@ -99,9 +99,8 @@ fn add_candidates(arg: Arg) -> Arg {
     }
 }
 
-pub(crate) fn man(args: &ManArgs, command: Command) -> Result<(), CliError> {
-    let directory = &args.directory;
-    let result =
-        std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(command, directory));
-    result.map_err(|error| format!("cannot write the pages to {}: {error}", directory.display()).into())
+pub(crate) fn man(args: &ManArgs, command: Command) -> CliResult {
+    let dir = &args.directory;
+    let result = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
+    result.map_err(|error| format!("cannot write the pages to {}: {error}", dir.display()).into())
 }

@@ -23,7 +23,7 @@ use std::borrow::Cow;
 use std::fmt::{self, Display, Write as _};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::CliError;
+use crate::CliResult;
 
 /// Buffered standard output. A write error exits the process with status 1, silently if the reader closed the pipe.
 pub(crate) struct Output {
@@ -71,7 +71,7 @@ impl Output {
 }
 
 /// Prints the last line of a command, and returns success.
-pub(crate) fn print_line(line: impl Display) -> Result<(), CliError> {
+pub(crate) fn print_line(line: impl Display) -> CliResult {
     Output::new().line(line);
     Ok(())
 }
@@ -89,9 +89,8 @@ pub(crate) fn widths(rows: &[impl AsRef<[String]>]) -> Vec<usize> {
 /// Prints a line to standard error, and ignores write errors.
 pub(crate) fn write_stderr(line: fmt::Arguments<'_>) {
     let mut err = io::stderr().lock();
-    let line = format!("{line}\n");
-    let line =
-        if err.is_terminal() { escape_controls(line.as_bytes()) } else { Cow::Borrowed(line.as_bytes()) };
+    let line = format!("{line}\n").into_bytes();
+    let line = if err.is_terminal() { escape_controls(&line) } else { Cow::Borrowed(&line[..]) };
     let _ = err.write_all(&line);
 }
 

@@ -5,10 +5,10 @@ use std::{ffi::OsString, fs};
 
 use solder_base::input;
 
-use crate::{CliError, go};
+use crate::{CliError, CliResult, go};
 
-/// Replaces an `@FILE` that follows the command name with the words in that file. `arguments[0]` is the program name.
-pub(crate) fn expand(mut args: Vec<OsString>) -> Result<Vec<OsString>, CliError> {
+/// Replaces an `@FILE` that follows the command name with the words in that file. `args[0]` is the program name.
+pub(crate) fn expand(mut args: Vec<OsString>) -> CliResult<Vec<OsString>> {
     let [_, command, file, ..] = &args[..] else { return Ok(args) };
     let path = file.to_str().and_then(|file| file.strip_prefix('@'));
     let Some(path) = path.filter(|_| command == "render" || command == "mirror") else {

@@ -7,14 +7,14 @@ use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt as _, future::or};
 use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
 
-use crate::{CliError, go};
+use crate::{CliError, CliResult, go};
 
 /// Spawns `command`. Returns its PID and a future that waits for it to exit. While waiting, the future sends the child
 /// SIGTERM whenever this process receives SIGTERM or SIGHUP.
 pub(crate) fn spawn<'a>(
     command: &mut Command,
     signals: &'a mut Signals,
-) -> Result<(Option<Pid>, impl Future<Output = io::Result<ExitStatus>> + use<'a>), CliError> {
+) -> CliResult<(Option<Pid>, impl Future<Output = io::Result<ExitStatus>> + use<'a>)> {
     let spawned = command.spawn();
     let mut child =
         spawned.map_err(|error| format!("{}: {}", command.get_program().display(), go::reason(&error)))?;
@@ -41,13 +41,13 @@ pub(crate) fn terminate(pid: Option<Pid>) {
 
 /// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup` does, stays ignored,
 /// also in children.
-pub(crate) fn stop_signals() -> Result<Signals, CliError> {
+pub(crate) fn stop_signals() -> CliResult<Signals> {
     Signals::new([Signal::Int, Signal::Term, Signal::Hup].into_iter().filter(|signal| !is_ignored(*signal)))
         .map_err(CliError::other)
 }
 
 /// Waits for a stop signal.
-pub(crate) async fn wait_for_stop(signals: &mut Signals) -> Result<(), CliError> {
+pub(crate) async fn wait_for_stop(signals: &mut Signals) -> CliResult {
     signals.next().await;
     Ok(())
 }

@@ -19,7 +19,7 @@ use solder_base::{logging::format_utc, system::sync_directory};
 use solder_edge::services::KEPT_FILE;
 use solder_node::member;
 
-use crate::CliError;
+use crate::{CliError, CliResult};
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(crate) struct Replacement {
@@ -35,8 +35,8 @@ pub(crate) struct Replacement {
 pub(crate) fn replace(
     dir: &Path,
     owner: (u32, u32),
-    fill: impl FnOnce(&Path) -> Result<(), CliError>,
-) -> Result<Replacement, CliError> {
+    fill: impl FnOnce(&Path) -> CliResult,
+) -> CliResult<Replacement> {
     // If the path is a symlink, replace its target.
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let is_used =
@@ -54,9 +54,8 @@ pub(crate) fn replace(
     }
     let new = unused_path(&with_suffix(&dir, ".new"));
     let result = fill(&new).and_then(|()| {
-        chown_all(&new, owner)
-            .and_then(|()| exchange(&new, &dir))
-            .map_err(|error| CliError::file(&dir, &error))
+        let swapped = chown_all(&new, owner).and_then(|()| exchange(&new, &dir));
+        swapped.map_err(|error| CliError::file(&dir, &error))
     });
     if let Err(failure) = result {
         // The partial directory is useless, and may be the reason why the disk is full.
@@ -87,7 +86,7 @@ impl Replacement {
     }
 
     /// Restores the old data and deletes the new data.
-    pub(crate) fn undo(self) -> Result<(), CliError> {
+    pub(crate) fn undo(self) -> CliResult {
         let Some(old) = &self.backup else {
             return self.clear().map_err(|error| CliError::file(&self.dir, &error));
         };
@@ -95,7 +94,7 @@ impl Replacement {
             let (old, dir) = (old.display(), self.dir.display());
             format!("the former data is in {old}, and cannot be moved back to {dir}: {error}")
         })?;
-        // After the exchange, `backup` holds the new data.
+        // After the exchange, `old` holds the new data.
         let _ = fs::remove_dir_all(old);
         Ok(())
     }
@@ -110,7 +109,7 @@ impl Replacement {
 }
 
 /// Creates an empty data directory. The board's service definitions are kept, because they are not cluster data.
-pub(crate) fn create_empty(new: &Path, previous: &Path) -> Result<(), CliError> {
+pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
     // An empty mount point is used in place.
     if !new.is_dir() {
         DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))?;
@@ -118,7 +117,7 @@ pub(crate) fn create_empty(new: &Path, previous: &Path) -> Result<(), CliError> 
     copy_services(new, previous)
 }
 
-pub(crate) fn copy_services(new: &Path, previous: &Path) -> Result<(), CliError> {
+pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
     let copied = fs::copy(previous.join(KEPT_FILE), new.join(KEPT_FILE)).map(drop);
     member::ignore_not_found(copied).map_err(|error| CliError::file(&new.join(KEPT_FILE), &error))
 }

@@ -29,6 +29,8 @@ pub(crate) struct CliError {
     pub(crate) needs_diagnosis: bool,
 }
 
+pub(crate) type CliResult<T = ()> = Result<T, CliError>;
+
 impl CliError {
     pub(crate) fn new(status: Status, message: impl fmt::Display) -> CliError {
         CliError { status, message: Some(format!("Error: {message}")), needs_diagnosis: false }
@@ -56,8 +58,9 @@ impl CliError {
         CliError::other(format!("{}: {error}", path.display()))
     }
 
-    /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the connection itself failed, the
-    /// message gives troubleshooting advice instead. A write with an unknown outcome normally still goes to `describe`.
+    /// Converts a failed request. `describe` formats the error in etcdctl's wording. If the connection itself failed,
+    /// the message gives troubleshooting advice instead. A write with an unknown outcome normally still goes to
+    /// `describe`.
     pub(crate) fn request(
         status: Status,
         error: &ClientError,
@@ -65,9 +68,7 @@ impl CliError {
     ) -> CliError {
         let advice = match error {
             // A server responded, and the certificate error already explains the problem.
-            ClientError::Unreachable(tried)
-                if tried.iter().any(|(_, reason)| reason.contains("certificate")) =>
-            {
+            ClientError::Unreachable(tried) if tried.iter().any(|(_, why)| why.contains("certificate")) => {
                 return CliError::new(status, error);
             }
             ClientError::Unreachable(tried) => &server_down(tried.iter().map(|(at, _)| &**at)).to_string(),
@@ -80,10 +81,8 @@ impl CliError {
                 "is it an address for clients? That for peers, at port 2380 by default, takes no commands"
             }
             _ => {
-                return CliError {
-                    needs_diagnosis: needs_diagnosis(error),
-                    ..CliError::new(status, describe(error))
-                };
+                let needs_diagnosis = needs_diagnosis(error);
+                return CliError { needs_diagnosis, ..CliError::new(status, describe(error)) };
             }
         };
         CliError::new(status, format_args!("{error}: {advice}"))

@@ -9,7 +9,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use solder_base::input::{self, LineReader};
 
-use crate::CliError;
+use crate::{CliError, CliResult};
 
 /// Longer than any typed reply, and than any URL with its line breaks.
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -44,13 +44,13 @@ pub(crate) fn secret_url(
     argument: Option<String>,
     prompt: &str,
     is_complete: fn(&str) -> bool,
-) -> Result<String, CliError> {
+) -> CliResult<String> {
     let text = argument.filter(|text| text != "-").map_or_else(|| read_url(prompt, is_complete), Ok)?;
     Ok(input::clean_url(&text))
 }
 
 /// Reads the URL from standard input. At a terminal, stops early once `is_complete` reports a complete URL.
-fn read_url(prompt: &str, is_complete: impl Fn(&str) -> bool) -> Result<String, CliError> {
+fn read_url(prompt: &str, is_complete: impl Fn(&str) -> bool) -> CliResult<String> {
     let stdin = io::stdin();
     let read_error = |error: io::Error| CliError::other(format!("cannot read the URL: {error}"));
     let mut text = String::new();
@@ -71,8 +71,9 @@ fn has_more_input() -> bool {
         .is_ok_and(|ready| ready > 0)
 }
 
-/// Prompts twice for a new password. If `is_interactive` is false or standard input is not a terminal, reads one line instead.
-pub(crate) fn new_password(name: &str, is_interactive: bool) -> Result<String, CliError> {
+/// Prompts twice for a new password. If `is_interactive` is false or standard input is not a terminal, reads one line
+/// instead.
+pub(crate) fn new_password(name: &str, is_interactive: bool) -> CliResult<String> {
     if !is_interactive || !io::stdin().is_terminal() {
         return first_line(io::stdin().lock()).and_then(require_nonempty);
     }
@@ -85,7 +86,7 @@ pub(crate) fn new_password(name: &str, is_interactive: bool) -> Result<String, C
 }
 
 /// Rejects an empty password, which would let anyone log in. It nearly always comes from an empty variable or file.
-pub(crate) fn require_nonempty(password: String) -> Result<String, CliError> {
+pub(crate) fn require_nonempty(password: String) -> CliResult<String> {
     if password.is_empty() {
         Err(CliError::usage("the password is empty, so nothing was changed"))
     } else {
@@ -94,7 +95,7 @@ pub(crate) fn require_nonempty(password: String) -> Result<String, CliError> {
 }
 
 /// Prompts on the terminal even if standard input is redirected, because the command may read its value from there.
-pub(crate) fn read_password(prompt: &str) -> Result<String, CliError> {
+pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
     let Ok(terminal) = File::options().read(true).write(true).open("/dev/tty") else {
         return first_line(io::stdin().lock());
     };
@@ -108,10 +109,9 @@ pub(crate) fn read_password(prompt: &str) -> Result<String, CliError> {
 }
 
 /// Reads the first line. Decodes UTF-16 and drops a byte order mark, because a password file may be saved that way.
-fn first_line(input: impl io::BufRead) -> Result<String, CliError> {
+fn first_line(input: impl io::BufRead) -> CliResult<String> {
     let line = LineReader::new(input.take(PASSWORD_BYTES_MAX)).next();
-    line.map(|line| line.map_or_else(String::new, |line| line.content))
-        .map_err(|error| password_error(&error))
+    Ok(line.map_err(|error| password_error(&error))?.map_or_else(String::new, |line| line.content))
 }
 
 fn password_error(error: &dyn Display) -> CliError {

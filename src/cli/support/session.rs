@@ -17,7 +17,7 @@ use solder_node::member::AccessUrl;
 use super::error::needs_diagnosis;
 use crate::commands::cluster::login::{self, Login};
 use crate::commands::cluster::users;
-use crate::{CliError, Format, Output, Response, Status, output::print::Style, store, values};
+use crate::{CliError, CliResult, Format, Output, Response, Status, output::print::Style, store, values};
 
 const HEADING: &str = "Client options";
 
@@ -105,7 +105,7 @@ impl GlobalArgs {
     }
 
     /// Returns the endpoints from `--endpoints`. HTTPS endpoints use the TLS flags, or else the saved login.
-    fn resolve_endpoints(&self, login: Option<Login>) -> Result<Vec<Endpoint>, CliError> {
+    fn resolve_endpoints(&self, login: Option<Login>) -> CliResult<Vec<Endpoint>> {
         let given: Result<Vec<_>, _> = self.endpoints.iter().map(|list| list.0.clone()).collect();
         let endpoints = given.map_err(CliError::usage)?.concat();
         if !endpoints.iter().any(Endpoint::lacks_security) {
@@ -124,7 +124,7 @@ impl GlobalArgs {
     }
 
     /// Builds the `Authorization` header for `--user`. Prompts for the password if none was given.
-    fn authorization(&self) -> Result<Option<String>, CliError> {
+    fn authorization(&self) -> CliResult<Option<String>> {
         let user = self.credential.as_deref().map(|user| users::credential(user, self.password.as_deref()));
         Ok(user.transpose()?.map(|user| format!("Basic {}", BASE64_STANDARD.encode(user))))
     }
@@ -141,7 +141,7 @@ impl GlobalArgs {
         Security::new(trust, identity.transpose()?, None)
     }
 
-    pub(crate) fn trust(&self) -> Result<Option<Trust>, CliError> {
+    pub(crate) fn trust(&self) -> CliResult<Option<Trust>> {
         match &self.cacert {
             _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
             Some(path) => Ok(Some(Trust::Authorities(tls::read_certificates(path)?))),
@@ -163,11 +163,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Chooses the endpoints and creates the client. If `needs_server`, fails when it is unclear which server to use.
-    pub(crate) fn new(
-        globals: GlobalArgs,
-        needs_server: bool,
-        as_etcdctl: bool,
-    ) -> Result<Session, CliError> {
+    pub(crate) fn new(globals: GlobalArgs, needs_server: bool, as_etcdctl: bool) -> CliResult<Session> {
         let format = Format::from_str(input::unquote(&globals.write_out), true).map_err(|_| {
             let what = "unsupported output format: write simple, json, table or fields";
             CliError::new(Status::BadFeature, what)
@@ -197,10 +193,9 @@ impl Session {
         }
         let mut security = self.endpoints().iter().find_map(Endpoint::shared_security);
         if security.is_none()
-            && let Ok(identity) = self.client.access_own().await
+            && let Ok(own) = self.client.access_own().await
         {
-            security =
-                AccessUrl::parse(&identity.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
+            security = AccessUrl::parse(&own.url).and_then(|url| login::security(&url)).ok().map(Arc::new);
         }
         let Some(security) = security else { return endpoints };
         endpoints.into_iter().map(|endpoint| endpoint.secured(&security)).collect()
@@ -241,7 +236,7 @@ impl Session {
     }
 
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
-    pub(crate) async fn range(&self, range: KeyRange, what: &str) -> Result<RangeResponse, CliError> {
+    pub(crate) async fn range(&self, range: KeyRange, what: &str) -> CliResult<RangeResponse> {
         let request = store::range_at(range, 0);
         match self.client.range(&request).await {
             Err(error) if needs_diagnosis(&error) => {
@@ -263,10 +258,7 @@ impl Session {
 
     /// Runs a command. If it fails because the cluster did not respond or lacks voters, queries the endpoints and
     /// appends the diagnosis to the error.
-    pub(crate) async fn run_diagnosed(
-        &self,
-        command: impl Future<Output = Result<(), CliError>>,
-    ) -> Result<(), CliError> {
+    pub(crate) async fn run_diagnosed(&self, command: impl Future<Output = CliResult>) -> CliResult {
         let error = match command.await {
             Err(error) if error.needs_diagnosis => error,
             done => return done,
@@ -275,10 +267,8 @@ impl Session {
         if reason.is_none() {
             reason = self.client.why().await.or_else(|| error.too_early_hint());
         }
-        Err(match reason {
-            Some(reason) => error.with_cause(&reason),
-            None => error,
-        })
+        let Some(reason) = reason else { return Err(error) };
+        Err(error.with_cause(&reason))
     }
 
     /// Warns that the output is only one board's view, and why.
@@ -289,7 +279,7 @@ impl Session {
     }
 
     /// Prints a response and flushes standard output.
-    pub(crate) fn print(&self, response: &Response<'_>) -> Result<(), CliError> {
+    pub(crate) fn print(&self, response: &Response<'_>) -> CliResult {
         Output::new().bytes(&self.style.render(response)?);
         Ok(())
     }
@@ -303,7 +293,7 @@ impl Session {
 }
 
 /// Finds the server on this board, which may listen on a non-default address or port.
-fn local_server() -> Result<Endpoint, CliError> {
+fn local_server() -> CliResult<Endpoint> {
     const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
     // Any user of this machine can announce an address, so only addresses of this machine count.
     let is_local = |address: &SocketAddr| is_own_address(address.ip());
@@ -322,7 +312,7 @@ fn local_server() -> Result<Endpoint, CliError> {
     endpoint(address)
 }
 
-fn endpoint(address: SocketAddr) -> Result<Endpoint, CliError> {
+fn endpoint(address: SocketAddr) -> CliResult<Endpoint> {
     address.to_string().parse().map_err(CliError::usage)
 }
 

@@ -24,6 +24,11 @@ pub(crate) fn range_at(range: KeyRange, revision: i64) -> RangeRequest {
     RangeRequest { key: range.key, range_end: range.range_end, revision, ..RangeRequest::default() }
 }
 
+/// Like `range_at`, but reads no values.
+pub(crate) fn keys_at(range: KeyRange, revision: i64) -> RangeRequest {
+    RangeRequest { keys_only: true, ..range_at(range, revision) }
+}
+
 /// A request to watch `range`. If `start_revision` is 0, the watch starts with the next change.
 pub(crate) fn watch(range: KeyRange, start_revision: i64) -> WatchCreateRequest {
     let KeyRange { key, range_end } = range;
@@ -89,12 +94,8 @@ pub(crate) struct RangeCursor<'a> {
 impl<'a> RangeCursor<'a> {
     pub(crate) fn new(client: &'a Client, request: RangeRequest) -> RangeCursor<'a> {
         let limit = if request.keys_only { PAGE_KEYS_MAX } else { PAGE_KEYS_FIRST };
-        RangeCursor {
-            client,
-            request: RangeRequest { limit, ..request },
-            page: VecDeque::new(),
-            has_more: true,
-        }
+        let request = RangeRequest { limit, ..request };
+        RangeCursor { client, request, page: VecDeque::new(), has_more: true }
     }
 
     /// The revision that is read. It is known after the first `next`.
@@ -179,10 +180,7 @@ impl ChangeStream {
                 None => break "the watch ended".to_owned(),
             }
         };
-        Err(ClientError::Broken {
-            endpoint: self.stream.endpoint().to_string(),
-            what: reason,
-            unknown: false,
-        })
+        let endpoint = self.stream.endpoint().to_string();
+        Err(ClientError::Broken { endpoint, what: reason, unknown: false })
     }
 }

@@ -37,9 +37,8 @@ pub(crate) fn integer<T: TryFrom<i64>>(
 /// Parses paths and numbers of `command` in the same way as settings, and ignores empty variables as they do.
 pub(crate) fn use_config_parsers(command: Command) -> Command {
     let path = |text: OsString| input::expand_home(text, input::home().as_deref());
-    let is_empty = |name: &OsStr| {
-        env::var_os(name).is_some_and(|text| input::unquote(&text.to_string_lossy()).is_empty())
-    };
+    let is_blank = |text: OsString| input::unquote(&text.to_string_lossy()).is_empty();
+    let is_empty = |name: &OsStr| env::var_os(name).is_some_and(is_blank);
     let variable =
         |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(Resettable::Reset) } else { arg };
     let reader = |arg: Arg| match arg.get_value_parser().type_id() {

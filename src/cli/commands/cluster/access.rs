@@ -9,7 +9,7 @@ use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, 
 
 use super::invite::about;
 use crate::output::{print::Row, qr};
-use crate::{CliError, Response, Session, values};
+use crate::{CliError, CliResult, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
@@ -38,7 +38,7 @@ pub(crate) enum AccessCommand {
     },
 }
 
-pub(crate) async fn run(command: AccessCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult {
     match command {
         AccessCommand::New { name, read_only, prefix, ttl } => {
             // An empty prefix is probably an unset variable in a script.

@@ -11,7 +11,9 @@ use solder_client::rpc::{
 };
 
 use super::{member_id, targets::name_and_id};
-use crate::{CliError, Output, Response, Session, go, print_line, support::error::needs_diagnosis, values};
+use crate::{
+    CliError, CliResult, Output, Response, Session, go, print_line, support::error::needs_diagnosis, values,
+};
 
 #[derive(Subcommand)]
 pub(crate) enum AlarmCommand {
@@ -67,7 +69,7 @@ pub(crate) struct CompactionArgs {
     physical: bool,
 }
 
-pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> CliResult {
     let response = match command {
         AlarmCommand::List => list_alarms(session).await?,
         AlarmCommand::Disarm => disarm(session).await?,
@@ -76,7 +78,7 @@ pub(crate) async fn alarm(command: AlarmCommand, session: &Session) -> Result<()
 }
 
 /// Returns the cluster's alarms. Without a leader, falls back to the local view of the board that responds.
-async fn list_alarms(session: &Session) -> Result<AlarmResponse, CliError> {
+async fn list_alarms(session: &Session) -> CliResult<AlarmResponse> {
     match session.client.impatient().alarm(&AlarmRequest::default()).await {
         Err(error) if needs_diagnosis(&error) => {
             let Ok(status) = session.client.status().await else { return Err(error.into()) };
@@ -97,7 +99,7 @@ fn parse_alarm(error: &str) -> Option<AlarmMember> {
 }
 
 /// Clears the alarms one by one, as etcd's client does.
-async fn disarm(session: &Session) -> Result<AlarmResponse, CliError> {
+async fn disarm(session: &Session) -> CliResult<AlarmResponse> {
     let mut disarmed = AlarmResponse::default();
     for AlarmMember { member_id, alarm } in session.client.alarm(&AlarmRequest::default()).await?.alarms {
         let request = AlarmRequest { action: AlarmAction::Deactivate, member_id, alarm };
@@ -106,7 +108,7 @@ async fn disarm(session: &Session) -> Result<AlarmResponse, CliError> {
     Ok(disarmed)
 }
 
-pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliResult {
     let response = match command {
         ClusterCommand::Get => session.client.cluster_settings().await?,
         ClusterCommand::Set(settings) => {
@@ -140,7 +142,7 @@ fn seconds(text: &str) -> Result<u32, String> {
 }
 
 /// Finds the leader among the endpoints and sends it the transfer request.
-pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliResult {
     let as_etcdctl = session.as_etcdctl;
     const MISSING: &str = "move-leader command needs 1 argument";
     let target_id = match (&args.member[..], as_etcdctl) {
@@ -191,7 +193,7 @@ async fn leader_hint(session: &Session) -> String {
     }
 }
 
-pub(crate) async fn compaction(args: CompactionArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn compaction(args: CompactionArgs, session: &Session) -> CliResult {
     let text = args.revision.ok_or_else(|| CliError::usage("compaction command needs 1 argument"))?;
     let revision = go::parse_int(input::unquote(&text), 10)?;
     session.client.compact(&CompactionRequest { revision, physical: args.physical }).await?;

@@ -12,7 +12,7 @@ use solder_node::member;
 use super::targets::{self, Target, TargetError};
 use crate::output::print::EndpointHealth;
 use crate::support::error::needs_diagnosis;
-use crate::{CliError, Format, Response, Session, Status, go, print_line, store};
+use crate::{CliError, CliResult, Format, Response, Session, Status, go, print_line, store};
 
 #[derive(Args)]
 pub(crate) struct EndpointArgs {
@@ -47,7 +47,7 @@ pub(crate) struct DefragArgs {
     pub(crate) data_dir: Option<PathBuf>,
 }
 
-pub(crate) async fn run(args: EndpointArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: EndpointArgs, session: &Session) -> CliResult {
     let targets = targets::find(args.cluster, session).await?;
     match args.command {
         EndpointCommand::Health => health(&targets, session).await,
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: EndpointArgs, session: &Session) -> Result<(), Cli
     }
 }
 
-pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
     if let Some(dir) = &args.data_dir {
         return defrag_offline(dir);
     }
@@ -80,7 +80,7 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> Result<(), Cl
     if failed { Err(CliError::silent(Status::Error)) } else { Ok(()) }
 }
 
-fn defrag_offline(dir: &Path) -> Result<(), CliError> {
+fn defrag_offline(dir: &Path) -> CliResult {
     let path = dir.display();
     let done = member::defragment(dir)
         .map_err(|error| format!("failed to defragment etcd data[{path}] ({error})"))?;
@@ -88,15 +88,13 @@ fn defrag_offline(dir: &Path) -> Result<(), CliError> {
     print_line(format!("Finished defragmenting etcd data[{path}]: {before} before, {after} now"))
 }
 
-async fn health(targets: &[Target], session: &Session) -> Result<(), CliError> {
+async fn health(targets: &[Target], session: &Session) -> CliResult {
     // Check all endpoints concurrently, because an unresponsive endpoint takes long to time out.
-    let results =
-        join_all(targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target)))
-            .await;
+    let checks = targets.iter().map(|target| check_health(session.client.of(&target.endpoint), target));
+    let results = join_all(checks).await;
     session.print(&Response::EndpointHealth(&results))?;
-    for EndpointHealth { endpoint, failure, .. } in
-        results.iter().filter(|_| session.style.format == Format::Simple)
-    {
+    let is_simple = session.style.format == Format::Simple;
+    for EndpointHealth { endpoint, failure, .. } in results.iter().filter(|_| is_simple) {
         match failure {
             Some(TargetError::Failed(error)) => {
                 errln!("{endpoint} is unhealthy: failed to commit proposal: {error}");
@@ -105,9 +103,9 @@ async fn health(targets: &[Target], session: &Session) -> Result<(), CliError> {
             None => {}
         }
     }
-    let misrouted =
-        results.iter().filter(|health| matches!(health.failure, Some(TargetError::Misrouted(_)))).count();
-    match results.iter().filter(|health| health.failure.is_some()).count() {
+    let failures = results.iter().filter_map(|health| health.failure.as_ref());
+    let misrouted = failures.clone().filter(|failure| matches!(failure, TargetError::Misrouted(_))).count();
+    match failures.count() {
         0 => Ok(()),
         unhealthy if unhealthy == misrouted => {
             Err(format!("{unhealthy} of {} endpoints could not be asked from here", results.len()).into())
@@ -181,20 +179,19 @@ async fn query_each<T>(
     (results, failed)
 }
 
-async fn status(targets: &[Target], session: &Session) -> Result<(), CliError> {
+async fn status(targets: &[Target], session: &Session) -> CliResult {
     let query = async |client: &Client| client.status().await;
     let (results, _) = query_each(targets, session, "status", query, |status| &status.header).await;
     session.print(&Response::Status(&results))?;
-    let is_human_readable =
-        !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
+    let shows_wear = !session.as_etcdctl && matches!(session.style.format, Format::Simple | Format::Table);
     for (endpoint, status) in &results {
-        let wear = status.wear.iter().filter(|_| is_human_readable).map(|wear| &wear.text);
+        let wear = status.wear.iter().filter(|_| shows_wear).map(|wear| &wear.text);
         status.notes.iter().chain(wear).for_each(|note| errln!("{endpoint}: {note}"));
     }
     if results.len() == targets.len() { Ok(()) } else { Err(CliError::silent(Status::Error)) }
 }
 
-async fn hash(targets: &[Target], revision: i64, session: &Session) -> Result<(), CliError> {
+async fn hash(targets: &[Target], revision: i64, session: &Session) -> CliResult {
     let query = async |client: &Client| client.hash_kv(&HashKVRequest { revision }).await;
     let (results, failed) = query_each(targets, session, "hash", query, |hash| &hash.header).await;
     session.print(&Response::Hashes(&results))?;

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use solder_base::input;
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
-use crate::{CliError, Response, Session, output::print::Row, print_line, values};
+use crate::{CliResult, Response, Session, output::print::Row, print_line, values};
 
 #[derive(Args)]
 pub(crate) struct InviteArgs {
@@ -33,7 +33,7 @@ enum Role {
     Replica,
 }
 
-pub(crate) async fn run(args: InviteArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
     if args.list {
         let response = session.client.invites().await?;
         return session.print(&Response::Invites(&response));

@@ -19,7 +19,7 @@ use solder_client::client::{Client, Endpoint, Security};
 use solder_client::rpc::{KnownMember, KnownMembersResponse};
 use solder_node::member::{AccessUrl, distinct};
 
-use crate::{CliError, GlobalArgs, print_line, support::prompt};
+use crate::{CliError, CliResult, GlobalArgs, print_line, support::prompt};
 
 /// The maximum number of saved addresses. More would not make a command more likely to succeed.
 const BOARDS_MAX: usize = 8;
@@ -56,7 +56,7 @@ pub(crate) struct Login {
 
 impl Login {
     /// Loads the saved login, or returns `None` if there is none. Fails if the file is unusable.
-    pub(crate) fn load() -> Result<Option<Login>, CliError> {
+    pub(crate) fn load() -> CliResult<Option<Login>> {
         let Some(path) = config_dir().map(|dir| dir.join("login.toml")) else { return Ok(None) };
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -99,11 +99,8 @@ impl Login {
         let all_published = list.members.iter().filter(has_https).all(|member| !member.https_key.is_empty());
         // If all boards have published keys before, a board without one is new and will publish its key soon.
         let use_published = !published.is_empty() && (all_published || !self.keys.is_empty());
-        Login {
-            boards: boards(list, &self.boards),
-            keys: if use_published { published } else { self.keys },
-            ..self
-        }
+        let keys = if use_published { published } else { self.keys };
+        Login { boards: boards(list, &self.boards), keys, access: self.access }
     }
 
     fn to_toml(&self) -> String {
@@ -125,7 +122,7 @@ impl Login {
         secure_endpoints(&self.url()?, self.security()?)
     }
 
-    fn save(&self, ca: &[u8]) -> Result<PathBuf, CliError> {
+    fn save(&self, ca: &[u8]) -> CliResult<PathBuf> {
         let dir = config_dir().ok_or("this user has no home directory for the access")?;
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.map_err(|error| CliError::file(&dir, &error))?;
@@ -166,7 +163,7 @@ fn config_dir() -> Option<PathBuf> {
 }
 
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
-fn forget_boards(globals: &GlobalArgs) -> Result<(), CliError> {
+fn forget_boards(globals: &GlobalArgs) -> CliResult {
     let login = Login::load()?.ok_or("this machine has no access: run `solder login`")?;
     let login = Login { keys: Vec::new(), ..login };
     let url = login.url()?;
@@ -176,7 +173,7 @@ fn forget_boards(globals: &GlobalArgs) -> Result<(), CliError> {
     print_line(format!("the boards are known anew: {}", login.boards.join(", ")))
 }
 
-pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
     if args.forget_boards {
         return forget_boards(globals);
     }
@@ -204,10 +201,7 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> Result<(), CliError>
 }
 
 /// Fetches the cluster's members and its CA certificate.
-async fn fetch_cluster(
-    url: &AccessUrl,
-    globals: &GlobalArgs,
-) -> Result<(KnownMembersResponse, Vec<u8>), CliError> {
+async fn fetch_cluster(url: &AccessUrl, globals: &GlobalArgs) -> CliResult<(KnownMembersResponse, Vec<u8>)> {
     let client = Client::new(globals.options(endpoints(url)?));
     let chain = client.certificates().await?;
     let ca = chain.into_iter().find(|der| sha256(der) == url.pin);
@@ -229,11 +223,10 @@ fn boards(list: &KnownMembersResponse, known: &[String]) -> Vec<String> {
         }
     }
     let all = distinct(published.into_iter().chain(known.iter().cloned()).chain(guessed));
-    let (mut names, mut addresses): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|address| has_host_name(address));
+    let (mut names, mut ips): (Vec<_>, Vec<_>) = all.into_iter().partition(|addr| has_host_name(addr));
     names.truncate(NAMES_MAX);
-    addresses.truncate(BOARDS_MAX - names.len());
-    [addresses, names].concat()
+    ips.truncate(BOARDS_MAX - names.len());
+    [ips, names].concat()
 }
 
 /// Whether `address` has a host name, such as `kitchen.local:2379`, rather than an IP address.
@@ -242,7 +235,7 @@ fn has_host_name(address: &str) -> bool {
     host.trim_matches(['[', ']']).split('%').next().is_some_and(|host| host.parse::<IpAddr>().is_err())
 }
 
-pub(crate) fn logout() -> Result<(), CliError> {
+pub(crate) fn logout() -> CliResult {
     let dir = config_dir().unwrap_or_default();
     let path = dir.join("login.toml");
     match fs::remove_file(&path) {

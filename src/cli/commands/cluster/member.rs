@@ -9,7 +9,7 @@ use solder_client::rpc::{
 };
 
 use super::{member_id, peer_url, targets::name_and_id};
-use crate::{CliError, Format, Output, Response, Session, go};
+use crate::{CliError, CliResult, Format, Output, Response, Session, go};
 
 #[derive(Subcommand)]
 pub(crate) enum MemberCommand {
@@ -69,7 +69,7 @@ pub(crate) struct MemberUpdateArgs {
 }
 
 /// In etcdctl mode, prints exactly what etcdctl prints.
-pub(crate) async fn run(command: MemberCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult {
     match command {
         MemberCommand::List { positions, .. } => list(positions, session).await,
         MemberCommand::Add(args) => add(args, session).await,
@@ -105,7 +105,7 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> Result<(),
 }
 
 /// Renews the key of the member at the endpoint, which must be the only endpoint. This request cannot name a member.
-async fn renew_key(session: &Session) -> Result<(), CliError> {
+async fn renew_key(session: &Session) -> CliResult {
     if session.endpoints().len() > 1 {
         return Err(CliError::usage(format!(
             "only a member itself can renew its key: name that member, or give one endpoint, not [{}]",
@@ -154,7 +154,7 @@ fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     }
 }
 
-async fn list(wants_positions: bool, session: &Session) -> Result<(), CliError> {
+async fn list(wants_positions: bool, session: &Session) -> CliResult {
     let members = session.members().await?;
     // etcd does not have this call. If it fails, list the members without their roles.
     let roles = if session.as_etcdctl {
@@ -178,7 +178,7 @@ async fn list(wants_positions: bool, session: &Session) -> Result<(), CliError> 
     session.print(&Response::Members(&members, &roles, &positions))
 }
 
-async fn add(args: MemberAddArgs, session: &Session) -> Result<(), CliError> {
+async fn add(args: MemberAddArgs, session: &Session) -> CliResult {
     let name = single_name(&args.name)?;
     let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let url_list = peer_urls.join(",");
@@ -198,7 +198,7 @@ async fn add(args: MemberAddArgs, session: &Session) -> Result<(), CliError> {
     Ok(())
 }
 
-fn single_name(names: &[String]) -> Result<&str, CliError> {
+fn single_name(names: &[String]) -> CliResult<&str> {
     match names {
         [] => Err(CliError::usage("member name not provided")),
         [name] => Ok(name),
@@ -225,7 +225,7 @@ fn print_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, mem
     output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
 }
 
-async fn update(args: MemberUpdateArgs, session: &Session) -> Result<(), CliError> {
+async fn update(args: MemberUpdateArgs, session: &Session) -> CliResult {
     let id = resolve_id(&args.member, session).await?;
     let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let request = MemberUpdateRequest { id, peer_urls };
@@ -240,7 +240,7 @@ async fn explain_conflict<T>(
     result: Result<T, ClientError>,
     urls: &[String],
     session: &Session,
-) -> Result<T, CliError> {
+) -> CliResult<T> {
     let error = match result {
         Err(error) if !session.as_etcdctl && error.to_string() == Error::PeerUrlExists.to_string() => error,
         result => return Ok(result?),
@@ -255,7 +255,7 @@ async fn explain_conflict<T>(
 }
 
 /// Resolves the member argument. In etcdctl mode, accepts only IDs and does not look them up.
-async fn resolve_id(members: &[String], session: &Session) -> Result<u64, CliError> {
+async fn resolve_id(members: &[String], session: &Session) -> CliResult<u64> {
     const MISSING: &str = "member ID is not provided";
     match (members, session.as_etcdctl) {
         ([member], true) => go::parse_uint(member, 16)
@@ -266,7 +266,7 @@ async fn resolve_id(members: &[String], session: &Session) -> Result<u64, CliErr
 }
 
 /// Splits and validates a list of peer URLs. Errors have the wording of etcd's client, which also checks URLs locally.
-fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> Result<Vec<String>, CliError> {
+fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> CliResult<Vec<String>> {
     if urls.is_empty() {
         return Err(CliError::usage("member peer urls not provided"));
     }

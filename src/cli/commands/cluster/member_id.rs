@@ -4,13 +4,13 @@ use solder_base::input;
 use solder_client::rpc::{Member, MemberListRequest};
 
 use super::targets::name_and_id;
-use crate::{CliError, Session, go};
+use crate::{CliError, CliResult, Session, go};
 
 /// A shorter number is more likely a name that happens to be hexadecimal.
 const ID_DIGITS_MIN: usize = 9;
 
 /// The id of the member that `text` names.
-pub(crate) async fn resolve(text: &str, session: &Session) -> Result<u64, CliError> {
+pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
     let list = session.client.impatient().member_list(&MemberListRequest { linearizable: true }).await;
     match (list, parse_id(text)) {
         (Ok(list), _) => match_member(text, &list.members).map_err(CliError::usage),
@@ -21,7 +21,7 @@ pub(crate) async fn resolve(text: &str, session: &Session) -> Result<u64, CliErr
 }
 
 /// Requires exactly one member argument. `missing` is etcdctl's message for a missing argument.
-pub(crate) fn single<'a>(members: &'a [String], missing: &str) -> Result<&'a str, CliError> {
+pub(crate) fn single<'a>(members: &'a [String], missing: &str) -> CliResult<&'a str> {
     match members {
         [member] => Ok(member),
         [] => Err(CliError::usage(format!("{missing}: give the name or the id of a member"))),

@@ -7,7 +7,7 @@ use solder_client::client::ClientError;
 use solder_client::rpc::{Condition, conditions};
 use solder_server::api::summarize;
 
-use crate::{CliError, Format, Output, Session, Status, support::systemd::server_down};
+use crate::{CliError, CliResult, Format, Output, Session, Status, support::systemd::server_down};
 
 /// The parts of `/page/overview` that the text output shows. `--json` prints the whole response.
 #[derive(Default, Deserialize)]
@@ -86,18 +86,15 @@ impl StatusOverview {
 
 /// Prints `3 devices: 1 failed`.
 fn print_totals(output: &mut Output, count: usize, noun: &str, states: &[(usize, &str)]) {
-    let states: Vec<String> = states
-        .iter()
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, state)| format!("{count} {state}"))
-        .collect();
+    let present = states.iter().filter(|(count, _)| *count > 0);
+    let states: Vec<String> = present.map(|(count, state)| format!("{count} {state}")).collect();
     let states = if states.is_empty() { "good".to_owned() } else { states.join(", ") };
     if count > 0 {
         output.line(format_args!("{count} {noun}{}: {states}", if count == 1 { "" } else { "s" }));
     }
 }
 
-pub(crate) async fn run(session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(session: &Session) -> CliResult {
     let is_json = session.style.format == Format::Json;
     let to_cli_error = |error: ClientError| match &error {
         ClientError::Refused { message, .. } if message.contains("answered 404") => CliError::other(

@@ -12,7 +12,7 @@ use solder_client::client::{Client, ClientError, Endpoint};
 use solder_client::rpc::{Member, ResponseHeader};
 use solder_node::member;
 
-use crate::{CliError, Session, support::systemd::server_down};
+use crate::{CliResult, Session, support::systemd::server_down};
 
 /// An endpoint to query, and the member that is expected there.
 pub(crate) struct Target {
@@ -36,7 +36,7 @@ pub(crate) enum TargetError<E = ClientError> {
     Down(String),
 }
 
-pub(crate) async fn find(cluster: bool, session: &Session) -> Result<Vec<Target>, CliError> {
+pub(crate) async fn find(cluster: bool, session: &Session) -> CliResult<Vec<Target>> {
     if !cluster {
         let given = session.endpoints().iter().cloned();
         return Ok(given.map(|endpoint| Target::new(endpoint, None)).collect());

@@ -14,7 +14,7 @@ use solder_client::rpc::{
 use solder_node::member::{CONSOLE, prove_console, withdraw_console};
 
 use crate::support::{error::needs_login, prompt, systemd};
-use crate::{CliError, Response, Session, values};
+use crate::{CliError, CliResult, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AuthCommand {
@@ -113,7 +113,7 @@ pub(crate) struct KeyRangeArgs {
 }
 
 impl KeyRangeArgs {
-    fn range(&self) -> Result<KeyRange, CliError> {
+    fn range(&self) -> CliResult<KeyRange> {
         let key = self.key.as_bytes();
         let first = if key.is_empty() { b"\0" } else { key };
         let unexpected_end = |flag| CliError::usage(format!("unexpected endkey argument with {flag} flag"));
@@ -169,7 +169,7 @@ pub(crate) fn with_advice(failure: CliError) -> CliError {
     }
 }
 
-pub(crate) async fn auth(command: AuthCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         AuthCommand::Enable => {
@@ -205,7 +205,7 @@ async fn change_via_console(
     Some(response)
 }
 
-pub(crate) async fn user(command: UserCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         UserCommand::Add { name, new_user_password, no_password, input } => {
@@ -265,11 +265,8 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> Result<(), 
         }
         UserCommand::GrantRole { user, role } => {
             let line = format!("Role {role} is granted to user {user}");
-            print_change(
-                session,
-                &client.user_grant_role(&AuthUserGrantRoleRequest { user, role }).await?,
-                line,
-            )
+            let request = AuthUserGrantRoleRequest { user, role };
+            print_change(session, &client.user_grant_role(&request).await?, line)
         }
         UserCommand::RevokeRole { user, role } => {
             let line = format!("Role {role} is revoked from user {user}");
@@ -279,7 +276,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> Result<(), 
     }
 }
 
-pub(crate) async fn role(command: RoleCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         RoleCommand::Add { name } => {
@@ -334,22 +331,18 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> Result<(), 
     }
 }
 
-async fn show_role(session: &Session, name: String) -> Result<(), CliError> {
+async fn show_role(session: &Session, name: String) -> CliResult {
     let response = session.client.role_get(&AuthRoleGetRequest { role: name.clone() }).await?;
     session.print(&Response::Role(&name, &response))
 }
 
 /// Prints the result of a change. The `simple` format prints `line`.
-fn print_change(
-    session: &Session,
-    response: &AuthChangeResponse,
-    line: impl Display,
-) -> Result<(), CliError> {
+fn print_change(session: &Session, response: &AuthChangeResponse, line: impl Display) -> CliResult {
     session.print(&Response::AuthChanged(&line.to_string(), response))
 }
 
 /// Returns `NAME:PASSWORD` for `--user`. If `user` is only a name, takes `password` or prompts for it.
-pub(crate) fn credential(user: &str, password: Option<&str>) -> Result<String, CliError> {
+pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String> {
     match (user.split_once(':'), password) {
         (Some(_), None) => Ok(user.to_owned()),
         (None, Some(password)) => Ok(format!("{user}:{password}")),

@@ -16,7 +16,7 @@ use solder_client::rpc::{EventType, RangeResponse};
 use solder_edge::services::{Instance, SERVICES_PREFIX, Service, ServiceListing, parse_key, validate_name};
 
 use crate::support::{error::needs_diagnosis, systemd::server_down};
-use crate::{CliError, Format, Output, Session, child, go, print_line, store};
+use crate::{CliError, CliResult, Format, Output, Session, child, go, print_line, store};
 
 /// How long a command waits for the first check.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
@@ -121,7 +121,7 @@ fn body(pairs: &BTreeMap<String, String>) -> String {
     serde_json::to_string(pairs).expect("texts")
 }
 
-pub(crate) async fn run(command: ServiceCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult {
     match (&command, session.style.format) {
         (_, Format::Simple) => {}
         (ServiceCommand::List { service }, Format::Json) => {
@@ -158,7 +158,7 @@ struct LocalBoard<'a> {
 impl LocalBoard<'_> {
     /// Picks the endpoint on this machine, or else the only endpoint. A service belongs to one board, so the choice
     /// must be unambiguous.
-    async fn find(session: &Session) -> Result<LocalBoard<'_>, CliError> {
+    async fn find(session: &Session) -> CliResult<LocalBoard<'_>> {
         let timeout = session.client.options().command_timeout;
         for endpoint in session.endpoints() {
             let addresses = endpoint.resolve().await.unwrap_or_default();
@@ -175,22 +175,15 @@ impl LocalBoard<'_> {
     }
 
     /// Sends a request about a service. Returns the body of a successful response.
-    async fn request(
-        &self,
-        method: &str,
-        service: &str,
-        suffix: &str,
-        body: &str,
-    ) -> Result<String, CliError> {
+    async fn request(&self, method: &str, service: &str, suffix: &str, body: &str) -> CliResult<String> {
         let name = validate_name(service).map_err(CliError::usage)?;
         self.send(method, &format!("/services/{name}{suffix}"), body).await
     }
 
-    async fn send(&self, method: &str, path: &str, body: &str) -> Result<String, CliError> {
+    async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
-        let response = ask_plain(self.endpoint, request, self.timeout)
-            .await
-            .map_err(|error| connect_error(self.endpoint, error))?;
+        let response = ask_plain(self.endpoint, request, self.timeout).await;
+        let response = response.map_err(|error| connect_error(self.endpoint, error))?;
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
         match response.status {
             200 => Ok(text),
@@ -202,7 +195,7 @@ impl LocalBoard<'_> {
     }
 
     /// Waits for the first health check and prints its result.
-    async fn print_first_check(&self, service: &str) -> Result<(), CliError> {
+    async fn print_first_check(&self, service: &str) -> CliResult {
         let name = validate_name(service).map_err(CliError::usage)?;
         let board = self.send("GET", "/self/board", "").await?;
         let started = Instant::now();
@@ -238,7 +231,7 @@ fn address_text(instance: &Instance) -> String {
     }
 }
 
-fn range(service: Option<&str>) -> Result<KeyRange, CliError> {
+fn range(service: Option<&str>) -> CliResult<KeyRange> {
     let prefix = match service.map(validate_name).transpose().map_err(CliError::usage)? {
         Some(name) => format!("{SERVICES_PREFIX}{name}/"),
         None => SERVICES_PREFIX.to_owned(),
@@ -264,7 +257,7 @@ fn summary(instance: &Instance) -> String {
 
 /// Gets the listing from the server instead of from the keys. The server also knows the services of offline boards, and
 /// probes services itself if its data is stale.
-async fn fetch_listing(service: Option<&str>, session: &Session) -> Result<ServiceListing, CliError> {
+async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<ServiceListing> {
     let request = store::range_at(range(service)?, 0);
     let path = format!("/{}", String::from_utf8_lossy(&request.key).trim_end_matches('/'));
     let parse = |text: &str| match service {
@@ -296,7 +289,7 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> Result<Servi
     }
 }
 
-async fn list(service: Option<&str>, session: &Session) -> Result<(), CliError> {
+async fn list(service: Option<&str>, session: &Session) -> CliResult {
     let mut rows = vec![["SERVICE", "BOARD", "PLACE", "TAGS", "STATE"].map(str::to_owned)];
     for (service, instances) in fetch_listing(service, session).await? {
         let row = |(board, instance): (String, Instance)| {
@@ -316,7 +309,7 @@ fn not_served(service: &str) -> CliError {
     CliError::other(format!("no board serves {service}: see `solder service list`"))
 }
 
-async fn resolve(service: &str, session: &Session) -> Result<(), CliError> {
+async fn resolve(service: &str, session: &Session) -> CliResult {
     let all: Vec<Instance> =
         fetch_listing(Some(service), session).await?.into_values().flat_map(BTreeMap::into_values).collect();
     let mut output = Output::new();
@@ -331,13 +324,13 @@ async fn resolve(service: &str, session: &Session) -> Result<(), CliError> {
     }
 }
 
-async fn watch(service: Option<&str>, session: &Session) -> Result<(), CliError> {
+async fn watch(service: Option<&str>, session: &Session) -> CliResult {
     let range = range(service)?;
-    let answer = session.range(range.clone(), "services").await?;
-    for (service, board, instance) in instances(&answer) {
+    let current = session.range(range.clone(), "services").await?;
+    for (service, board, instance) in instances(&current) {
         Output::new().single_line(format_args!("{service} at {board} {}", summary(&instance)));
     }
-    let start_revision = answer.header.map_or(0, |header| header.revision + 1);
+    let start_revision = current.header.map_or(0, |header| header.revision + 1);
     let mut changes = session.client.watch(store::watch(range, start_revision));
     loop {
         let response = changes.next().await?;
@@ -362,13 +355,13 @@ async fn watch(service: Option<&str>, session: &Session) -> Result<(), CliError>
 ///
 /// An invalid description is rejected before the command starts. Later errors from the board do not stop the command,
 /// which may need to run while the server restarts.
-async fn run_command(args: ServiceRunArgs, session: &Session) -> Result<(), CliError> {
+async fn run_command(args: ServiceRunArgs, session: &Session) -> CliResult {
     let ServiceRunArgs { description, command } = args;
     let ServiceArgs { check, interval, timeout, failures, .. } = &description;
     let given = [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
     if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {
-        let suffix = format_args!("the command is healthy as long as it runs: leave out --{flag}");
-        return Err(CliError::usage(suffix));
+        let message = format_args!("the command is healthy as long as it runs: leave out --{flag}");
+        return Err(CliError::usage(message));
     }
     let interval = format!("{}s", HEARTBEAT_INTERVAL.as_secs());
     let extra = [("temporary", "true"), ("check", "heartbeat"), ("interval", &*interval), ("failures", "3")];

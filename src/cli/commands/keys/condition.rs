@@ -10,7 +10,7 @@ use solder_client::rpc::{
 };
 
 use super::lock::{KEY_VAR, REVISION_VAR};
-use crate::{CliError, Session, go, os_bytes};
+use crate::{CliError, CliResult, Session, go, os_bytes};
 
 /// The `--if-*` flags of a write. All that are set must hold.
 pub(crate) struct WriteCondition {
@@ -30,7 +30,7 @@ pub(crate) struct HeldLock {
 
 impl HeldLock {
     /// Reads the lock from the environment variables that `solder lock` sets for its child command.
-    pub(crate) fn from_environment() -> Result<HeldLock, CliError> {
+    pub(crate) fn from_environment() -> CliResult<HeldLock> {
         let key = std::env::var_os(KEY_VAR).map(|key| os_bytes(&key));
         let revision = std::env::var(REVISION_VAR).ok().and_then(|text| text.parse().ok());
         let held = key.zip(revision).map(|(key, revision)| HeldLock { key, revision });
@@ -66,7 +66,7 @@ pub(crate) async fn txn(
     operation: RequestOp,
     key: &Bytes,
     session: &Session,
-) -> Result<TxnResponse, CliError> {
+) -> CliResult<TxnResponse> {
     let get = |key: &Bytes| RequestOp::Range(RangeRequest { key: key.clone(), ..RangeRequest::default() });
     let lock = condition.lock.as_ref();
     let reads = [Some(key), lock.map(|lock| &lock.key)].into_iter().flatten().map(get).collect();
@@ -91,11 +91,8 @@ fn condition_error(key: &Bytes, response: &TxnResponse) -> CliError {
     CliError::other(match found {
         None => format!("nothing was changed: there is no key {key}"),
         Some(kv) => {
-            format!(
-                "nothing was changed: {key} has {} since revision {}",
-                describe_value(kv),
-                kv.mod_revision
-            )
+            let (value, revision) = (describe_value(kv), kv.mod_revision);
+            format!("nothing was changed: {key} has {value} since revision {revision}")
         }
     })
 }

@@ -9,7 +9,7 @@ use solder_client::rpc::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest, 
 
 use super::condition::{self, WriteCondition};
 use super::get::key_range;
-use crate::{CliError, Response, Session, support::prompt};
+use crate::{CliError, CliResult, Response, Session, support::prompt};
 
 /// The flags of etcdctl's `del`, which `txn` also accepts.
 #[derive(Args)]
@@ -44,7 +44,7 @@ pub(crate) struct DelArgs {
     if_rev: Option<i64>,
 }
 
-pub(crate) async fn run(args: DelArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: DelArgs, session: &Session) -> CliResult {
     let condition = WriteCondition { absent: false, value: args.if_value, revision: args.if_rev, lock: None };
     let request = args.basic.request()?;
     if condition.compares(&request.key).is_empty() {
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: DelArgs, session: &Session) -> Result<(), CliError
 
 /// Asks for confirmation before deleting all keys, which `del "$PREFIX" --prefix` does if the variable is empty.
 /// Does not prompt unless standard input is a terminal.
-async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> Result<(), CliError> {
+async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> CliResult {
     let KeyRange { key, range_end } = KeyRange::all();
     if (&request.key, &request.range_end) != (&key, &range_end) || !io::stdin().is_terminal() {
         return Ok(());
@@ -76,7 +76,7 @@ async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> 
 }
 
 impl DelOpArgs {
-    pub(crate) fn request(self) -> Result<DeleteRangeRequest, CliError> {
+    pub(crate) fn request(self) -> CliResult<DeleteRangeRequest> {
         let range = key_range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
         if self.range_end.is_some() && !self.range {
             errln!(

@@ -8,7 +8,7 @@ use solder_base::types::Bytes;
 use solder_client::rpc::{LeaderResponse, RangeResponse};
 
 use super::lock::{hold, with_lock};
-use crate::{CliError, Format, Output, Response, Session, child, os_bytes, values};
+use crate::{CliError, CliResult, Format, Output, Response, Session, child, os_bytes, values};
 
 #[derive(Args)]
 pub(crate) struct ElectArgs {
@@ -24,7 +24,7 @@ pub(crate) struct ElectArgs {
     ttl: Duration,
 }
 
-pub(crate) async fn run(args: ElectArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: ElectArgs, session: &Session) -> CliResult {
     let ElectArgs { name, proposal, listen, ttl } = args;
     let name = name.ok_or_else(|| {
         CliError::usage("elect takes one election name argument and an optional proposal argument")
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: ElectArgs, session: &Session) -> Result<(), CliErr
     }
 }
 
-async fn observe(name: &Bytes, session: &Session) -> Result<(), CliError> {
+async fn observe(name: &Bytes, session: &Session) -> CliResult {
     let mut signals = child::stop_signals()?;
     let follow = async {
         let mut leaders = session.client.leaders(name);

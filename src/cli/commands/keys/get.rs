@@ -6,7 +6,9 @@ use clap::Args;
 use solder_base::{input, types::KeyRange};
 use solder_client::rpc::{RangeRequest, SortOrder, SortTarget};
 
-use crate::{CliError, Format, Output, Response, Session, Status, go, os_bytes, output::print::Style};
+use crate::{
+    CliError, CliResult, Format, Output, Response, Session, Status, go, os_bytes, output::print::Style,
+};
 
 #[derive(Args)]
 pub(crate) struct GetArgs {
@@ -58,7 +60,7 @@ pub(crate) struct GetArgs {
     max_create_rev: i64,
 }
 
-pub(crate) async fn run(args: GetArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: GetArgs, session: &Session) -> CliResult {
     let format = session.style.format;
     let (count_only, value_only) = (args.count_only, args.print_value_only);
     let response = session.client.range(&args.request()?).await?;
@@ -74,7 +76,7 @@ pub(crate) async fn run(args: GetArgs, session: &Session) -> Result<(), CliError
 }
 
 impl GetArgs {
-    pub(crate) fn request(self) -> Result<RangeRequest, CliError> {
+    pub(crate) fn request(self) -> CliResult<RangeRequest> {
         if self.keys_only && self.count_only {
             return Err(CliError::usage(
                 "`--keys-only` and `--count-only` cannot be set at the same time, choose one",
@@ -109,7 +111,7 @@ impl GetArgs {
     }
 }
 
-fn parse_sort(order: &str, target: &str) -> Result<(SortOrder, SortTarget), CliError> {
+fn parse_sort(order: &str, target: &str) -> CliResult<(SortOrder, SortTarget)> {
     let bad = |what: &str, given: &str, choices: &str| {
         CliError::new(Status::BadFeature, format!("bad sort {what} {given}: write {choices}"))
     };
@@ -139,7 +141,7 @@ pub(crate) fn key_range(
     range_end: &Option<OsString>,
     prefix: bool,
     from_key: bool,
-) -> Result<KeyRange, CliError> {
+) -> CliResult<KeyRange> {
     if prefix && from_key {
         return Err(CliError::usage(
             "`--prefix` and `--from-key` cannot be set at the same time, choose one",

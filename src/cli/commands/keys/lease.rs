@@ -5,7 +5,7 @@ use solder_base::input;
 use solder_client::client::ClientError;
 use solder_client::rpc::{LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest};
 
-use crate::{CliError, Response, Session, Status, go, print_line};
+use crate::{CliError, CliResult, Response, Session, Status, go, print_line};
 
 #[derive(Subcommand)]
 pub(crate) enum LeaseCommand {
@@ -39,7 +39,7 @@ pub(crate) enum LeaseCommand {
     },
 }
 
-pub(crate) async fn run(command: LeaseCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(command: LeaseCommand, session: &Session) -> CliResult {
     match command {
         LeaseCommand::Grant { ttl } => {
             let request = LeaseGrantRequest { ttl: parse_ttl(ttl, session.as_etcdctl)?, id: 0 };
@@ -66,7 +66,7 @@ pub(crate) async fn run(command: LeaseCommand, session: &Session) -> Result<(), 
 }
 
 /// Parses a TTL into seconds. In etcdctl mode, negative numbers are passed on and errors have etcdctl's wording.
-fn parse_ttl(ttl: Option<String>, as_etcdctl: bool) -> Result<i64, CliError> {
+fn parse_ttl(ttl: Option<String>, as_etcdctl: bool) -> CliResult<i64> {
     let ttl = ttl.ok_or_else(|| CliError::usage("lease grant command needs TTL argument"))?;
     let number = go::parse_int(&ttl, 10);
     if let Some(seconds) = number.as_ref().ok().filter(|seconds| as_etcdctl || **seconds >= 0) {
@@ -82,7 +82,7 @@ fn lease_error(verb: &str, error: &ClientError) -> CliError {
     CliError::request(Status::Error, error, |error| format!("failed to {verb} lease ({error})"))
 }
 
-async fn keep_alive_once(id: i64, session: &Session) -> Result<(), CliError> {
+async fn keep_alive_once(id: i64, session: &Session) -> CliResult {
     let response = session.client.keep_alive(id).once().await.map_err(bad_connection)?;
     match response.ttl {
         ..=0 => Err(CliError::new(Status::BadConnection, "etcdserver: requested lease not found")),
@@ -95,7 +95,7 @@ fn bad_connection(error: ClientError) -> CliError {
     CliError::request(Status::BadConnection, &error, ToString::to_string)
 }
 
-async fn keep_alive(id: i64, session: &Session) -> Result<(), CliError> {
+async fn keep_alive(id: i64, session: &Session) -> CliResult {
     let mut keep_alive = session.client.keep_alive(id);
     while let Some(response) = keep_alive.next().await.map_err(bad_connection)? {
         session.print(&Response::KeepAlive(&response))?;
@@ -103,7 +103,7 @@ async fn keep_alive(id: i64, session: &Session) -> Result<(), CliError> {
     print_line(format!("lease {id:016x} expired or revoked."))
 }
 
-fn parse_id(id: Option<String>, missing: &str) -> Result<i64, CliError> {
+fn parse_id(id: Option<String>, missing: &str) -> CliResult<i64> {
     let id = id.ok_or_else(|| CliError::usage(missing))?;
     go::parse_int(input::strip_hex_prefix(&id), 16)
         .map_err(|error| CliError::usage(format!("bad lease ID arg ({error}), expecting ID in Hex")))

@@ -13,7 +13,7 @@ use solder_base::{input, types::Bytes};
 use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
 
-use crate::{CliError, Format, Output, Response, Session, Status, child, go, os_bytes, values};
+use crate::{CliError, CliResult, Format, Output, Response, Session, Status, child, go, os_bytes, values};
 
 #[derive(Args)]
 pub(crate) struct LockArgs {
@@ -38,7 +38,7 @@ pub(crate) const REVISION_VAR: &str = "SOLDER_LOCK_REVISION";
 /// A future that resolves when the lock or leadership is lost, as opposed to released by this process.
 pub(crate) type LockLost<'a> = Pin<&'a mut dyn Future<Output = ClientError>>;
 
-pub(crate) async fn run(args: LockArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: LockArgs, session: &Session) -> CliResult {
     let LockArgs { name, ttl, wait: max_wait, command } = args;
     let name = name.ok_or_else(|| {
         CliError::usage("lock takes a lock name argument and an optional command to execute")
@@ -61,8 +61,8 @@ pub(crate) async fn with_lock<T>(
     name: &OsString,
     value: Bytes,
     (ttl, max_wait): (Duration, Option<Duration>),
-    body: impl AsyncFnOnce(RangeResponse, LockLost<'_>, &mut Signals) -> Result<T, CliError>,
-) -> Result<T, CliError> {
+    body: impl AsyncFnOnce(RangeResponse, LockLost<'_>, &mut Signals) -> CliResult<T>,
+) -> CliResult<T> {
     let mut signals = child::stop_signals()?;
     let ttl_s = input::ceil_seconds(ttl).max(1);
     let turn = or(enqueue(session, name, value, ttl_s, max_wait), canceled(&mut signals)).await?;
@@ -100,13 +100,11 @@ async fn enqueue<'a>(
     value: Bytes,
     ttl_s: i64,
     max_wait: Option<Duration>,
-) -> Result<Turn<'a>, CliError> {
+) -> CliResult<Turn<'a>> {
     let deadline = max_wait.and_then(|wait| Instant::now().checked_add(wait));
     loop {
         match session.client.turn(&os_bytes(name), value.clone(), ttl_s).await {
-            Err(error)
-                if error.is_transient() && deadline.is_some_and(|deadline| Instant::now() < deadline) =>
-            {
+            Err(error) if error.is_transient() && deadline.is_some_and(|at| Instant::now() < at) => {
                 Timer::after(RETRY_DELAY).await;
             }
             result => return Ok(result?),
@@ -114,25 +112,25 @@ async fn enqueue<'a>(
     }
 }
 
-async fn acquire(turn: &Turn<'_>, lost: LockLost<'_>) -> Result<RangeResponse, CliError> {
+async fn acquire(turn: &Turn<'_>, lost: LockLost<'_>) -> CliResult<RangeResponse> {
     let held = async { turn.wait().await.map_err(CliError::from) };
     or(held, async { Err(lost.await.into()) }).await
 }
 
-async fn timed_out<T>(name: &OsString, max_wait: Option<Duration>) -> Result<T, CliError> {
+async fn timed_out<T>(name: &OsString, max_wait: Option<Duration>) -> CliResult<T> {
     max_wait.map_or_else(Timer::never, Timer::after).await;
     let (name, time) = (go::quote(&os_bytes(name)), go::duration(max_wait.unwrap_or_default()));
     Err(CliError::other(format!("did not get the lock {name} within {time}")))
 }
 
 /// Waits for a stop signal, then fails with the message that etcdctl prints when it is interrupted while waiting.
-async fn canceled<T>(signals: &mut Signals) -> Result<T, CliError> {
+async fn canceled<T>(signals: &mut Signals) -> CliResult<T> {
     child::wait_for_stop(signals).await?;
     Err(CliError::other("context canceled"))
 }
 
 /// Waits for a stop signal. Fails if the lock or leadership is lost first.
-pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> Result<(), CliError> {
+pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult {
     let lost = async {
         let error = lost.await;
         Err(CliError::other(format!(
@@ -143,7 +141,7 @@ pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> Result<()
 }
 
 /// Prints the lock's key as `get` does. Prints the fencing revision where etcdctl's `lock` prints an empty value.
-fn print_lock(held: &RangeResponse, session: &Session) -> Result<(), CliError> {
+fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     match held.kvs.first() {
         Some(kv) if session.style.format == Format::Simple && !session.as_etcdctl => {
             let mut output = Output::new();
@@ -161,7 +159,7 @@ async fn execute(
     held: &RangeResponse,
     lost: LockLost<'_>,
     signals: &mut Signals,
-) -> Result<ExitStatus, CliError> {
+) -> CliResult<ExitStatus> {
     let (id, exit) = child::spawn(&mut command(argv, held), signals)?;
     let is_lost = Cell::new(false);
     let terminate = async {
@@ -193,7 +191,7 @@ fn command(argv: &[OsString], held: &RangeResponse) -> Command {
 }
 
 /// Exits with the child command's status, as etcdctl does.
-fn exit_like_child(status: ExitStatus) -> Result<(), CliError> {
+fn exit_like_child(status: ExitStatus) -> CliResult {
     if status.success() {
         return Ok(());
     }

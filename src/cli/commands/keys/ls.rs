@@ -6,7 +6,7 @@ use clap::Args;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::RangeRequest;
 
-use crate::{CliError, Format, Output, Session, os_bytes, store};
+use crate::{CliResult, Format, Output, Session, os_bytes, store};
 
 #[derive(Args)]
 pub(crate) struct LsArgs {
@@ -20,7 +20,7 @@ pub(crate) struct LsArgs {
 /// The number of keys that are requested at once.
 const PAGE_KEYS: i64 = 500;
 
-pub(crate) async fn run(args: LsArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
     if session.style.format != Format::Simple {
         return Err(session.style.format.unsupported());
     }
@@ -29,8 +29,7 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> Result<(), CliError>
     let mut range = KeyRange::prefix(&directory);
     let mut revision = 0;
     loop {
-        let request =
-            RangeRequest { limit: PAGE_KEYS, keys_only: true, ..store::range_at(range.clone(), revision) };
+        let request = RangeRequest { limit: PAGE_KEYS, ..store::keys_at(range.clone(), revision) };
         let page = session.client.range(&request).await?;
         if revision == 0 {
             revision = store::revision_of(&page.header);

@@ -12,7 +12,7 @@ use solder_client::rpc::{
 };
 
 use super::condition::{self, HeldLock, WriteCondition};
-use crate::{CliError, Format, Output, Response, Session, go, os_bytes, store, values};
+use crate::{CliError, CliResult, Format, Output, Response, Session, go, os_bytes, store, values};
 
 /// The flags of etcdctl's `put`, which `txn` also accepts.
 #[derive(Args)]
@@ -59,7 +59,7 @@ pub(crate) struct PutArgs {
     in_order: bool,
 }
 
-pub(crate) async fn run(args: PutArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
     let condition = WriteCondition {
         absent: args.if_absent,
         value: args.if_value,
@@ -85,8 +85,8 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> Result<(), CliError
 /// Gives an oversized value a clear error. The server may close the connection before it reports the size limit.
 fn explain_too_large(error: CliError, bytes: usize) -> CliError {
     let symptoms = ["whether the request took effect", "received message larger than max"];
-    let is_match =
-        error.message.as_ref().is_some_and(|line| symptoms.iter().any(|symptoms| line.contains(symptoms)));
+    let message = error.message.as_deref().unwrap_or_default();
+    let is_match = symptoms.iter().any(|symptom| message.contains(symptom));
     if is_match && bytes > COMMAND_BYTES_MAX {
         CliError::other(format!(
             "the value has {}, and a request at most {}: keep it in a file, and put the file's place",
@@ -100,7 +100,7 @@ fn explain_too_large(error: CliError, bytes: usize) -> CliError {
 
 impl PutOpArgs {
     /// Without `input`, the value must be an argument.
-    pub(crate) fn request(self, input: Option<&mut dyn std::io::Read>) -> Result<PutRequest, CliError> {
+    pub(crate) fn request(self, input: Option<&mut dyn std::io::Read>) -> CliResult<PutRequest> {
         let missing = "put command needs 1 argument and input from stdin or 2 arguments";
         let Some(key) = self.key else { return Err(CliError::usage(missing)) };
         if self.ignore_value && self.value.is_some() {
@@ -127,7 +127,7 @@ impl PutOpArgs {
 /// Larger than the request limit of any server.
 const VALUE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, CliError> {
+pub(crate) fn read_value(input: &mut dyn std::io::Read) -> CliResult<Bytes> {
     let mut value = Vec::new();
     let read = input.take(VALUE_BYTES_MAX + 1).read_to_end(&mut value);
     read.map_err(|error| format!("cannot read the value from standard input: {error}"))?;
@@ -137,7 +137,7 @@ pub(crate) fn read_value(input: &mut dyn std::io::Read) -> Result<Bytes, CliErro
     Ok(value.into())
 }
 
-async fn put(request: PutRequest, condition: WriteCondition, session: &Session) -> Result<(), CliError> {
+async fn put(request: PutRequest, condition: WriteCondition, session: &Session) -> CliResult {
     if condition.compares(&request.key).is_empty() {
         return session.print(&Response::Put(&session.client.put(&request).await?));
     }
@@ -154,7 +154,7 @@ async fn put(request: PutRequest, condition: WriteCondition, session: &Session) 
 const ATTEMPTS_MAX: usize = 100;
 
 /// Creates a key named after the next revision, provided that no later key exists. So the keys sort by creation order.
-async fn in_order(request: PutRequest, session: &Session) -> Result<(), CliError> {
+async fn in_order(request: PutRequest, session: &Session) -> CliResult {
     let directory = store::directory(&request.key);
     let probe = RangeRequest { key: directory[..].into(), count_only: true, ..RangeRequest::default() };
     let mut revision = session.client.range(&probe).await?.header.map_or(0, |header| header.revision);
@@ -188,7 +188,7 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
 }
 
 /// `simple` prints the key; the other formats print what a `get` of it returns.
-fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> Result<(), CliError> {
+fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> CliResult {
     if session.style.format == Format::Simple {
         Output::new().bytes(&session.format_line(key));
         return Ok(());

@@ -172,16 +172,14 @@ fn txn(response: &TxnResponse) -> String {
 }
 
 fn operation(operation: &ResponseOp) -> String {
-    let inner = match operation {
-        ResponseOp::Range(response) => ObjectWriter::new().raw("response_range", encode(response)),
-        ResponseOp::Put(response) => ObjectWriter::new().raw("response_put", encode(response)),
-        ResponseOp::DeleteRange(response) => {
-            ObjectWriter::new().raw("response_delete_range", encode(response))
-        }
-        ResponseOp::Txn(response) => ObjectWriter::new().raw("response_txn", txn(response)),
+    let (name, json) = match operation {
+        ResponseOp::Range(response) => ("response_range", encode(response)),
+        ResponseOp::Put(response) => ("response_put", encode(response)),
+        ResponseOp::DeleteRange(response) => ("response_delete_range", encode(response)),
+        ResponseOp::Txn(response) => ("response_txn", txn(response)),
         ResponseOp::None => return ObjectWriter::new().raw("Response", "null").end(),
     };
-    ObjectWriter::new().raw("Response", inner.end()).end()
+    ObjectWriter::new().raw("Response", ObjectWriter::new().raw(name, json).end()).end()
 }
 
 fn watch(response: &WatchResponse) -> String {

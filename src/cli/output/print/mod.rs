@@ -15,7 +15,7 @@ use solder_client::rpc;
 use solder_core::snapshot;
 
 pub(crate) use self::rows::Row;
-use crate::{CliError, Status, commands::cluster::targets::TargetError, go};
+use crate::{CliError, CliResult, Status, commands::cluster::targets::TargetError, go};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -123,9 +123,9 @@ impl EndpointHealth {
     /// The error message, or an empty string for a healthy endpoint.
     fn error(&self) -> String {
         match &self.failure {
-            Some(
-                TargetError::Failed(reason) | TargetError::Misrouted(reason) | TargetError::Down(reason),
-            ) => reason.clone(),
+            Some(TargetError::Failed(text) | TargetError::Misrouted(text) | TargetError::Down(text)) => {
+                text.clone()
+            }
             None => String::new(),
         }
     }
@@ -134,8 +134,8 @@ impl EndpointHealth {
 impl Format {
     /// The error of a command that has no output in this format.
     pub(crate) fn unsupported(self) -> CliError {
-        let roles = self.to_possible_value().expect("no format is left out");
-        CliError::new(Status::BadFeature, format!("{} not supported as output format", roles.get_name()))
+        let value = self.to_possible_value().expect("no format is left out");
+        CliError::new(Status::BadFeature, format!("{} not supported as output format", value.get_name()))
     }
 }
 
@@ -151,15 +151,15 @@ impl Style {
     }
 
     /// Formats a response. Fails if the format does not support this kind of response.
-    pub(crate) fn render(&self, printable: &Response<'_>) -> Result<Vec<u8>, CliError> {
+    pub(crate) fn render(&self, printable: &Response<'_>) -> CliResult<Vec<u8>> {
         let mut out = Vec::new();
-        let roles = match self.format {
+        let is_supported = match self.format {
             Format::Simple => simple::print(printable, self, &mut out),
             Format::Json => return Ok((json::text(printable, self) + "\n").into_bytes()),
             Format::Table => table::print(printable, &mut out),
             Format::Fields => fields::print(printable, &mut out),
         };
-        if roles { Ok(out) } else { Err(self.format.unsupported()) }
+        if is_supported { Ok(out) } else { Err(self.format.unsupported()) }
     }
 }
 

@@ -57,7 +57,7 @@ impl Unit {
     /// Returns `None` if there is no such unit or no systemd.
     pub(crate) fn find() -> Option<Unit> {
         let mut found = show_properties().ok()?;
-        if found.get("LoadState").is_none_or(|active_state| active_state == "not-found") {
+        if found.get("LoadState").is_none_or(|load_state| load_state == "not-found") {
             return None;
         }
         let mut take = |name: &str| found.remove(name).unwrap_or_default();
@@ -154,17 +154,17 @@ mod tests {
 
     #[test]
     fn states_as_systemd_names_them() {
-        let told = |id: &str, active: &str, sub: &str, text: &str| {
+        let state = |id: &str, active: &str, sub: &str, text: &str| {
             let pairs =
                 [("InvocationID", id), ("ActiveState", active), ("SubState", sub), ("StatusText", text)];
             parse_state(&pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(), "1")
         };
-        assert_eq!(told("1", "active", "running", "why"), UnitState::Restarting);
-        assert_eq!(told("1", "deactivating", "stop-sigterm", "why"), UnitState::Restarting);
-        assert_eq!(told("2", "activating", "start", "why"), UnitState::Starting("why".into()));
-        assert_eq!(told("2", "activating", "auto-restart", "why"), UnitState::Failed("why".into()));
-        assert_eq!(told("2", "active", "running", "why"), UnitState::Ready);
+        assert_eq!(state("1", "active", "running", "why"), UnitState::Restarting);
+        assert_eq!(state("1", "deactivating", "stop-sigterm", "why"), UnitState::Restarting);
+        assert_eq!(state("2", "activating", "start", "why"), UnitState::Starting("why".into()));
+        assert_eq!(state("2", "activating", "auto-restart", "why"), UnitState::Failed("why".into()));
+        assert_eq!(state("2", "active", "running", "why"), UnitState::Ready);
         let held = format!("{}it was removed", notify::NOT_SERVING_PREFIX);
-        assert_eq!(told("2", "active", "running", &held), UnitState::Failed("it was removed".into()));
+        assert_eq!(state("2", "active", "running", &held), UnitState::Failed("it was removed".into()));
     }
 }

@@ -34,7 +34,8 @@ pub(crate) fn client(settings: &Settings) -> Result<Client, String> {
 
 /// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that reason changes.
 ///
-/// Fails if the service fails, `check` returns `Failed`, or requests still fail `UNRESPONSIVE_MAX` after the first failure.
+/// Fails if the service fails, `check` returns `Failed`, or requests still fail `UNRESPONSIVE_MAX` after the first
+/// failure.
 pub(crate) fn until<T>(
     unit: &Unit,
     restart: &Restart,

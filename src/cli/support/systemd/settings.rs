@@ -96,7 +96,8 @@ fn directory(variable: &str, base: &str, configured: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(|| Path::new(base).join(first.unwrap_or("solder")), PathBuf::from)
 }
 
-/// Resolves a user or group to its ID. `name` is a number, or a name in `database`, the text of a file like `/etc/group`.
+/// Resolves a user or group to its ID. `name` is a number, or a name in `database`, the text of a file like
+/// `/etc/group`.
 fn lookup_id(database: &str, name: &str) -> Option<u32> {
     name.parse().ok().or_else(|| lookup_field(database, name, 2)?.parse().ok())
 }

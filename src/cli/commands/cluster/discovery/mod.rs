@@ -6,7 +6,7 @@ mod new;
 use clap::{Args, Subcommand};
 use solder_server::{config, run};
 
-use crate::{CliError, GlobalArgs, Session};
+use crate::{CliError, CliResult, GlobalArgs, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum DiscoveryCommand {
@@ -49,7 +49,7 @@ pub(crate) struct DiscoveryServeArgs {
     log_format: Option<String>,
 }
 
-pub(crate) fn run(command: DiscoveryCommand, globals: GlobalArgs) -> Result<(), CliError> {
+pub(crate) fn run(command: DiscoveryCommand, globals: GlobalArgs) -> CliResult {
     match command {
         DiscoveryCommand::New(args) => {
             let session = Session::new(globals, true, false)?;

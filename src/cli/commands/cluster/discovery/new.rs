@@ -5,7 +5,7 @@ use solder_base::types::{hex, limits};
 use solder_client::client::{ClientError, Endpoint};
 use solder_node::member;
 
-use crate::{CliError, Session, values};
+use crate::{CliResult, Session, values};
 
 #[derive(Args)]
 pub(crate) struct DiscoveryNewArgs {
@@ -21,7 +21,7 @@ struct DiscoveryUrl {
     token: String,
 }
 
-pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> Result<(), CliError> {
+pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult {
     let body = session.client.page("POST", &format!("/new?size={}", args.size)).await?;
     let mut url = DiscoveryUrl::parse(&body)
         .ok_or("the server's answer is no discovery URL: is it an older solder, or something else?")?;

@@ -10,8 +10,8 @@ use solder_base::system::rename_durably;
 use solder_node::member::join::JoinUrl;
 use solder_server::config::{self, Settings};
 
-use crate::CliError;
 use crate::support::systemd::{Unit, settings::ENVIRONMENT_FILE};
+use crate::{CliError, CliResult};
 
 pub(super) struct ConfigFile<'a> {
     unit: &'a Unit,
@@ -22,7 +22,7 @@ pub(super) struct ConfigFile<'a> {
 
 impl ConfigFile<'_> {
     /// Reads the config file. Also fails if this user may not replace the file.
-    pub(super) fn open(unit: &Unit) -> Result<ConfigFile<'_>, CliError> {
+    pub(super) fn open(unit: &Unit) -> CliResult<ConfigFile<'_>> {
         let path = unit.config_dir().join("solder.toml");
         // If the path is a symlink, replace its target.
         let path = path.canonicalize().unwrap_or(path);
@@ -37,18 +37,18 @@ impl ConfigFile<'_> {
         Ok(ConfigFile { unit, path, original })
     }
 
-    /// Sets `discovery` and `commit`, and returns the settings that the server will load. Leaves the file unchanged if
+    /// Sets `discovery` and `replace`, and returns the settings that the server will load. Leaves the file unchanged if
     /// the server could not start with the result.
     pub(super) fn write_discovery(
         &self,
         url: &str,
         parsed: &JoinUrl,
         replaces: Option<&str>,
-    ) -> Result<Settings, CliError> {
+    ) -> CliResult<Settings> {
         let original = self.original.as_deref().unwrap_or_default();
         let is_url = |settings: &Settings| settings.discovery.as_ref() == Some(parsed);
         let (text, mut settings) = self.write_setting(original, "discovery", url, is_url)?;
-        // This also clears a `commit` setting left over from an earlier join.
+        // This also clears a `replace` setting left over from an earlier join.
         let is_name = |settings: &Settings| settings.replaces.as_deref() == replaces;
         if !is_name(&settings) {
             let name = replaces.unwrap_or_default();
@@ -64,7 +64,7 @@ impl ConfigFile<'_> {
         key: &str,
         value: &str,
         is_set: impl Fn(&Settings) -> bool,
-    ) -> Result<(String, Settings), CliError> {
+    ) -> CliResult<(String, Settings)> {
         let file_error = |error: String| CliError::other(format!("{}: {error}", self.path.display()));
         let text = config::with_setting(original, key, value).map_err(file_error)?;
         self.write_temp(text.as_bytes())?;
@@ -83,7 +83,7 @@ impl ConfigFile<'_> {
         })
     }
 
-    pub(super) fn restore(&self) -> Result<(), CliError> {
+    pub(super) fn restore(&self) -> CliResult {
         match &self.original {
             Some(text) => self.write_temp(text).and_then(|()| self.commit()),
             None => fs::remove_file(&self.path).map_err(|error| self.write_error(&error)),
@@ -96,7 +96,7 @@ impl ConfigFile<'_> {
 
     /// Writes the temporary file. Only root and the service can read it, because the URL contains a secret.
     /// `system::write_atomic` cannot set the group, and would rename the file before it is validated.
-    fn write_temp(&self, text: &[u8]) -> Result<(), CliError> {
+    fn write_temp(&self, text: &[u8]) -> CliResult {
         let group = self.unit.group().ok_or(
             "the group that the service runs as is unknown, so it could not read its settings: \
                  start it once with `sudo systemctl start solder`, then run this again",
@@ -115,7 +115,7 @@ impl ConfigFile<'_> {
         write().map_err(|error| self.write_error(&error))
     }
 
-    fn commit(&self) -> Result<(), CliError> {
+    fn commit(&self) -> CliResult {
         rename_durably(&self.temp_path(), &self.path).map_err(|error| self.write_error(&error))
     }
 

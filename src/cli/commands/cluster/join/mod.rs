@@ -22,7 +22,7 @@ use self::config_file::ConfigFile;
 use self::wait::{JoinError, Joined};
 use crate::support::data_dir::{self, Replacement};
 use crate::support::{prompt, systemd::Unit};
-use crate::{CliError, Output, Status};
+use crate::{CliError, CliResult, Output, Status};
 
 #[derive(Args)]
 pub(crate) struct JoinArgs {
@@ -40,7 +40,7 @@ pub(crate) struct JoinArgs {
     fresh: bool,
 }
 
-pub(crate) fn run(args: JoinArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: JoinArgs) -> CliResult {
     let (url_arg, replaces) = (args.url.or(args.discovery), args.replace);
     let Some(unit) = Unit::find() else {
         return Err(no_service_error(url_arg.as_deref(), replaces.as_deref()));
@@ -97,9 +97,8 @@ impl JoinAttempt<'_> {
         let had_data = member::has_data(&self.settings.data_dir);
         match wait::restart_and_wait(self.unit, self.settings, had_data) {
             Err(JoinError { reason, is_data_conflict: true }) if self.backup.is_none() => {
-                let question =
-                    format!("{reason}\nPut the data that this board has aside, and join without it?");
-                match prompt::confirm(&question) {
+                let text = format!("{reason}\nPut the data that this board has aside, and join without it?");
+                match prompt::confirm(&text) {
                     Some(true) => {
                         self.back_up_data()?;
                         wait::restart_and_wait(self.unit, self.settings, false)
@@ -124,7 +123,7 @@ impl JoinAttempt<'_> {
         Ok(())
     }
 
-    fn undo(&mut self) -> Result<(), CliError> {
+    fn undo(&mut self) -> CliResult {
         let Some(backup) = self.backup.take() else { return Ok(()) };
         self.unit.stop()?;
         backup.undo()

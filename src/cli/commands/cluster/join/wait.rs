@@ -101,23 +101,16 @@ async fn poll_status(
         };
         PollResult::Pending(format!("waiting for a leader; `solder status` shows why{fresh}"))
     } else {
-        PollResult::Done(join_result(
-            &list,
-            own_id,
-            settings.replaces.as_deref(),
-            find(conditions::NOT_REPLACED),
-        ))
+        let not_replaced = find(conditions::NOT_REPLACED);
+        PollResult::Done(join_result(&list, own_id, settings.replaces.as_deref(), not_replaced))
     })
 }
 
 /// Returns an error message if the board's current cluster does not know the invitation. A cluster restored from a
 /// backup can have the same CA as the original, and then only the invitation tells the two apart.
 async fn check_same_cluster(client: &Client, settings: &Settings) -> Result<Option<String>, ClientError> {
-    let Some(url) =
-        settings.discovery.as_ref().filter(|url| matches!(url.discovery, Discovery::Members { .. }))
-    else {
-        return Ok(None);
-    };
+    let url = settings.discovery.as_ref().filter(|url| matches!(url.discovery, Discovery::Members { .. }));
+    let Some(url) = url else { return Ok(None) };
     let is_known = client.invites().await?.invites.iter().any(|invite| invite.id == url.token);
     Ok((!is_known).then(|| {
         format!(

@@ -34,7 +34,7 @@ use crate::support::data_dir::{self, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
 use crate::support::systemd::poll::{self, PollResult};
-use crate::{CliError, child, store};
+use crate::{CliError, CliResult, child, store};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -45,7 +45,7 @@ pub(crate) struct RestoreArgs {
     accesses: Option<String>,
 }
 
-pub(crate) fn run(args: &RestoreArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let file = &args.file;
     let Some(unit) = Unit::find() else {
         return Err(CliError::other(format!(
@@ -67,27 +67,20 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), CliError> {
     }
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let _signals = child::stop_signals();
-    let mut attempt = RestoreAttempt {
-        file,
-        unit: &unit,
-        settings: &settings,
-        contents: &contents,
-        saved_ca,
-        owner,
-        backup: None,
-    };
+    let (unit, settings, contents) = (&unit, &settings, &contents);
+    let mut attempt = RestoreAttempt { file, unit, settings, contents, saved_ca, owner, backup: None };
     let outcome = match attempt.run(&choice, &client) {
         Ok(outcome) => outcome,
-        Err(error) => return Err(roll_back(&unit, attempt.backup, error, "restored")),
+        Err(error) => return Err(roll_back(unit, attempt.backup, error, "restored")),
     };
     let old = attempt.backup.and_then(Replacement::commit);
     outln!("restored: {} keys, as of revision {}", outcome.keys, contents.head.revision.0);
-    next_steps::print(&outcome, &contents, &settings, old.as_deref());
+    next_steps::print(&outcome, contents, settings, old.as_deref());
     Ok(())
 }
 
 /// Checks that this user can replace the data directory, and returns the user and group of the service.
-fn require_root(unit: &Unit, dir: &Path, command: &str) -> Result<(u32, u32), CliError> {
+fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<(u32, u32)> {
     if dir.parent().is_none_or(|parent| access(parent, Access::WRITE_OK).is_err()) {
         return Err(format!("{} is for root to replace: run `sudo solder {command}`", dir.display()).into());
     }
@@ -122,15 +115,12 @@ struct RestoreAttempt<'a> {
 }
 
 impl RestoreAttempt<'_> {
-    fn run(&mut self, choice: &TokenChoice, client: &Client) -> Result<RestoreOutcome, CliError> {
+    fn run(&mut self, choice: &TokenChoice, client: &Client) -> CliResult<RestoreOutcome> {
         self.unit.stop()?;
-        let dir = &self.settings.data_dir;
+        let (dir, cluster) = (&self.settings.data_dir, self.contents.head.cluster);
         // Ignore errors: a damaged store is a common reason to restore.
-        let previous = Predecessor::read(dir)
-            .ok()
-            .flatten()
-            .filter(|previous| previous.matches_cluster(self.contents.head.cluster));
-        let own_ca = previous.as_ref().and_then(|previous| previous.ca(dir, self.contents.head.cluster).ok());
+        let previous = Predecessor::read(dir).ok().flatten().filter(|old| old.matches_cluster(cluster));
+        let own_ca = previous.as_ref().and_then(|previous| previous.ca(dir, cluster).ok());
         let is_alone = self.settings.initial_cluster.len() <= 1;
         let ca =
             self.saved_ca.as_ref().or(own_ca.as_ref()).filter(|_| is_alone && self.settings.reach.is_some());
@@ -149,8 +139,7 @@ impl RestoreAttempt<'_> {
             inherited = InheritedTokens::default();
         }
         let users = previous.as_ref().map(|previous| &previous.users);
-        let restore_options =
-            RestoreConfig { ca, inherited: Some(&inherited), users, ..RestoreConfig::default() };
+        let config = RestoreConfig { ca, inherited: Some(&inherited), users, ..RestoreConfig::default() };
         let mut options = member_options(self.settings);
         if let Some(name) = member::member_name(dir).filter(|_| self.settings.is_default_name) {
             options.name = name;
@@ -159,7 +148,7 @@ impl RestoreAttempt<'_> {
         let has_services = dir.join(KEPT_FILE).exists();
         let backup = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            member::restore(self.file, &options, restore_options).map_err(CliError::other)?;
+            member::restore(self.file, &options, config).map_err(CliError::other)?;
             keys = snapshot::count_keys(new).map_err(CliError::other)?;
             data_dir::copy_services(new, dir)
         })?;
@@ -168,10 +157,11 @@ impl RestoreAttempt<'_> {
         let poll = async || poll_serving(client, is_alone).await;
         let awaits_quorum = poll::until(self.unit, &restart, poll, |_| {})?;
         let users = previous.as_ref().map(|previous| previous.user_names());
+        let has_ca = ca.is_some();
         Ok(RestoreOutcome {
             keys,
             name,
-            has_ca: ca.is_some(),
+            has_ca,
             kept_tokens,
             lost_tokens,
             users,
@@ -197,7 +187,7 @@ async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool
 /// Rolls back to the old data, and returns an error that reports both the failure and the result of the rollback.
 fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &str) -> CliError {
     let reason = error.reason();
-    let revert = || -> Result<(), CliError> {
+    let revert = || -> CliResult {
         unit.stop()?;
         backup.map_or(Ok(()), Replacement::undo)?;
         if unit.is_running {

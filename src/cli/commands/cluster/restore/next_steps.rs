@@ -80,15 +80,11 @@ fn other_boards(outcome: &RestoreOutcome, contents: &SnapshotExtract) -> Vec<Str
 
 /// Returns the commands that add this board's services again. Service checks are stored in a file in the data
 /// directory, not in the snapshot, so a board without that file has lost them.
-fn service_commands(
-    outcome: &RestoreOutcome,
-    contents: &SnapshotExtract,
-    settings: &Settings,
-) -> Vec<String> {
+fn service_commands(outcome: &RestoreOutcome, saved: &SnapshotExtract, settings: &Settings) -> Vec<String> {
     if outcome.has_services {
         return Vec::new();
     }
-    let own = contents.keys.values().filter_map(|record| {
+    let own = saved.keys.values().filter_map(|record| {
         let (service, board) = parse_key(&record.key)?;
         let is_missing = board == outcome.name && !settings.services.services.contains_key(service);
         let port = Instance::parse(&record.value)?.port;

@@ -53,8 +53,7 @@ impl Prober {
     pub(super) async fn probe(&self) -> Result<ClusterProbe, String> {
         let (own, MemberList { members, .. }) = self.client.probe(&self.own_urls, TIMEOUT).await?;
         let is_voter = members.iter().any(|member| member.id == own.from && !member.is_learner);
-        let others =
-            members.iter().filter(|member| member.id != own.from).map(|member| self.probe_member(member));
+        let others = members.iter().filter(|peer| peer.id != own.from).map(|peer| self.probe_member(peer));
         Ok(ClusterProbe { own, is_voter, others: join_all(others).await })
     }
 

@@ -21,7 +21,7 @@ use crate::support::data_dir::{self, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
 use crate::support::systemd::{Restart, Unit};
-use crate::{CliError, child};
+use crate::{CliError, CliResult, child};
 
 #[derive(Args)]
 pub(crate) struct RecoverArgs {
@@ -33,7 +33,7 @@ pub(crate) struct RecoverArgs {
     accesses: Option<String>,
 }
 
-pub(crate) fn run(args: &RecoverArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     let unit = Unit::find().ok_or(
         "Solder does not run as a service here. Stop the server, and start it once with --force-new-cluster",
     )?;
@@ -88,25 +88,21 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), CliError> {
 }
 
 /// Refuses if recovery is not needed, or would discard newer data on a reachable board.
-fn check_recoverable(
-    ClusterProbe { own, is_voter, others }: &ClusterProbe,
-    is_unattended: bool,
-) -> Result<(), CliError> {
+fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
+    let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
     let voters = usize::from(*is_voter) + others.iter().filter(|board| board.is_voter).count();
     let voters_online = usize::from(*is_voter) + online().filter(|(board, _)| board.is_voter).count();
-    let reason = if let Some((ProbedBoard { name, .. }, _)) =
-        online().find(|(_, state)| state.cluster != own.cluster)
-    {
+    let recovered = online().find(|(_, state)| state.cluster != own.cluster);
+    let newer = online().find(|(_, state)| is_unattended && state.memory.last > own.memory.last);
+    let reason = if let Some((ProbedBoard { name, .. }, _)) = recovered {
         format!(
             "{name} has been recovered already. Run `solder invite` there, then `sudo solder join --fresh` here"
         )
     } else if own.has_leader || voters_online > voters / 2 || online().any(|(_, state)| state.has_leader) {
         "the cluster still has a quorum, so there is nothing to recover. `solder status` shows what to do"
             .to_owned()
-    } else if let Some((board, _)) =
-        online().find(|(_, state)| is_unattended && state.memory.last > own.memory.last)
-    {
+    } else if let Some((board, _)) = newer {
         format!("{} is running and has newer data. Run `sudo solder recover` there instead", board.name)
     } else {
         return Ok(());
@@ -138,7 +134,7 @@ fn convert(
     owner: (u32, u32),
     choice: &TokenChoice,
     backup: &mut Option<Replacement>,
-) -> Result<Vec<String>, CliError> {
+) -> CliResult<Vec<String>> {
     unit.stop()?;
     let dir = &settings.data_dir;
     let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());

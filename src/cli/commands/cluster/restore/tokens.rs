@@ -3,7 +3,7 @@
 use solder_base::input;
 use solder_client::client::Client;
 
-use crate::{CliError, support::prompt};
+use crate::{CliResult, support::prompt};
 
 pub(super) struct TokenChoice {
     /// The value of `--accesses` or the reply to the prompt. `None` if there is neither yet.
@@ -12,7 +12,7 @@ pub(super) struct TokenChoice {
 
 impl TokenChoice {
     /// Prompts before the service is stopped, if the running server can list the tokens. Fails on an unknown name.
-    pub(super) fn prompt_early(&mut self, client: &Client) -> Result<(), CliError> {
+    pub(super) fn prompt_early(&mut self, client: &Client) -> CliResult {
         let tokens = async_io::block_on(client.accesses()).map(|list| list.accesses).unwrap_or_default();
         let names: Vec<String> = tokens.into_iter().map(|access| access.name).collect();
         if !names.is_empty() {
@@ -24,7 +24,7 @@ impl TokenChoice {
 
     /// Returns the tokens in `tokens` that stay valid. Fails if a chosen name is not in `tokens`. `are_current` means
     /// that `tokens` comes from the board's current data rather than from the snapshot.
-    pub(super) fn select(&self, tokens: &[String], are_current: bool) -> Result<Vec<String>, CliError> {
+    pub(super) fn select(&self, tokens: &[String], are_current: bool) -> CliResult<Vec<String>> {
         if tokens.is_empty() {
             return Ok(Vec::new());
         }

@@ -10,7 +10,7 @@ use solder_base::types::{Bytes, ClusterId, MemberRow, hex};
 use solder_core::snapshot;
 use solder_node::member::{self, CaBackup};
 
-use crate::{CliError, print_line, support::systemd};
+use crate::{CliError, CliResult, print_line, support::systemd};
 
 /// The file for a snapshot's CA.
 pub(crate) fn path(snapshot: &Path) -> PathBuf {
@@ -24,7 +24,7 @@ pub(super) struct LocalCa {
 }
 
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of `solder serve`.
-pub(super) fn read_local(dir: Option<&Path>) -> Result<LocalCa, CliError> {
+pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
     let dir = match dir {
         Some(dir) => dir.to_owned(),
         None => systemd::settings::data_dir().map_err(CliError::other)?,
@@ -37,7 +37,7 @@ pub(super) fn read_local(dir: Option<&Path>) -> Result<LocalCa, CliError> {
 
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot. This compares member
 /// keys, because unrelated clusters can have the same cluster ID.
-pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> Result<(), CliError> {
+pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> CliResult {
     let Some(LocalCa { copy, member_key }) = local else { return Ok(()) };
     let is_holder = |row: &[u8]| MemberRow::decode(row).is_ok_and(|row| row.key == *member_key);
     if !snapshot::members(snapshot).map_err(CliError::other)?.iter().any(|(_, row)| is_holder(row)) {
@@ -54,7 +54,7 @@ pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> Result<(), CliEr
     ))
 }
 
-pub(crate) fn load(snapshot: &Path) -> Result<CaBackup, CliError> {
+pub(crate) fn load(snapshot: &Path) -> CliResult<CaBackup> {
     CaBackup::read(&path(snapshot)).map_err(CliError::other)
 }
 

@@ -17,7 +17,7 @@ use solder_core::snapshot::{self, SnapshotScope};
 use solder_node::member::{self, InheritedTokens};
 use solder_server::{config, run::member_options};
 
-use crate::{CliError, Response, Session, Status, go};
+use crate::{CliError, CliResult, Response, Session, Status, go};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -79,7 +79,7 @@ pub(crate) struct SnapshotRestoreArgs {
     with_authority: bool,
 }
 
-pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
     match command {
         SnapshotCommand::Save { file: None, .. } => {
             Err(CliError::usage("snapshot save expects one argument"))
@@ -112,7 +112,7 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> Result<(
     }
 }
 
-fn restore(args: SnapshotRestoreArgs) -> Result<(), CliError> {
+fn restore(args: SnapshotRestoreArgs) -> CliResult {
     let flags = config::Flags::from_pairs([
         ("data-dir", args.data_dir),
         ("name", args.name),
@@ -124,14 +124,14 @@ fn restore(args: SnapshotRestoreArgs) -> Result<(), CliError> {
     // The settings that `serve` would use, including variables and a configuration file.
     let options = member_options(&config::load(&flags).map_err(CliError::other)?);
     let copy = args.with_authority.then(|| ca_copy::load(&args.file)).transpose()?;
-    let how = member::RestoreConfig {
+    let restore_config = member::RestoreConfig {
         ca: copy.as_ref(),
         bump_revision: args.bump_revision,
         mark_compacted: args.mark_compacted,
         skip_hash_check: args.skip_hash_check,
         ..member::RestoreConfig::default()
     };
-    let restored = member::restore(&args.file, &options, how).map_err(CliError::other)?;
+    let restored = member::restore(&args.file, &options, restore_config).map_err(CliError::other)?;
     let directory = options.data_dir.display();
     outln!("{directory} holds the snapshot, at revision {}", restored.revision.0);
     warn_about_credentials(&args.file, copy.is_some());
@@ -145,8 +145,8 @@ fn restore(args: SnapshotRestoreArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Downloads a snapshot. If `ca_copy` holds a proof of the CA key, the snapshot also includes the invitations.
-async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<(), CliError> {
+/// Downloads a snapshot. If `ca_proof` holds a proof of the CA key, the snapshot also includes the invitations.
+async fn save(file: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliResult {
     if session.endpoints().len() > 1 && !session.has_login() {
         return Err(CliError::usage(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
@@ -154,7 +154,7 @@ async fn save(file: &Path, ca_copy: Option<Bytes>, session: &Session) -> Result<
         )));
     }
     let mut download = Download::create(file)?;
-    let mut stream = match ca_copy {
+    let mut stream = match ca_proof {
         Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
         None => session.client.snapshot().await?,
     };
@@ -188,7 +188,7 @@ struct Download {
 }
 
 impl Download {
-    fn create(file: &Path) -> Result<Download, CliError> {
+    fn create(file: &Path) -> CliResult<Download> {
         let partial = with_suffix(file, ".part");
         // Only the owner may read the file: values may be secrets.
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
@@ -202,7 +202,7 @@ impl Download {
         Ok(Download { partial, file, hash, tail: Vec::new(), progress, done: false })
     }
 
-    fn write_chunk(&mut self, chunk: &SnapshotResponse) -> Result<(), CliError> {
+    fn write_chunk(&mut self, chunk: &SnapshotResponse) -> CliResult {
         self.tail.extend_from_slice(&chunk.blob);
         let hashed = self.tail.len().saturating_sub(HASH_BYTES);
         self.hash.update(&self.tail[..hashed]);
@@ -212,16 +212,15 @@ impl Download {
         Ok(())
     }
 
-    fn finish(mut self, file: &Path) -> Result<(), CliError> {
+    fn finish(mut self, file: &Path) -> CliResult {
         if self.hash.clone().finish().as_ref() != &self.tail[..] {
             return Err(CliError::other(
                 "the snapshot is broken or cut off: its checksum does not match: try again",
             ));
         }
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        synced
-            .and_then(|()| rename_durably(&self.partial, file))
-            .map_err(|error| self.write_error(&error))?;
+        let renamed = synced.and_then(|()| rename_durably(&self.partial, file));
+        renamed.map_err(|error| self.write_error(&error))?;
         self.done = true;
         Ok(())
     }
@@ -253,7 +252,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 impl DownloadProgress {
     fn advance(&mut self, bytes: u64, remaining: u64) {
         self.bytes += bytes;
-        if self.printed_at.is_some_and(|told| told.elapsed() >= PROGRESS_INTERVAL) {
+        if self.printed_at.is_some_and(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             self.printed_at = Some(Instant::now());
             let (have, all) = (go::size(self.bytes), go::size(self.bytes.saturating_add(remaining)));
             eprint!("\rsnapshot: {have} of {all} \x1b[K");
@@ -272,11 +271,10 @@ impl DownloadProgress {
 fn warn_about_credentials(file: &Path, has_ca: bool) {
     // The snapshot was just read, but this can still fail if it was restored with `--skip-hash-check`.
     let Ok(contents) = snapshot::extract(file, is_private) else { return };
-    let inherited =
-        if has_ca { InheritedTokens::from_snapshot(&contents) } else { InheritedTokens::default() };
+    let tokens = if has_ca { InheritedTokens::from_snapshot(&contents) } else { InheritedTokens::default() };
     let kinds = [
-        ("accesses", inherited.token_names(), "solder access revoke NAME"),
-        ("invitations", inherited.invitations(), "solder invite --revoke ID"),
+        ("accesses", tokens.token_names(), "solder access revoke NAME"),
+        ("invitations", tokens.invitations(), "solder invite --revoke ID"),
         ("users", member::snapshot_users(&contents.members), "solder user delete NAME"),
     ];
     let valid = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());

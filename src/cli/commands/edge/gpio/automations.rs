@@ -13,7 +13,7 @@ use solder_control::device::{
 use solder_edge::devices::{parse_device_name, resolve_device};
 
 use super::{list::filter_board, lookup_error, print_notes};
-use crate::{CliError, Format, Output, Session, store, values};
+use crate::{CliError, CliResult, Format, Output, Session, store, values};
 
 const THRESHOLD: &str = "Thresholds";
 
@@ -116,13 +116,8 @@ struct ChangeArgs {
     remove: bool,
 }
 
-/// Prints the automations. Unless `allows_free_lines`, omits schedules and the `NOW` column, as `gpio wires` does.
-pub(super) fn print(
-    overview: &Overview,
-    board: Option<&str>,
-    is_all: bool,
-    session: &Session,
-) -> Result<(), CliError> {
+/// Prints the automations. Unless `is_all`, omits schedules and the `NOW` column, as `gpio wires` does.
+pub(super) fn print(overview: &Overview, board: Option<&str>, is_all: bool, session: &Session) -> CliResult {
     let (overview, mut rows, mut items) = (filter_board(overview, board), Vec::new(), Vec::new());
     for (output, state) in &overview.devices {
         let schedule =
@@ -176,7 +171,7 @@ impl WireArgs {
     }
 }
 
-pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session) -> Result<(), CliError> {
+pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session) -> CliResult {
     let rule = args.rule().map_err(CliError::usage)?;
     let ChangeArgs { pause, resume, remove } = args.change;
     if (pause || resume) && rule != Rule::Wire(Wire::default()) {
@@ -187,15 +182,15 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
         "schedule" if pause || resume || remove => KeyPart::Schedule,
         input => KeyPart::Wire(find_device(input, remove, overview)?),
     };
-    let unit = overview.devices.get(&part.automation_id()).map_or("", |sensor| &sensor.unit);
+    let source = part.automation_id();
+    let unit = overview.devices.get(&source).map_or("", |sensor| &sensor.unit);
     let normalize = |unit: &str| unit.replace('°', "").to_lowercase();
     let differs =
         |typed: &str| !normalize(typed).is_empty() && !unit.is_empty() && normalize(typed) != normalize(unit);
     let limits = [&args.below, &args.above, &args.until];
     if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
         return Err(CliError::usage(format!(
-            "{} measures in {unit}, not in {typed}: convert the values",
-            part.automation_id()
+            "{source} measures in {unit}, not in {typed}: convert the values"
         )));
     }
     let key = AutomationKey::read(&args.output, part, remove, overview, session).await?;
@@ -207,11 +202,7 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
     key.write(automation, overview, session).await
 }
 
-pub(super) async fn schedule(
-    args: ScheduleArgs,
-    overview: &Overview,
-    session: &Session,
-) -> Result<(), CliError> {
+pub(super) async fn schedule(args: ScheduleArgs, overview: &Overview, session: &Session) -> CliResult {
     let ScheduleArgs { output, from, to, days, gate, replace, change } = args;
     let window = from.zip(to).map(|(from, to)| Window::new(from, to, days.unwrap_or(Days::ALL)));
     let window = window.transpose().map_err(CliError::usage)?;
@@ -242,7 +233,7 @@ pub(super) async fn schedule(
 }
 
 /// Resolves a device name. `allow_unknown` also accepts unknown devices, so that their automations can be removed.
-fn find_device(given: &str, allow_unknown: bool, overview: &Overview) -> Result<DeviceName, CliError> {
+fn find_device(given: &str, allow_unknown: bool, overview: &Overview) -> CliResult<DeviceName> {
     resolve_device(given, overview)
         .or_else(|error| if allow_unknown { parse_device_name(given) } else { Err(error) })
         .map_err(lookup_error)
@@ -263,7 +254,7 @@ impl AutomationKey {
         allow_unknown: bool,
         overview: &Overview,
         session: &Session,
-    ) -> Result<AutomationKey, CliError> {
+    ) -> CliResult<AutomationKey> {
         print_notes(overview.notes.iter().map(String::as_str));
         let output = find_device(output, allow_unknown, overview)?;
         let found = session.range(KeyRange::single(output.key(&part)), "devices").await?.kvs.pop();
@@ -278,7 +269,7 @@ impl AutomationKey {
         }
     }
 
-    fn automation(&self) -> Result<Automation, CliError> {
+    fn automation(&self) -> CliResult<Automation> {
         let invalid =
             |error| CliError::other(format!("the stored automation is not valid, so remove it: {error}"));
         Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.not_found())?).map_err(invalid)
@@ -290,7 +281,7 @@ impl AutomationKey {
         automation: Option<Automation>,
         overview: &Overview,
         session: &Session,
-    ) -> Result<(), CliError> {
+    ) -> CliResult {
         let (key, output) = (self.output.key(&self.part), &self.output);
         let source = self.part.input().map_or("the schedule".to_owned(), DeviceName::to_string);
         let Some(mut automation) = automation else {
@@ -328,9 +319,9 @@ impl AutomationKey {
             ));
         }
         outln!("{source} switches {output}: {text}");
-        let is_other_kind = |other: &String| {
-            (KeyPart::from_automation_id(other) == KeyPart::Schedule) != (self.part == KeyPart::Schedule)
-        };
+        let is_schedule = self.part == KeyPart::Schedule;
+        let is_other_kind =
+            |id: &String| (KeyPart::from_automation_id(id) == KeyPart::Schedule) != is_schedule;
         let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
         if has_both && !automation.is_paused {
             errln!(

@@ -11,21 +11,21 @@ use solder_core::store::RevRecord;
 use solder_edge::devices::{level, resolve_device};
 
 use super::lookup_error;
-use crate::{CliError, Session, store};
+use crate::{CliError, CliResult, Session, store};
 
 /// How long to wait for a board's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-pub(super) async fn overview(session: &Session) -> Result<Overview, CliError> {
-    let mut house = DeviceRegistry::new(None);
+pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
+    let mut registry = DeviceRegistry::new(None);
     let response = session.range(KeyRange::prefix(DEVICES.as_bytes()), "devices").await?;
-    response.kvs.iter().for_each(|kv| house.apply(&record(kv)));
-    Ok(house.overview())
+    response.kvs.iter().for_each(|kv| registry.apply(&record(kv)));
+    Ok(registry.overview())
 }
 
 /// Sends a command to the device called `name`. Returns a sentence that describes the result.
-pub(super) async fn set(name: &str, command: &str, session: &Session) -> Result<String, CliError> {
+pub(super) async fn set(name: &str, command: &str, session: &Session) -> CliResult<String> {
     let device = resolve_device(name, &overview(session).await?).map_err(lookup_error)?;
     let text = match command {
         "toggle" => {
@@ -41,7 +41,7 @@ pub(super) async fn set(name: &str, command: &str, session: &Session) -> Result<
 }
 
 /// Presses a simulated button for `held`. Returns its full name.
-pub(super) async fn press(name: &str, held: Duration, session: &Session) -> Result<String, CliError> {
+pub(super) async fn press(name: &str, held: Duration, session: &Session) -> CliResult<String> {
     let device = resolve_device(name, &overview(session).await?).map_err(lookup_error)?;
     write(&device, &KeyPart::Press, "on", session).await?;
     Timer::after(held).await;
@@ -50,12 +50,7 @@ pub(super) async fn press(name: &str, held: Duration, session: &Session) -> Resu
 }
 
 /// Writes a command to the device's key, and waits for the board to report the result.
-async fn write(
-    device: &DeviceName,
-    part: &KeyPart,
-    value: &str,
-    session: &Session,
-) -> Result<Report, CliError> {
+async fn write(device: &DeviceName, part: &KeyPart, value: &str, session: &Session) -> CliResult<Report> {
     let response = session.client.put(&store::put_request(device.key(part), value)).await?;
     let revision = store::revision_of(&response.header).unsigned_abs();
     let started = Instant::now();

@@ -5,7 +5,7 @@ use solder_edge::devices::drive_to_safe_levels;
 use solder_node::member::is_in_use;
 
 use super::run_device::service_settings;
-use crate::CliError;
+use crate::{CliError, CliResult};
 
 #[derive(Args)]
 pub(crate) struct FailSafeArgs {
@@ -17,7 +17,7 @@ pub(crate) struct FailSafeArgs {
     data_dir: Option<String>,
 }
 
-pub(crate) fn run(args: &FailSafeArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
     let settings = service_settings([
         ("config-file", args.config_file.clone()),
         ("data-dir", args.data_dir.clone()),

@@ -2,9 +2,9 @@
 
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
 
-use crate::{CliError, Format, Output, Session, print_line};
+use crate::{CliError, CliResult, Format, Output, Session, print_line};
 
-pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> Result<(), CliError> {
+pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> CliResult {
     let overview = filter_board(overview, board);
     if session.style.format == Format::Json {
         return print_line(serde_json::to_string(&overview).expect("texts and numbers"));

@@ -18,7 +18,7 @@ use solder_edge::devices::{check_hardware, resolve_device};
 use solder_server::config::{self, Flags, HostInfo};
 
 use self::requests::DeviceClient;
-use crate::{CliError, Format, Session, print_line, values};
+use crate::{CliError, CliResult, Format, Session, print_line, values};
 
 #[derive(Subcommand)]
 pub(crate) enum GpioCommand {
@@ -78,8 +78,8 @@ pub(crate) enum GpioCommand {
     },
 }
 
-pub(crate) async fn run(command: GpioCommand, session: &Session) -> Result<(), CliError> {
-    let is_list = matches!(
+pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
+    let supports_json = matches!(
         command,
         GpioCommand::List { .. }
             | GpioCommand::Get { .. }
@@ -88,7 +88,7 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> Result<(), C
     );
     match session.style.format {
         Format::Simple => {}
-        Format::Json if is_list => {}
+        Format::Json if supports_json => {}
         format => return Err(format.unsupported()),
     }
     let devices = DeviceClient { session };
@@ -131,7 +131,7 @@ fn lookup_error(error: String) -> CliError {
     if error.contains("write BOARD/NAME") { CliError::usage(error) } else { CliError::other(error) }
 }
 
-fn get(name: &str, overview: &Overview, session: &Session) -> Result<(), CliError> {
+fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     print_notes(overview.notes.iter().map(String::as_str));
     let device = resolve_device(name, overview).map_err(lookup_error)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
@@ -161,9 +161,10 @@ fn with_unit(state: &DeviceState) -> String {
 
 /// Lists the hardware that the configured devices need but this machine lacks, as comments to print after the settings.
 /// Missing hardware is only a warning: the server starts anyway, and the config may be meant for another machine.
-pub(crate) fn hardware_warnings(flags: &Flags, surroundings: &HostInfo) -> Result<String, String> {
-    let settings = config::resolve(flags, surroundings)?;
-    let faults = settings.devices.iter().flat_map(check_hardware);
-    let faults: String = faults.map(|fault| format!("# warning: {}\n", fault.replace('\n', " "))).collect();
-    Ok(if faults.is_empty() { faults } else { format!("\n# This machine\n{faults}") })
+pub(crate) fn hardware_warnings(flags: &Flags, host: &HostInfo) -> Result<String, String> {
+    let settings = config::resolve(flags, host)?;
+    let warnings = settings.devices.iter().flat_map(check_hardware);
+    let warnings: String =
+        warnings.map(|problem| format!("# warning: {}\n", problem.replace('\n', " "))).collect();
+    Ok(if warnings.is_empty() { warnings } else { format!("\n# This machine\n{warnings}") })
 }

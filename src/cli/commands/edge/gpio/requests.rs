@@ -10,7 +10,7 @@ use solder_client::client::ClientError;
 use solder_control::device::{Action, Overview};
 
 use super::{compat, print_notes};
-use crate::{CliError, Session};
+use crate::{CliError, CliResult, Session};
 
 /// The timeout of a device command. It is long because a device can be an external program.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
@@ -32,7 +32,7 @@ fn lacks_timed_commands(error: &ClientError) -> bool {
 }
 
 impl DeviceClient<'_> {
-    pub(super) async fn overview(&self) -> Result<Overview, CliError> {
+    pub(super) async fn overview(&self) -> CliResult<Overview> {
         let timeout = self.session.client.options().command_timeout;
         match self.session.client.page_of_led("GET", "/devices", timeout).await {
             Ok(body) => serde_json::from_str(&body)
@@ -43,15 +43,11 @@ impl DeviceClient<'_> {
     }
 
     /// Sends a command to a device. Returns a sentence that describes the result.
-    pub(super) async fn send_command(
-        &self,
-        name: &str,
-        command: &str,
-        when_back: bool,
-    ) -> Result<String, CliError> {
+    pub(super) async fn send_command(&self, name: &str, command: &str, when_back: bool) -> CliResult<String> {
         let when = if when_back { "back" } else { "now" };
         let query = format!("?command={}&when={when}&as=solder%20gpio", input::percent_encode(command, b"/"));
         let action = Action::parse(command).ok();
+        let is_timed = matches!(action, Some(Action::Timed(..) | Action::Pulse));
         match self.request("PUT", name, &query, COMMAND_TIMEOUT).await {
             Ok(response) => {
                 let (device, state) = (string_field(&response, "device"), string_field(&response, "state"));
@@ -71,20 +67,15 @@ impl DeviceClient<'_> {
                 };
                 Ok(format!("{result}. Applied locally: {problem}"))
             }
-            Err(error)
-                if matches!(action, Some(Action::Timed(..) | Action::Pulse))
-                    && lacks_timed_commands(&error) =>
-            {
-                Err(CliError::other(
-                    "the server runs an older version of Solder, which has no timed commands or pulses. Upgrade it first",
-                ))
-            }
+            Err(error) if is_timed && lacks_timed_commands(&error) => Err(CliError::other(
+                "the server runs an older version of Solder, which has no timed commands or pulses. Upgrade it first",
+            )),
             Err(error) if lacks_device_api(&error) => compat::set(name, command, self.session).await,
             Err(error) => Err(error.into()),
         }
     }
 
-    pub(super) async fn press(&self, name: &str, held: Duration) -> Result<String, CliError> {
+    pub(super) async fn press(&self, name: &str, held: Duration) -> CliResult<String> {
         let query = format!("?command=press%20{}ms&as=solder%20gpio", held.as_millis());
         match self.request("PUT", name, &query, held + COMMAND_TIMEOUT).await {
             Ok(response) => Ok(string_field(&response, "device").to_owned()),
@@ -93,7 +84,7 @@ impl DeviceClient<'_> {
         }
     }
 
-    pub(super) async fn cancel(&self, name: &str) -> Result<String, CliError> {
+    pub(super) async fn cancel(&self, name: &str) -> CliResult<String> {
         match self.request("DELETE", name, "", COMMAND_TIMEOUT).await {
             Ok(response) => Ok(string_field(&response, "device").to_owned()),
             Err(error) if lacks_device_api(&error) => {

@@ -12,7 +12,7 @@ use solder_edge::programs::{self, Program, alert, encode_response};
 use solder_edge::services::HealthCheck;
 use solder_server::config::{self, Flags, HostInfo, Settings};
 
-use crate::{CliError, print_line};
+use crate::{CliError, CliResult, print_line};
 
 /// The longest request on standard input: a name and a level, or an alert.
 const REQUEST_BYTES_MAX: u64 = 64 << 10;
@@ -31,14 +31,14 @@ pub(crate) struct RunDeviceArgs {
 /// Reads the settings as the systemd service does, also when the command is run by hand.
 pub(crate) fn service_settings<const N: usize>(
     flags: [(&'static str, Option<String>); N],
-) -> Result<Settings, CliError> {
+) -> CliResult<Settings> {
     let mut context = HostInfo::detect().map_err(CliError::daemon)?;
     let directory = context.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
     directory.or_insert_with(|| "/etc/solder".to_owned());
     config::resolve(&Flags::from_pairs(flags), &context).map_err(CliError::daemon)
 }
 
-pub(crate) fn run(args: &RunDeviceArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
     let settings = service_settings([("config-file", args.config_file.clone())])?;
     if args.device != "-" {
         return print_line(run_program(&settings, &args.device, args.level.as_deref())?);

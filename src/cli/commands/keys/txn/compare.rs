@@ -3,9 +3,9 @@
 use solder_base::input;
 use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget};
 
-use crate::{CliError, go};
+use crate::{CliError, CliResult, go};
 
-pub(super) fn parse(line: &[u8]) -> Result<Compare, CliError> {
+pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
     const HINT: &str =
         "write for example value(\"lamp\") = \"on\", with a blank on each side of =, !=, > or <";
     let invalid = |text: String| CliError::invalid_input(format!("{text}: {HINT}"));
@@ -27,9 +27,7 @@ pub(super) fn parse(line: &[u8]) -> Result<Compare, CliError> {
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        other => {
-            return Err(invalid(format!("malformed comparison: {printable} (unknown operator {other})")));
-        }
+        op => return Err(invalid(format!("malformed comparison: {printable} (unknown operator {op})"))),
     };
     Ok(Compare { result, target, key: key.into(), operand, ..Compare::default() })
 }

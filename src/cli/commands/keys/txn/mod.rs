@@ -13,7 +13,7 @@ use clap::Args;
 use solder_client::rpc::TxnRequest;
 
 use self::script::Script;
-use crate::{CliError, Output, Response, Session, go};
+use crate::{CliError, CliResult, Output, Response, Session, go};
 
 #[derive(Args)]
 pub(crate) struct TxnArgs {
@@ -24,7 +24,7 @@ pub(crate) struct TxnArgs {
     interactive: bool,
 }
 
-pub(crate) async fn run(args: TxnArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: TxnArgs, session: &Session) -> CliResult {
     let input: Box<dyn BufRead> = match &args.file {
         None => Box::new(io::stdin().lock()),
         Some(file) => {
@@ -57,7 +57,7 @@ pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
     read(script, &mut |_| ()).map_err(|failure| failure.message.unwrap_or_default())
 }
 
-fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> Result<TxnRequest, CliError> {
+fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> CliResult<TxnRequest> {
     prompt("compares:");
     let compare = script.part(compare::parse)?;
     prompt("success requests (get, put, del):");

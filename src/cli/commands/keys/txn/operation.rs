@@ -5,7 +5,7 @@ use solder_client::rpc::RequestOp;
 
 use super::words;
 use crate::commands::keys::{del, get, put};
-use crate::{CliError, support::flags, values};
+use crate::{CliError, CliResult, support::flags, values};
 
 #[derive(Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
@@ -15,7 +15,7 @@ enum Operation {
     Del(del::DelOpArgs),
 }
 
-pub(super) fn parse(line: &[u8]) -> Result<RequestOp, CliError> {
+pub(super) fn parse(line: &[u8]) -> CliResult<RequestOp> {
     let printable = String::from_utf8_lossy(line);
     let mut words = words::split(line).ok_or_else(|| CliError::invalid_input("invalid syntax"))?;
     if words.len() < 2 {

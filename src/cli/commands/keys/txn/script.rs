@@ -5,7 +5,7 @@ use std::{collections::VecDeque, io::BufRead};
 use solder_base::input::{self, Line, LineReader};
 
 use super::words;
-use crate::CliError;
+use crate::{CliError, CliResult};
 
 pub(super) struct Script<'a> {
     lines: LineReader<Box<dyn BufRead + 'a>>,
@@ -21,20 +21,12 @@ pub(super) struct Script<'a> {
 
 impl<'a> Script<'a> {
     pub(super) fn new(input: Box<dyn BufRead + 'a>, is_interactive: bool, is_file: bool) -> Script<'a> {
-        Script {
-            lines: LineReader::new(input),
-            lookahead: VecDeque::new(),
-            is_interactive,
-            is_file,
-            parts_read: 0,
-        }
+        let lines = LineReader::new(input);
+        Script { lines, lookahead: VecDeque::new(), is_interactive, is_file, parts_read: 0 }
     }
 
     /// Parses the next part: the lines up to an empty one.
-    pub(super) fn part<T>(
-        &mut self,
-        parse: impl Fn(&[u8]) -> Result<T, CliError>,
-    ) -> Result<Vec<T>, CliError> {
+    pub(super) fn part<T>(&mut self, parse: impl Fn(&[u8]) -> CliResult<T>) -> CliResult<Vec<T>> {
         self.parts_read += 1;
         let may_end = self.parts_read > 2 || self.parts_read == 2 && self.is_file;
         let mut items = Vec::new();
@@ -51,7 +43,7 @@ impl<'a> Script<'a> {
     }
 
     /// Reads a line, with further lines if a quoted value continues there.
-    fn statement(&mut self) -> Result<Option<Line>, CliError> {
+    fn statement(&mut self) -> CliResult<Option<Line>> {
         let Some(mut line) = self.line()? else { return Ok(None) };
         while let Some(quote) = words::open_quote(&line.content).filter(|_| !self.is_interactive) {
             let mut more = Vec::new();
@@ -70,16 +62,13 @@ impl<'a> Script<'a> {
             // In double quotes a line end is written as an escape, as in Go.
             let end = if quote == '"' { "\\n" } else { "\n" };
             for next in more {
-                line = Line {
-                    content: [line.content, next.content].join(end),
-                    is_unterminated: next.is_unterminated,
-                };
+                line = Line { content: [line.content, next.content].join(end), ..next };
             }
         }
         Ok(Some(line))
     }
 
-    fn line(&mut self) -> Result<Option<Line>, CliError> {
+    fn line(&mut self) -> CliResult<Option<Line>> {
         match self.lookahead.pop_front() {
             Some(line) => Ok(Some(line)),
             None => self.lines.next().map_err(CliError::invalid_input),

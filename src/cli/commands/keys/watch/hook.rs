@@ -10,7 +10,7 @@ use solder_base::{signal::sleep_until, types::Bytes};
 use solder_client::rpc::{Event, WatchResponse};
 
 use crate::support::backoff::{Backoff, RERUN, jitter};
-use crate::{CliError, Status, go, os_bytes};
+use crate::{CliError, CliResult, Status, go, os_bytes};
 
 /// The user's command, and its scheduled runs.
 pub(super) struct Hook {
@@ -63,7 +63,7 @@ impl Hook {
     }
 
     /// Runs the command for each event, or schedules it.
-    pub(super) async fn handle(&mut self, response: &WatchResponse) -> Result<(), CliError> {
+    pub(super) async fn handle(&mut self, response: &WatchResponse) -> CliResult {
         if self.command.is_empty() {
             return Ok(());
         }
@@ -95,7 +95,7 @@ impl Hook {
     }
 
     /// Runs the next scheduled command, if there is one.
-    pub(super) async fn run_next(&mut self) -> Result<(), CliError> {
+    pub(super) async fn run_next(&mut self) -> CliResult {
         let key = self.next().map(|run| run.key.clone());
         match self.pending.take().or_else(|| self.retries.remove(&key?)) {
             Some(run) => self.execute(run).await,
@@ -104,25 +104,24 @@ impl Hook {
     }
 
     /// Waits for the scheduled command, and runs it.
-    pub(super) async fn finish(&mut self) -> Result<(), CliError> {
+    pub(super) async fn finish(&mut self) -> CliResult {
         if self.pending.is_some() {
             self.due().await;
         }
         self.run_next().await
     }
 
-    async fn execute(&mut self, invocation: Invocation) -> Result<(), CliError> {
+    async fn execute(&mut self, run: Invocation) -> CliResult {
         let command = self.command.clone();
         // Runs on a thread, so that other watches continue.
-        let (exit, invocation) =
-            smol::unblock(move || (run(&command, &invocation.variables), invocation)).await;
+        let (exit, run) = smol::unblock(move || (run_command(&command, &run.variables), run)).await;
         let (problem, on_failure) = match exit {
             Ok(status) if status.success() => return Ok(()),
             Ok(status) => (go::exit_status(status), self.on_failure),
             Err(error) => (go::reason(&error), OnFailure::Exit),
         };
         let words: Vec<String> = self.command.iter().map(|word| go::quote(&os_bytes(word))).collect();
-        let next = if on_failure == OnFailure::Retry { self.retry(invocation) } else { String::new() };
+        let next = if on_failure == OnFailure::Retry { self.retry(run) } else { String::new() };
         errln!("command [{}] error ({problem}){next}", words.join(" "));
         if on_failure == OnFailure::Exit { Err(CliError::silent(Status::Error)) } else { Ok(()) }
     }
@@ -140,7 +139,7 @@ impl Hook {
 
 /// Runs the command with all variables that fit into an environment: a value must have no zero byte, and there is a
 /// size limit.
-fn run(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
+fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus> {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
     let mut omitted = None;

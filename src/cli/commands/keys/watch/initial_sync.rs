@@ -20,7 +20,7 @@ use solder_client::rpc::{
 };
 
 use super::{Watcher, canceled_error};
-use crate::{CliError, Session, store, support::backoff::RECONNECT};
+use crate::{CliResult, Session, store, support::backoff::RECONNECT};
 
 /// The number of keys per page. This many values of the maximum size fit into a small board's memory.
 const PAGE_KEYS: i64 = 8;
@@ -34,7 +34,7 @@ pub(super) async fn run(
     mut watcher: Watcher<'_>,
     once: bool,
     session: &Session,
-) -> Result<(), CliError> {
+) -> CliResult {
     let mut handled = HandledKeys::new();
     loop {
         let (revision, seen) = sync_current(&request, &mut handled, &mut watcher, session).await?;
@@ -80,7 +80,7 @@ async fn sync_current(
     handled: &mut HandledKeys,
     watcher: &mut Watcher<'_>,
     session: &Session,
-) -> Result<(i64, Seen), CliError> {
+) -> CliResult<(i64, Seen)> {
     let keys = KeyRange::new(request.key.clone(), request.range_end.clone());
     let all = RangeRequest { limit: PAGE_KEYS, ..store::range_at(keys, 0) };
     // Keys that still exist move from `handled` to `current`, page by page.
@@ -89,8 +89,7 @@ async fn sync_current(
     loop {
         let page = match read(&range, session).await {
             Ok(page) => page,
-            // The revision of a page was compacted meanwhile, or the next endpoint does not have it yet: everything is
-            // read again.
+            // The revision of a page was compacted, or the next endpoint does not have it yet. Read everything again.
             Err(error) if store::is_retryable(&error) => {
                 handled.append(&mut current);
                 (range, first_header) = (all.clone(), None);

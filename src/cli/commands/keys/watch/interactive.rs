@@ -8,7 +8,7 @@ use smol::channel::{Receiver, Sender, bounded};
 use smol::{LocalExecutor, Unblock, io::AsyncBufReadExt as _};
 
 use super::{DefaultRange, Hook, WatchOpArgs, Watcher};
-use crate::{CliError, Session, Status, commands::keys::txn::words};
+use crate::{CliError, CliResult, Session, Status, commands::keys::txn::words};
 
 /// A line without its first word.
 #[derive(Parser)]
@@ -18,7 +18,7 @@ struct WatchLine {
     basic: WatchOpArgs,
 }
 
-pub(super) async fn run(session: &Session, defaults: &DefaultRange) -> Result<(), CliError> {
+pub(super) async fn run(session: &Session, defaults: &DefaultRange) -> CliResult {
     let executor = LocalExecutor::new();
     let (errors, failures) = bounded(1);
     let mut watches = Watches { session, executor: &executor, errors, progress: Vec::new() };
@@ -37,7 +37,7 @@ struct Watches<'a, 'e> {
 }
 
 impl<'a> Watches<'a, '_> {
-    async fn read(&mut self, defaults: &DefaultRange) -> Result<(), CliError> {
+    async fn read(&mut self, defaults: &DefaultRange) -> CliResult {
         let mut input = smol::io::BufReader::new(Unblock::new(BufReader::new(std::io::stdin())));
         let read_error = |problem: &dyn Display| {
             CliError::invalid_input(format!("error reading watch request line: {problem}"))
@@ -52,7 +52,7 @@ impl<'a> Watches<'a, '_> {
         }
     }
 
-    fn run_line(&mut self, line: &[u8], defaults: &DefaultRange) -> Result<(), CliError> {
+    fn run_line(&mut self, line: &[u8], defaults: &DefaultRange) -> CliResult {
         let printable = String::from_utf8_lossy(line);
         let words = words::split(line).ok_or_else(|| CliError::invalid_input("invalid syntax"))?;
         let Some((first, rest)) = words.split_first() else {
@@ -83,12 +83,12 @@ impl<'a> Watches<'a, '_> {
         Ok(())
     }
 
-    fn spawn(&mut self, follower: Watcher<'a>) {
+    fn spawn(&mut self, watcher: Watcher<'a>) {
         let (sender, progress_requests) = bounded(1);
         self.progress.push(sender);
         let (session, failed) = (self.session, self.errors.clone());
         let task = self.executor.spawn(async move {
-            if let Err(error) = follow(follower, session, progress_requests).await {
+            if let Err(error) = follow(watcher, session, progress_requests).await {
                 let _ = failed.try_send(error);
             }
         });
@@ -97,13 +97,9 @@ impl<'a> Watches<'a, '_> {
 }
 
 /// Prints events until the server ends the watch.
-async fn follow(
-    mut follower: Watcher<'_>,
-    session: &Session,
-    progress_requests: Receiver<()>,
-) -> Result<(), CliError> {
+async fn follow(mut watcher: Watcher<'_>, session: &Session, progress_requests: Receiver<()>) -> CliResult {
     loop {
-        let message = async { follower.step(session).await.map(Some) };
+        let message = async { watcher.step(session).await.map(Some) };
         let progress = async {
             match progress_requests.recv().await {
                 Ok(()) => Ok(None),
@@ -113,7 +109,7 @@ async fn follow(
         match message.or(progress).await? {
             Some(response) if response.canceled => return Ok(()),
             Some(_) => {}
-            None => follower.watch.request_progress(),
+            None => watcher.watch.request_progress(),
         }
     }
 }

@@ -14,7 +14,7 @@ use solder_client::client::{ClientError, Watch};
 use solder_client::rpc::{WatchCreateRequest, WatchResponse};
 
 use self::hook::{Hook, OnFailure};
-use crate::{CliError, Response, Session, Status, go, os_bytes, store, values};
+use crate::{CliError, CliResult, Response, Session, Status, go, os_bytes, store, values};
 
 /// The arguments that an interactive line also accepts.
 #[derive(Args, Clone)]
@@ -68,7 +68,7 @@ pub(crate) struct WatchArgs {
     no_retry: bool,
 }
 
-pub(crate) async fn run(args: WatchArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
     let defaults = DefaultRange::from_environment(if session.as_etcdctl { "ETCDCTL" } else { "SOLDER" })?;
     if args.interactive {
         return interactive::run(session, &defaults).await;
@@ -118,7 +118,7 @@ pub(crate) struct DefaultRange {
 }
 
 impl DefaultRange {
-    fn from_environment(prefix: &str) -> Result<DefaultRange, CliError> {
+    fn from_environment(prefix: &str) -> CliResult<DefaultRange> {
         // In a command that was run by a watch, these variables describe that watch's event.
         let is_hook = std::env::var_os(hook::EVENT_VAR).is_some();
         let get = |name: &str| {
@@ -137,7 +137,7 @@ impl DefaultRange {
 
 impl WatchOpArgs {
     /// `separator`: the line ends with `--`, after which a command should follow.
-    fn request(&self, defaults: &DefaultRange, separator: bool) -> Result<WatchCreateRequest, CliError> {
+    fn request(&self, defaults: &DefaultRange, separator: bool) -> CliResult<WatchCreateRequest> {
         let bad_count = |detail| CliError::usage(format!("bad number of arguments{detail}"));
         if separator && self.command.is_empty() {
             return Err(bad_count(" (found separator --, but no commands)"));
@@ -171,13 +171,13 @@ struct Watcher<'a> {
 
 impl Watcher<'_> {
     /// Prints the next message and lets the command run.
-    async fn step(&mut self, session: &Session) -> Result<WatchResponse, CliError> {
+    async fn step(&mut self, session: &Session) -> CliResult<WatchResponse> {
         let response = self.next().await??;
         self.handle(response, session).await
     }
 
     /// Runs scheduled commands until the watch has a result. The outer error is that of a command.
-    async fn next(&mut self) -> Result<Result<WatchResponse, ClientError>, CliError> {
+    async fn next(&mut self) -> CliResult<Result<WatchResponse, ClientError>> {
         loop {
             let due = returning(self.hook.due(), None);
             let Some(mut result) = due.or(async { Some(self.watch.next().await) }).await else {
@@ -189,18 +189,14 @@ impl Watcher<'_> {
         }
     }
 
-    async fn handle(
-        &mut self,
-        response: WatchResponse,
-        session: &Session,
-    ) -> Result<WatchResponse, CliError> {
+    async fn handle(&mut self, response: WatchResponse, session: &Session) -> CliResult<WatchResponse> {
         print(&response, session)?;
         self.hook.handle(&response).await?;
         Ok(response)
     }
 }
 
-fn print(response: &WatchResponse, session: &Session) -> Result<(), CliError> {
+fn print(response: &WatchResponse, session: &Session) -> CliResult {
     if response.canceled {
         errln!("watch was canceled ({})", cancel_reason(response));
     } else if response.created {

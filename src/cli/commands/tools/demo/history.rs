@@ -41,11 +41,8 @@ fn write(data_dir: &Path, board: usize) -> io::Result<()> {
         let last = house::temperature(board, at_s);
         (at_s, Sample { last, low: last - 0.1, high: last + 0.1 })
     });
-    import_history(
-        data_dir,
-        "temperature",
-        DeviceHistory { samples: measured.collect(), ..DeviceHistory::default() },
-    )?;
+    let history = DeviceHistory { samples: measured.collect(), ..DeviceHistory::default() };
+    import_history(data_dir, "temperature", history)?;
     let changes = LAMP_CHANGES[board].iter().map(|&(minutes_ago, state, by)| {
         (now - minutes_ago * 60, StateChange { state: state.to_owned(), by: by.to_owned() })
     });

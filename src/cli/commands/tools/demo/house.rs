@@ -85,10 +85,8 @@ pub(super) fn config(dir: &Path, board: usize) -> String {
 pub(super) fn keys(boards: usize) -> impl Iterator<Item = (String, &'static str)> {
     let automations = AUTOMATIONS.into_iter().filter(move |(needed, ..)| *needed <= boards);
     let labels = BOARDS.iter().take(boards).enumerate().flat_map(|(board, example)| {
-        example
-            .labels
-            .iter()
-            .map(move |(device, label)| (format!("devices/n{}/{device}/label", board + 1), *label))
+        let labels = example.labels.iter();
+        labels.map(move |(device, label)| (format!("devices/n{}/{device}/label", board + 1), *label))
     });
     labels.chain(automations.map(|(_, key, value)| (key.to_owned(), value)))
 }

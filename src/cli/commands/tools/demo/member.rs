@@ -27,7 +27,7 @@ impl MemberProcess {
         layout: &DemoLayout,
         index: usize,
         sender: &Sender<OutputLine>,
-    ) -> Result<MemberProcess, String> {
+    ) -> Result<Self, String> {
         let mut command = layout.command(index);
         let mut child = command.spawn().map_err(|error| format!("cannot start a member: {error}"))?;
         let (out, errors) = (child.stdout.take(), child.stderr.take());

@@ -93,7 +93,7 @@ struct DemoCluster {
     cut_off_poll: Option<Job<Option<String>>>,
 }
 
-/// An event of the main loop: an output line, a poll result from `page::poll_cut_off`, a stop signal, or a timeout.
+/// An event of the main loop: an output line, a poll result from `web_ui::poll_cut_off`, a stop signal, or a timeout.
 enum DemoEvent {
     Output(OutputLine),
     CutOffPolled(Option<String>),
@@ -125,25 +125,23 @@ impl DemoCluster {
         let signal = returning(signals.next(), DemoEvent::StopSignal);
         let output = async { DemoEvent::Output(lines.recv().await.expect("this process holds a sender")) };
         let polled = async { DemoEvent::CutOffPolled(finished(cut_off_poll).await) };
-        within(POLL_INTERVAL, future::or(future::or(signal, polled), output))
-            .await
-            .unwrap_or(DemoEvent::Timeout)
+        let event = future::or(future::or(signal, polled), output);
+        within(POLL_INTERVAL, event).await.unwrap_or(DemoEvent::Timeout)
     }
 
     /// Starts the next poll for a cut-off request from the web UI, using the members that are not cut off.
     fn start_poll(&mut self, layout: &DemoLayout) {
         if self.can_cut_off() {
-            let urls = (0..self.members.len()).filter(|index| self.cut_off != Some(*index));
-            self.cut_off_poll = Some(Box::pin(web_ui::poll_cut_off(web_ui::client(
-                urls.map(|index| layout.url(index, false)),
-            ))));
+            let online = (0..self.members.len()).filter(|index| self.cut_off != Some(*index));
+            let client = web_ui::client(online.map(|index| layout.url(index, false)));
+            self.cut_off_poll = Some(Box::pin(web_ui::poll_cut_off(client)));
         }
     }
 
     /// Whether a quorum remains after one member is cut off. Without a quorum, the web UI could not bring it back.
     fn can_cut_off(&self) -> bool {
-        let cluster = self.members.iter().filter(|member| member.is_running()).count();
-        cluster + usize::from(self.cut_off.is_some()) > self.members.len() / 2 + 1
+        let running = self.members.iter().filter(|member| member.is_running()).count();
+        running + usize::from(self.cut_off.is_some()) > self.members.len() / 2 + 1
     }
 
     /// Restarts the member that is currently cut off and kills the member called `name`, if there is one.
@@ -176,13 +174,9 @@ impl DemoCluster {
                     #[cfg(feature = "gpio")]
                     history::add(layout);
                 }
-                let urls = (0..self.members.len()).map(|index| layout.url(index, false));
-                let preparing = web_ui::prepare(
-                    web_ui::client(urls),
-                    layout.lamp(),
-                    self.members.len(),
-                    self.can_cut_off(),
-                );
+                let client = web_ui::client((0..self.members.len()).map(|index| layout.url(index, false)));
+                let preparing =
+                    web_ui::prepare(client, layout.lamp(), self.members.len(), self.can_cut_off());
                 self.cut_off_poll = Some(Box::pin(preparing));
                 if io::stdout().is_terminal() {
                     web_ui::open(&layout.web_ui_url());

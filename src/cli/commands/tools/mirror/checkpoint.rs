@@ -14,8 +14,8 @@ use solder_node::auth::MIRROR_PREFIX;
 
 use crate::store;
 
-/// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half. Every transaction writes
-/// the checkpoint, so it must stay small.
+/// The limit on spans in `Checkpoint::foreign`. At this limit they are reduced to at most half. Every transaction
+/// writes the checkpoint, so it must stay small.
 pub(super) const FOREIGN_MAX: usize = 32;
 
 #[derive(Default, Deserialize, Serialize)]

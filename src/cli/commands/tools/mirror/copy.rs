@@ -9,8 +9,9 @@ use solder_client::rpc::{Event, EventType, KeyValue, RangeRequest, WatchResponse
 
 use super::checkpoint::{self, Checkpoint, Sample};
 use super::writer::{BatchWriter, fits_transaction};
-use super::{MirrorError, OnSide as _, Route, is_copied};
-use crate::{go, store};
+use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, is_copied};
+use crate::go;
+use crate::store::{self, RangeCursor};
 
 /// A watch that is idle for this long has probably sent all history.
 const CATCH_UP_IDLE: Duration = Duration::from_millis(300);
@@ -23,17 +24,16 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 const FAR_BEHIND: i64 = 10_000;
 
 /// Makes the target equal to the source as it is now. Only what differs is written.
-pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Result<(), MirrorError> {
+pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
     let Route { source, target, range, .. } = route;
     let revision = source.header(range).await?.revision;
-    let copied = verified_revision(route, &writer.checkpoint, revision).await?;
+    let copied = verified_revision(source, &writer.checkpoint, revision).await?;
     writer.checkpoint.is_comparing = true;
     let all = store::range_at(range.clone(), revision);
     let mut source_keys =
-        store::RangeCursor::new(&source.client, RangeRequest { keys_only: copied > 0, ..all.clone() });
-    let mut changed =
-        store::RangeCursor::new(&source.client, RangeRequest { min_mod_revision: copied + 1, ..all });
-    let mut target_keys = store::RangeCursor::new(&target.client, store::range_at(range.clone(), 0));
+        RangeCursor::new(&source.client, RangeRequest { keys_only: copied > 0, ..all.clone() });
+    let mut changed = RangeCursor::new(&source.client, RangeRequest { min_mod_revision: copied + 1, ..all });
+    let mut target_keys = RangeCursor::new(&target.client, store::range_at(range.clone(), 0));
     let mut kept = (0, None);
     loop {
         let next = source_keys.next().await.on(source)?;
@@ -87,24 +87,20 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Resu
 
 /// Returns the revision up to which values need not be read again, or 0. The stored revision is trusted only if the
 /// source still has the newest copied value. Otherwise the source may have been restored from an older backup.
-async fn verified_revision(
-    Route { source, .. }: &Route,
-    checkpoint: &Checkpoint,
-    revision: i64,
-) -> Result<i64, MirrorError> {
+async fn verified_revision(source: &Side, checkpoint: &Checkpoint, revision: i64) -> MirrorResult<i64> {
     let Some(sample) = &checkpoint.sample else { return Ok(0) };
     let found = store::get(&source.client, &sample.key(), revision).await.on(source)?;
     Ok(if found.is_some_and(|kv| Sample::new(&kv) == *sample) { checkpoint.revision } else { 0 })
 }
 
-/// Watches the source and copies its changes, up to revision `until` if given. Calls `on_synced` with the source revision
-/// whenever all received changes are written. Returns false if the required history was compacted.
+/// Watches the source and copies its changes, up to revision `until` if given. Calls `on_synced` with the source
+/// revision whenever all received changes are written. Returns false if the required history was compacted.
 pub(super) async fn follow(
     route: &Route,
     writer: &mut BatchWriter<'_>,
     until: Option<i64>,
     on_synced: impl Fn(i64),
-) -> Result<bool, MirrorError> {
+) -> MirrorResult<bool> {
     let Route { source, range, .. } = route;
     if !is_readable(route, writer.checkpoint.revision).await? {
         return Ok(false);
@@ -147,24 +143,20 @@ pub(super) async fn follow(
 
 /// Whether the source still has `revision`. Older versions of etcd lose the deletes of the revision at which they
 /// compact, so the revision before the start of a watch must still exist.
-async fn is_readable(Route { source, range, .. }: &Route, revision: i64) -> Result<bool, MirrorError> {
+async fn is_readable(Route { source, range, .. }: &Route, revision: i64) -> MirrorResult<bool> {
     match store::get(&source.client, &range.key, revision).await {
         Err(error) if store::has_code(&error, ClientError::OUT_OF_RANGE) => Ok(false),
         read => read.on(source).map(|_| true),
     }
 }
 
-async fn probe(
-    Route { source, target, range, prefix }: &Route,
-    writer: &BatchWriter<'_>,
-) -> Result<(), MirrorError> {
+async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
+    let Route { source, target, range, prefix } = route;
     let failovers = source.client.moves();
     source.header(range).await?;
     if source.client.moves() != failovers {
-        return Err(MirrorError::Retry(format!(
-            "{}: the member that is watched does not answer",
-            source.name
-        )));
+        let reason = format!("{}: the member that is watched does not answer", source.name);
+        return Err(MirrorError::Retry(reason));
     }
     let stored = store::get(&target.client, &checkpoint::key(prefix), 0).await.on(target)?;
     let is_unchanged = stored.is_some_and(|kv| kv.mod_revision == writer.checkpoint.stored_at);
@@ -178,7 +170,7 @@ async fn apply_events(
     to_skip: &mut usize,
     partial: &mut Vec<(EventType, KeyValue)>,
     writer: &mut BatchWriter<'_>,
-) -> Result<(), MirrorError> {
+) -> MirrorResult {
     let newest = store::revision_of(&response.header);
     let bytes_of =
         |events: &[(EventType, KeyValue)]| events.iter().map(|(_, kv)| kv.key.len() + kv.value.len()).sum();
@@ -218,11 +210,8 @@ async fn apply_events(
 
 /// Whether the mirrored keys are the same at two revisions of the source. `later` may be 0 for the newest revision.
 /// Also returns false if the history was compacted.
-pub(super) async fn is_unchanged(
-    Route { source, range, .. }: &Route,
-    earlier: i64,
-    later: i64,
-) -> Result<bool, MirrorError> {
+pub(super) async fn is_unchanged(route: &Route, earlier: i64, later: i64) -> MirrorResult<bool> {
+    let Route { source, range, .. } = route;
     let keys_at = |revision| store::range_at(range.clone(), revision);
     let count = |revision| RangeRequest { count_only: true, ..keys_at(revision) };
     let newer = RangeRequest { keys_only: true, limit: 1, min_mod_revision: earlier + 1, ..keys_at(later) };

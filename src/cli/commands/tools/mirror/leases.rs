@@ -10,7 +10,7 @@ use solder_client::rpc::{
     StreamCall as _,
 };
 
-use super::{MirrorError, OnSide as _, Route};
+use super::{MirrorError, MirrorResult, OnSide as _, Route};
 use crate::store;
 
 /// The gRPC status code for granting a lease that already exists.
@@ -46,7 +46,7 @@ impl<'a> LeaseCopier<'a> {
     }
 
     /// Ensures that the target has this lease. Returns false if the lease has expired or was revoked at the source.
-    pub(super) async fn copy(&mut self, id: i64) -> Result<bool, MirrorError> {
+    pub(super) async fn copy(&mut self, id: i64) -> MirrorResult<bool> {
         if self.renew_at.contains_key(&id) {
             return Ok(true);
         }
@@ -78,21 +78,19 @@ impl<'a> LeaseCopier<'a> {
     }
 
     /// Renews the leases that are due. Call this often.
-    pub(super) async fn renew_due(&mut self) -> Result<(), MirrorError> {
+    pub(super) async fn renew_due(&mut self) -> MirrorResult {
         let now = Instant::now();
         if now - self.checked_at < POLL_INTERVAL {
             return Ok(());
         }
         self.checked_at = now;
-        self.renew(
-            &self.renew_at.iter().filter(|(_, due)| **due <= now).map(|(id, _)| *id).collect::<Vec<_>>(),
-        )
-        .await
+        let due: Vec<i64> = self.renew_at.iter().filter(|(_, at)| **at <= now).map(|(id, _)| *id).collect();
+        self.renew(&due).await
     }
 
     /// Renews every lease to its full TTL, which also proves that none has expired and taken its keys with it. Returns
     /// the number of leases.
-    pub(super) async fn finish(&mut self) -> Result<usize, MirrorError> {
+    pub(super) async fn finish(&mut self) -> MirrorResult<usize> {
         let source = &self.route.source;
         // A lease without keys belongs to no prefix, so it is copied only when all keys are mirrored.
         if self.route.prefix.is_empty() {
@@ -117,7 +115,7 @@ impl<'a> LeaseCopier<'a> {
         self.renew_at.insert(id, Instant::now() + ttl / 3);
     }
 
-    async fn renew(&mut self, mut ids: &[i64]) -> Result<(), MirrorError> {
+    async fn renew(&mut self, mut ids: &[i64]) -> MirrorResult {
         let target = &self.route.target;
         let timeout = target.client.options().command_timeout;
         let retry = |reason: String| MirrorError::Retry(format!("{}: {reason}", target.name));

@@ -34,7 +34,7 @@ use self::writer::{BatchWriter, Counts};
 use self::{preflight::ExistingKeys, remote::Remote};
 use crate::support::backoff::{Backoff, RECONNECT};
 use crate::support::problem::ProblemReporter;
-use crate::{CliError, Session, child, go, os_bytes, store};
+use crate::{CliError, CliResult, Session, child, go, os_bytes, store};
 
 /// The maximum size of a response. A larger page of keys is read again in smaller pages. A watch message can have 2
 /// MiB, and several times that as JSON.
@@ -74,6 +74,8 @@ enum MirrorError {
     Fatal(String),
 }
 
+type MirrorResult<T = ()> = Result<T, MirrorError>;
+
 /// One of the two clusters.
 struct Side {
     client: Client,
@@ -102,17 +104,14 @@ impl Side {
         // These errors are transient: a full store may get free space, a lease can be granted again, and a new login
         // gives a new token. Code 2 (UNKNOWN) stands for any response from a proxy.
         let codes = [store::RESOURCE_EXHAUSTED, ClientError::NOT_FOUND, 2];
-        let is_transient = codes.iter().any(|code| store::has_code(&error, *code))
+        let is_transient = store::is_retryable(&error)
+            || codes.iter().any(|code| store::has_code(&error, *code))
             || ["invalid auth token", "auth store is old"].iter().any(|text| reason.contains(text));
-        if is_transient || store::is_retryable(&error) {
-            MirrorError::Retry(reason)
-        } else {
-            MirrorError::Fatal(reason)
-        }
+        if is_transient { MirrorError::Retry(reason) } else { MirrorError::Fatal(reason) }
     }
 
     /// Returns the cluster's ID and newest revision, using a linearizable read.
-    async fn header(&self, range: &KeyRange) -> Result<ResponseHeader, MirrorError> {
+    async fn header(&self, range: &KeyRange) -> MirrorResult<ResponseHeader> {
         let request =
             RangeRequest { count_only: true, ..store::range_at(KeyRange::single(range.key.clone()), 0) };
         Ok(self.client.range(&request).await.on(self)?.header.unwrap_or_default())
@@ -121,11 +120,11 @@ impl Side {
 
 /// Converts a client error into a `MirrorError` that names the cluster it came from.
 trait OnSide<T> {
-    fn on(self, side: &Side) -> Result<T, MirrorError>;
+    fn on(self, side: &Side) -> MirrorResult<T>;
 }
 
 impl<T> OnSide<T> for Result<T, ClientError> {
-    fn on(self, side: &Side) -> Result<T, MirrorError> {
+    fn on(self, side: &Side) -> MirrorResult<T> {
         self.inspect(|_| side.has_responded.set(true)).map_err(|error| side.classify(error))
     }
 }
@@ -162,7 +161,7 @@ struct Mirror<'a> {
     problem: ProblemReporter,
 }
 
-pub(crate) async fn run(args: MirrorArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
     let remote = Remote::new(&args.remote, &session.globals)?;
     let prefix = args.prefix.as_ref().map(os_bytes).unwrap_or_default();
     let existing = match args {
@@ -190,7 +189,7 @@ pub(crate) async fn run(args: MirrorArgs, session: &Session) -> Result<(), CliEr
 }
 
 impl Mirror<'_> {
-    async fn run(&self) -> Result<(), CliError> {
+    async fn run(&self) -> CliResult {
         let mut attempts: u32 = 0;
         loop {
             attempts = attempts.saturating_add(1);
@@ -222,7 +221,7 @@ impl Mirror<'_> {
         }
     }
 
-    async fn route(&self) -> Result<Route, MirrorError> {
+    async fn route(&self) -> MirrorResult<Route> {
         let (source, target) = match self.args.to {
             true => (Side::new("source", self.local.clone()), self.remote.connect("target").await?),
             false => (self.remote.connect("source").await?, Side::new("target", self.local.clone())),
@@ -230,7 +229,7 @@ impl Mirror<'_> {
         Ok(Route { source, target, prefix: self.prefix.clone(), range: KeyRange::prefix(&self.prefix) })
     }
 
-    async fn attempt(&self) -> Result<(), MirrorError> {
+    async fn attempt(&self) -> MirrorResult {
         let (route, once) = (self.route().await?, self.args.once);
         let (checkpoint, is_new) =
             preflight::check(&route, self.existing.get(), !self.has_started.get()).await?;
@@ -264,7 +263,7 @@ impl Mirror<'_> {
         }
     }
 
-    async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> Result<(), MirrorError> {
+    async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
         loop {
             copy::compare(route, writer).await?;
             let newest = route.source.header(&route.range).await?.revision;

@@ -7,12 +7,12 @@
 use solder_base::types::KeyRange;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
-    KeyValue, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, RangeRequest, ResponseHeader,
+    KeyValue, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, ResponseHeader,
 };
 use solder_node::auth::MIRROR_PREFIX;
 
 use super::checkpoint::{self, Checkpoint, Sample};
-use super::{MirrorError, OnSide as _, Route, Side, describe_keys, is_copied};
+use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys, is_copied};
 use crate::{go, store};
 
 /// What to do about keys of the target that did not come from this source.
@@ -23,17 +23,17 @@ pub(super) enum ExistingKeys {
     Merge,
 }
 
-/// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning for a check that cannot
-/// be made.
+/// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning for a check that
+/// cannot be made.
 pub(super) async fn check(
     route: &Route,
     existing: ExistingKeys,
     should_warn: bool,
-) -> Result<(Checkpoint, bool), MirrorError> {
+) -> MirrorResult<(Checkpoint, bool)> {
     // Read the checkpoint before the source's revision. Otherwise a second mirror could advance it past that revision.
     let stored = stored_checkpoint(route).await?;
-    let (source, target) =
-        (route.source.header(&route.range).await?, route.target.header(&route.range).await?);
+    let source = route.source.header(&route.range).await?;
+    let target = route.target.header(&route.range).await?;
     let chain = source_chain(route, &source, &target, should_warn).await?;
     let obstacle = match stored.as_ref().and_then(Checkpoint::parse) {
         _ if existing == ExistingKeys::Overwrite => None,
@@ -58,9 +58,8 @@ pub(super) async fn check(
     };
     if source.cluster_id == target.cluster_id && is_same_cluster(route).await? {
         let (source, target) = (&route.source.name, &route.target.name);
-        return Err(MirrorError::Fatal(format!(
-            "{source} and {target} are the same cluster: name the other one"
-        )));
+        let reason = format!("{source} and {target} are the same cluster: name the other one");
+        return Err(MirrorError::Fatal(reason));
     }
     if let Some(reason) = obstacle.filter(|_| existing == ExistingKeys::Refuse) {
         return Err(MirrorError::Fatal(format!(
@@ -70,10 +69,8 @@ pub(super) async fn check(
     let written = if existing == ExistingKeys::Merge { 0 } else { target.revision };
     let stored_at = stored.map_or(0, |kv| kv.mod_revision);
     let term = source.raft_term;
-    Ok((
-        Checkpoint { sources: chain, term, is_comparing: true, written, stored_at, ..Checkpoint::default() },
-        true,
-    ))
+    let checkpoint = Checkpoint { sources: chain, term, written, stored_at, ..Checkpoint::default() };
+    Ok((Checkpoint { is_comparing: true, ..checkpoint }, true))
 }
 
 fn cluster_id(header: &ResponseHeader) -> String {
@@ -82,7 +79,7 @@ fn cluster_id(header: &ResponseHeader) -> String {
 
 /// Reads the checkpoints of the mirrors into `side` whose prefixes overlap `prefix`. Returns `None` if the client may
 /// not read any checkpoints.
-async fn mirrors_into(side: &Side, prefix: &[u8]) -> Result<Option<Vec<KeyValue>>, MirrorError> {
+async fn mirrors_into(side: &Side, prefix: &[u8]) -> MirrorResult<Option<Vec<KeyValue>>> {
     let own = checkpoint::key(prefix);
     for scope in [MIRROR_PREFIX.as_bytes(), &own] {
         match side.client.range(&store::range_at(KeyRange::prefix(scope), 0)).await {
@@ -97,15 +94,15 @@ async fn mirrors_into(side: &Side, prefix: &[u8]) -> Result<Option<Vec<KeyValue>
 }
 
 fn conflict(side: &Side, other: &KeyValue, how: &str) -> MirrorError {
-    let (keys, key) =
-        (describe_keys(other.key.get(MIRROR_PREFIX.len()..).unwrap_or_default()), go::quote(&other.key));
+    let keys = describe_keys(other.key.get(MIRROR_PREFIX.len()..).unwrap_or_default());
+    let key = go::quote(&other.key);
     MirrorError::Fatal(format!(
         "{} gets {keys} {how}, and a prefix has one home. Choose another --prefix, or stop that mirror and delete the key {key} there",
         side.name
     ))
 }
 
-async fn stored_checkpoint(route: &Route) -> Result<Option<KeyValue>, MirrorError> {
+async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {
     let (target, own) = (&route.target, checkpoint::key(&route.prefix));
     let mut mirrors = mirrors_into(target, &route.prefix).await?.ok_or_else(|| {
         let (keys, own) = (describe_keys(&route.prefix), go::quote(&own));
@@ -127,7 +124,7 @@ async fn source_chain(
     source: &ResponseHeader,
     target: &ResponseHeader,
     should_warn: bool,
-) -> Result<Vec<String>, MirrorError> {
+) -> MirrorResult<Vec<String>> {
     let mirrors = mirrors_into(&route.source, &route.prefix).await?;
     if mirrors.is_none() && should_warn {
         errln!(
@@ -150,11 +147,7 @@ async fn source_chain(
 }
 
 /// Whether `side` can be the cluster whose history `checkpoint` was copied from.
-async fn has_history(
-    side: &Side,
-    checkpoint: &Checkpoint,
-    now: &ResponseHeader,
-) -> Result<bool, MirrorError> {
+async fn has_history(side: &Side, checkpoint: &Checkpoint, now: &ResponseHeader) -> MirrorResult<bool> {
     let Some(sample) = &checkpoint.sample else { return Ok(now.revision >= checkpoint.revision) };
     if now.revision < checkpoint.revision.max(sample.revision) || now.raft_term < checkpoint.term {
         return Ok(false);
@@ -173,24 +166,20 @@ async fn has_history(
 }
 
 /// Returns the reason if the stored checkpoint does not belong to this source.
-async fn mismatch(
-    route: &Route,
-    checkpoint: &Checkpoint,
-    now: &ResponseHeader,
-) -> Result<Option<String>, MirrorError> {
+async fn mismatch(route: &Route, stored: &Checkpoint, now: &ResponseHeader) -> MirrorResult<Option<String>> {
     let (source, target) = (&route.source.name, &route.target.name);
-    if checkpoint.sources.first() != Some(&cluster_id(now)) {
+    if stored.sources.first() != Some(&cluster_id(now)) {
         let keys = describe_keys(&route.prefix);
         return Ok(Some(format!("{target} has a copy of {keys} from another cluster than {source}")));
     }
-    let is_same = has_history(&route.source, checkpoint, now).await?;
+    let is_same = has_history(&route.source, stored, now).await?;
     Ok((!is_same)
         .then(|| format!("{source} was restored or replaced: it lacks changes that were copied to {target}")))
 }
 
 /// Returns an error message if the target already has a key in the mirrored range.
-async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, MirrorError> {
-    let request = RangeRequest { keys_only: true, ..store::range_at(route.range.clone(), revision) };
+async fn first_key(route: &Route, revision: i64) -> MirrorResult<Option<String>> {
+    let request = store::keys_at(route.range.clone(), revision);
     let mut keys = store::RangeCursor::new(&route.target.client, request);
     while let Some(kv) = keys.next().await.on(&route.target)? {
         if is_copied(&kv.key) {
@@ -202,14 +191,11 @@ async fn first_key(route: &Route, revision: i64) -> Result<Option<String>, Mirro
 }
 
 /// Whether source and target are the same cluster. Grants a lease at the target and checks whether the source sees it.
-async fn is_same_cluster(Route { source, target, .. }: &Route) -> Result<bool, MirrorError> {
-    let lease_id = fastrand::i64(1..);
-    target.client.lease_grant(&LeaseGrantRequest { ttl: 60, id: lease_id }).await.on(target)?;
-    let known = source
-        .client
-        .lease_time_to_live(&LeaseTimeToLiveRequest { id: lease_id, keys: false })
-        .await
-        .on(source)?;
-    target.client.lease_revoke(&LeaseRevokeRequest { id: lease_id }).await.on(target)?;
+async fn is_same_cluster(Route { source, target, .. }: &Route) -> MirrorResult<bool> {
+    let id = fastrand::i64(1..);
+    target.client.lease_grant(&LeaseGrantRequest { ttl: 60, id }).await.on(target)?;
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    let known = source.client.lease_time_to_live(&request).await.on(source)?;
+    target.client.lease_revoke(&LeaseRevokeRequest { id }).await.on(target)?;
     Ok(known.granted_ttl > 0)
 }

@@ -7,8 +7,8 @@ use solder_base::tls::{self, Trust};
 use solder_client::client::{Client, Endpoint, Options, Security};
 use solder_client::rpc::AuthenticateRequest;
 
-use super::{MirrorError, OnSide as _, Side};
-use crate::{CliError, GlobalArgs, commands::cluster::users, support::session::Endpoints};
+use super::{MirrorResult, OnSide as _, Side};
+use crate::{CliError, CliResult, GlobalArgs, commands::cluster::users, support::session::Endpoints};
 
 #[derive(Args)]
 #[group(id = "remote")]
@@ -64,7 +64,7 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) fn new(args: &RemoteArgs, globals: &GlobalArgs) -> Result<Remote, CliError> {
+    pub(super) fn new(args: &RemoteArgs, globals: &GlobalArgs) -> CliResult<Remote> {
         let mut endpoints = args.url.0.clone().map_err(CliError::usage)?;
         if endpoints.iter().any(Endpoint::lacks_security) {
             let security = Arc::new(security(args, globals)?);
@@ -82,7 +82,7 @@ impl Remote {
     }
 
     /// Creates the client. With `--remote-user`, logs in first, because etcd accepts only tokens.
-    pub(super) async fn connect(&self, role: &str) -> Result<Side, MirrorError> {
+    pub(super) async fn connect(&self, role: &str) -> MirrorResult<Side> {
         let side = Side { is_remote: true, ..Side::new(role, self.options.clone()) };
         let Some(login) = &self.login else { return Ok(side) };
         let token = side.client.call(login).await.on(&side)?.token;
@@ -91,7 +91,7 @@ impl Remote {
     }
 }
 
-fn security(args: &RemoteArgs, globals: &GlobalArgs) -> Result<Security, CliError> {
+fn security(args: &RemoteArgs, globals: &GlobalArgs) -> CliResult<Security> {
     let trust = match (&args.remote_cacert, globals.trust()?) {
         (Some(path), _) => Trust::Authorities(tls::read_certificates(path)?),
         (None, Some(trust)) => trust,

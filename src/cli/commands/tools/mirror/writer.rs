@@ -7,7 +7,7 @@ use solder_base::types::{Bytes, is_private};
 use solder_client::rpc::{KeyValue, RangeRequest, RequestOp};
 
 use super::checkpoint::{Checkpoint, FOREIGN_MAX};
-use super::{MirrorError, OnSide as _, Route, is_copied, leases::LeaseCopier};
+use super::{MirrorError, MirrorResult, OnSide as _, Route, is_copied, leases::LeaseCopier};
 use crate::{go, store};
 
 /// One operation of each transaction is reserved for the checkpoint.
@@ -54,7 +54,7 @@ impl<'a> BatchWriter<'a> {
     }
 
     /// Returns the lease that a source key gets at the target, or `None` if the lease and its key no longer exist.
-    pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> Result<Option<i64>, MirrorError> {
+    pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> MirrorResult<Option<i64>> {
         self.renew_leases().await?;
         match &mut self.leases {
             Some(leases) if kv.lease != 0 => Ok(leases.copy(kv.lease).await?.then_some(kv.lease)),
@@ -68,12 +68,12 @@ impl<'a> BatchWriter<'a> {
         copy.lease == lease && self.leases.as_ref().is_none_or(|leases| !leases.granted.contains(&lease))
     }
 
-    pub(super) async fn renew_leases(&mut self) -> Result<(), MirrorError> {
+    pub(super) async fn renew_leases(&mut self) -> MirrorResult {
         let Some(leases) = &mut self.leases else { return Ok(()) };
         leases.renew_due().await
     }
 
-    pub(super) async fn finish_leases(&mut self) -> Result<usize, MirrorError> {
+    pub(super) async fn finish_leases(&mut self) -> MirrorResult<usize> {
         let Some(leases) = &mut self.leases else { return Ok(0) };
         leases.finish().await
     }
@@ -83,7 +83,7 @@ impl<'a> BatchWriter<'a> {
     }
 
     /// Writes what is collected, unless this much more fits into the same transaction.
-    pub(super) async fn reserve(&mut self, changes: usize, bytes: usize) -> Result<(), MirrorError> {
+    pub(super) async fn reserve(&mut self, changes: usize, bytes: usize) -> MirrorResult {
         if fits_transaction(self.changes.len() + changes, self.bytes + bytes) {
             Ok(())
         } else {
@@ -91,17 +91,17 @@ impl<'a> BatchWriter<'a> {
         }
     }
 
-    pub(super) async fn put(&mut self, kv: KeyValue, lease: i64) -> Result<(), MirrorError> {
+    pub(super) async fn put(&mut self, kv: KeyValue, lease: i64) -> MirrorResult {
         self.checkpoint.record_value(&kv);
         self.checkpoint.has_leases |= lease != 0;
         self.push(kv.key.clone(), kv.value.len(), store::put(kv.key, kv.value, lease)).await
     }
 
-    pub(super) async fn delete(&mut self, key: Bytes) -> Result<(), MirrorError> {
+    pub(super) async fn delete(&mut self, key: Bytes) -> MirrorResult {
         self.push(key.clone(), 0, store::delete(key)).await
     }
 
-    async fn push(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> Result<(), MirrorError> {
+    async fn push(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> MirrorResult {
         if key.len() > KEY_BYTES_MAX || is_private(&key) {
             let reason =
                 format!("Solder takes no keys of more than {KEY_BYTES_MAX} bytes, and none below /_solder/");
@@ -126,7 +126,7 @@ impl<'a> BatchWriter<'a> {
 
     /// Fails because `key` cannot be copied. Makes the next run compare instead of follow, because the source's history
     /// still contains the key after the user deletes it.
-    async fn reject_key(&mut self, key: &[u8], reason: &str) -> Result<(), MirrorError> {
+    async fn reject_key(&mut self, key: &[u8], reason: &str) -> MirrorResult {
         self.checkpoint.is_comparing = true;
         self.save().await?;
         let name = go::quote(&key[..key.len().min(100)]);
@@ -135,12 +135,12 @@ impl<'a> BatchWriter<'a> {
         )))
     }
 
-    pub(super) async fn flush(&mut self) -> Result<(), MirrorError> {
+    pub(super) async fn flush(&mut self) -> MirrorResult {
         if self.bytes == 0 { Ok(()) } else { self.save().await }
     }
 
     /// Writes the checkpoint, with all changes that are collected.
-    pub(super) async fn save(&mut self) -> Result<(), MirrorError> {
+    pub(super) async fn save(&mut self) -> MirrorResult {
         if self.checkpoint.foreign.len() >= FOREIGN_MAX {
             self.shrink_foreign().await?;
         }
@@ -166,15 +166,11 @@ impl<'a> BatchWriter<'a> {
     }
 
     /// Shrinks the list of foreign revisions. Most writes of other clients are outside the prefix and can be forgotten.
-    async fn shrink_foreign(&mut self) -> Result<(), MirrorError> {
+    async fn shrink_foreign(&mut self) -> MirrorResult {
         let (target, min_mod_revision) = (&self.route.target, self.checkpoint.foreign[0].0);
-        let request = RangeRequest {
-            keys_only: true,
-            min_mod_revision,
-            ..store::range_at(self.route.range.clone(), 0)
-        };
-        let (mut keys, mut has_key) =
-            (store::RangeCursor::new(&target.client, request), vec![false; self.checkpoint.foreign.len()]);
+        let request = RangeRequest { min_mod_revision, ..store::keys_at(self.route.range.clone(), 0) };
+        let mut keys = store::RangeCursor::new(&target.client, request);
+        let mut has_key = vec![false; self.checkpoint.foreign.len()];
         while let Some(kv) = keys.next().await.on(target)? {
             if let Some(span) = self.checkpoint.foreign_span(kv.mod_revision).filter(|_| is_copied(&kv.key)) {
                 has_key[span] = true;

@@ -29,7 +29,7 @@ pub(super) const WORKER_LOST: &str = "its worker died or lost the connection";
 /// `failed` key.
 pub(super) const UNMOVABLE: &str = "failed";
 
-/// Limits a failure reason, because other clients can write `attempts` keys and the reason is copied into transactions.
+/// Limits a failure reason, because other clients can write `tries` keys and the reason is copied into transactions.
 const REASON_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
@@ -58,10 +58,8 @@ impl Attempts {
     pub(super) fn parse(value: &[u8]) -> Attempts {
         let text = String::from_utf8_lossy(value);
         let (count, reason) = text.split_once(' ').unwrap_or((&text, ""));
-        Attempts {
-            count: count.trim().parse().unwrap_or(0),
-            reason: reason.chars().take(REASON_CHARS_MAX).collect(),
-        }
+        let reason = reason.chars().take(REASON_CHARS_MAX).collect();
+        Attempts { count: count.trim().parse().unwrap_or(0), reason }
     }
 }
 
@@ -105,22 +103,17 @@ impl Queue<'_> {
             true => store::get(self.client, &self.key("tries", &id), revision).await?.unwrap_or_default(),
             false => KeyValue::default(),
         };
-        // A `attempts` key that is older than the job belongs to an earlier job with the same ID.
+        // A `tries` key that is older than the job belongs to an earlier job with the same ID.
         let counted = if tries.mod_revision < stored.create_revision { &[][..] } else { &tries.value };
-        Ok(Some(Job {
-            id,
-            stored,
-            attempts: Attempts::parse(counted),
-            attempts_revision: tries.mod_revision,
-        }))
+        let attempts = Attempts::parse(counted);
+        Ok(Some(Job { id, stored, attempts, attempts_revision: tries.mod_revision }))
     }
 
     /// Returns the job that `lease` already holds (with true), or else the oldest free job (with false). Waits for a
     /// job if there is none.
     pub(super) async fn next(&self, lease: i64) -> ClientResult<(Job, bool)> {
         loop {
-            let request = RangeRequest { keys_only: true, ..store::range_at(self.range("taken"), 0) };
-            let taken = self.client.range(&request).await?;
+            let taken = self.client.range(&store::keys_at(self.range("taken"), 0)).await?;
             let revision = store::revision_of(&taken.header);
             if let Some(own) = taken.kvs.iter().find(|kv| kv.lease == lease)
                 && let Some(job) = self.job(self.id("taken", &own.key), revision).await?
@@ -128,11 +121,10 @@ impl Queue<'_> {
                 return Ok((job, true));
             }
             let oldest = RangeRequest {
-                keys_only: true,
                 limit: taken.count.saturating_add(1),
                 sort_order: SortOrder::Ascend,
                 sort_target: SortTarget::Create,
-                ..store::range_at(self.range("jobs"), revision)
+                ..store::keys_at(self.range("jobs"), revision)
             };
             let mut ids =
                 self.client.range(&oldest).await?.kvs.into_iter().map(|kv| self.id("jobs", &kv.key));
@@ -166,7 +158,7 @@ impl Queue<'_> {
         put(self.key("tries", &job.id), format!("{count} {reason}").trim_end(), 0)
     }
 
-    /// Tells whether a job's ID is short enough for its `taken` and `attempts` keys.
+    /// Tells whether a job's ID is short enough for its `taken` and `tries` keys.
     pub(super) fn can_take(&self, id: &[u8]) -> bool {
         self.key("taken", id).len() <= KEY_BYTES_MAX
     }
@@ -242,8 +234,8 @@ impl Queue<'_> {
         reason: &str,
         delay: Option<Duration>,
     ) -> ClientResult<bool> {
-        let (taken, record) =
-            (self.key("taken", &job.id), self.put_attempts(job, job.attempts.count, reason));
+        let taken = self.key("taken", &job.id);
+        let record = self.put_attempts(job, job.attempts.count, reason);
         let changes = match delay {
             None => return self.move_to_failed(job, reason, self.if_held(job, lease)).await,
             Some(Duration::ZERO) => vec![record, delete(taken)],
@@ -263,12 +255,10 @@ impl Queue<'_> {
     /// Puts a failed job back into the queue as a new job.
     pub(super) async fn retry(&self, failed: KeyValue) -> ClientResult<bool> {
         let id = self.id("failed", &failed.key);
-        let compare = vec![
-            mod_revision_is(&failed.key, failed.mod_revision),
-            mod_revision_is(&self.key("jobs", &id), 0),
-        ];
+        let job_key = self.key("jobs", &id);
+        let compare = vec![mod_revision_is(&failed.key, failed.mod_revision), mod_revision_is(&job_key, 0)];
         let rest = vec![delete(failed.key), delete(self.key("tries", &id))];
-        self.move_value(compare, self.key("jobs", &id), &failed.value, rest).await
+        self.move_value(compare, job_key, &failed.value, rest).await
     }
 
     /// Releases a failed job that was marked `UNMOVABLE`.

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use solder_base::types::{Bytes, KeyRange};
-use solder_client::rpc::RangeRequest;
 
 use super::keys::{Attempts, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
-use crate::{CliError, Format, Output, Session, store};
+use crate::{CliResult, Format, Output, Session, store};
 
 /// The number of characters shown of a job's value. `solder get` shows the whole value.
 const PREVIEW_CHARS: usize = 60;
 
-pub(super) async fn queues(session: &Session) -> Result<(), CliError> {
-    let all = RangeRequest { keys_only: true, ..store::range_at(KeyRange::prefix(QUEUES.as_bytes()), 0) };
-    let (mut keys, mut counts) =
-        (store::RangeCursor::new(&session.client, all), BTreeMap::<String, [u64; 4]>::new());
+pub(super) async fn queues(session: &Session) -> CliResult {
+    let all = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
+    let mut keys = store::RangeCursor::new(&session.client, all);
+    let mut counts = BTreeMap::<String, [u64; 4]>::new();
     while let Some(kv) = keys.next().await? {
         if let [_, name, kind, _] = String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
             && let Some(column) =
@@ -31,7 +30,7 @@ pub(super) async fn queues(session: &Session) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), CliError> {
+pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
     let (mut revision, mut rows) = (0, Vec::new());
     let (mut workers, mut attempts) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
     for kind in ["taken", "tries", "jobs", "failed"] {
@@ -42,13 +41,8 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> Result<(), Cli
                 "taken" => drop(workers.insert(id, text.into_owned())),
                 "tries" => drop(attempts.insert(id, Attempts::parse(&kv.value))),
                 _ => {
-                    let row = job_row(
-                        kind,
-                        &id,
-                        &text,
-                        workers.remove(&id),
-                        attempts.remove(&id).unwrap_or_default(),
-                    );
+                    let job_attempts = attempts.remove(&id).unwrap_or_default();
+                    let row = job_row(kind, &id, &text, workers.remove(&id), job_attempts);
                     rows.push(((kind == "failed", kv.create_revision), row));
                 }
             }
@@ -68,11 +62,8 @@ fn job_row(kind: &str, id: &[u8], value: &str, worker: Option<String>, attempts:
         Some(_) => "taken",
         None => "waiting",
     };
-    let reason = if attempts.count > 0 && attempts.reason.is_empty() && state != "taken" {
-        WORKER_LOST
-    } else {
-        &attempts.reason
-    };
+    let is_lost = attempts.count > 0 && attempts.reason.is_empty() && state != "taken";
+    let reason = if is_lost { WORKER_LOST } else { &attempts.reason };
     let end = value.char_indices().nth(PREVIEW_CHARS);
     let preview = end.map_or(value.to_owned(), |(end, _)| format!("{}…", &value[..end]));
     let (id, worker) = (String::from_utf8_lossy(id), worker.unwrap_or_default());

@@ -11,7 +11,7 @@ use solder_base::types::{KeyRange, hex};
 use solder_node::member::random_secret;
 
 use self::keys::{Queue, QueueName};
-use crate::{CliError, Session, commands::keys::put, os_bytes, print_line, store};
+use crate::{CliError, CliResult, Session, commands::keys::put, os_bytes, print_line, store};
 
 /// Limits the size of a job. The transaction that moves a failed job must fit in one request, with its other keys.
 const JOB_BYTES_MAX: usize = 1 << 20;
@@ -42,7 +42,7 @@ pub(crate) enum QueueCommand {
     },
 }
 
-pub(crate) async fn run(command: QueueCommand, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(command: QueueCommand, session: &Session) -> CliResult {
     let queue = |name: QueueName| Queue { client: &session.client, name: name.0 };
     match command {
         QueueCommand::Put { name, value } => add(&queue(name), value).await,
@@ -53,7 +53,7 @@ pub(crate) async fn run(command: QueueCommand, session: &Session) -> Result<(), 
     }
 }
 
-async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), CliError> {
+async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
     let value = value.map_or_else(|| put::read_value(&mut std::io::stdin()), |value| Ok(os_bytes(&value)))?;
     if value.len() > JOB_BYTES_MAX {
         return Err(CliError::other(
@@ -65,7 +65,7 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> Result<(), CliError>
     print_line(id)
 }
 
-async fn retry(queue: &Queue<'_>, id: Option<String>) -> Result<(), CliError> {
+async fn retry(queue: &Queue<'_>, id: Option<String>) -> CliResult {
     let (mut count, name) = (0, &queue.name);
     for kind in ["failed", "taken"] {
         let range = match &id {

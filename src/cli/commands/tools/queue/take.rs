@@ -16,7 +16,7 @@ use solder_base::{input, types::Bytes};
 use solder_client::client::{ClientError, Turn};
 
 use super::keys::{Job, QUEUES, Queue, QueueName, WORKER_LOST};
-use crate::{CliError, Output, Session, child, go, store, support::backoff::RECONNECT, values};
+use crate::{CliError, CliResult, Output, Session, child, go, store, support::backoff::RECONNECT, values};
 
 /// Linux limits an environment variable, including its name, to 128 KiB.
 const VARIABLE_BYTES_MAX: usize = 100_000;
@@ -76,7 +76,7 @@ struct Worker<'a> {
     signals: Signals,
 }
 
-pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> Result<(), CliError> {
+pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> CliResult {
     let worker = Worker { queue, args, session, signals: child::stop_signals()? };
     let mut backoff = None;
     loop {

@@ -89,10 +89,8 @@ impl OutputFile {
     pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
         let (locked, path) = (self.open(self.commands.time_limit).await?, self.path.display());
         let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text)) else {
-            self.finish_reload(&locked)
-                .await
-                .map_err(|reason| format!("{path} is not reloaded: {reason}"))?;
-            return Ok(false);
+            let reloaded = self.finish_reload(&locked).await;
+            return reloaded.map(|()| false).map_err(|reason| format!("{path} is not reloaded: {reason}"));
         };
         let mut needs_reload = locked.reload.exists();
         let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else { return Ok(true) };
@@ -101,11 +99,8 @@ impl OutputFile {
         undone.map_err(|error| {
             format!("{reason}, and the old {path} cannot be put back: {}", go::reason(&error))
         })?;
-        let also = if self.finish_reload(&locked).await.is_ok() {
-            ""
-        } else {
-            ". The reload fails with the old file, too"
-        };
+        let is_reloaded = self.finish_reload(&locked).await.is_ok();
+        let also = if is_reloaded { "" } else { ". The reload fails with the old file, too" };
         Err(format!("{path} stays as it was: {reason}{also}"))
     }
 
@@ -113,8 +108,7 @@ impl OutputFile {
     async fn replace(&self, locked: &LockedFile, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
         let unwritable = |error: io::Error| self.write_error(&error);
         let check = self.commands.check.as_deref();
-        let early_check =
-            check.filter(|check| check.contains("{}")).map(|check| with_path(check, &locked.new));
+        let early_check = check.filter(|line| line.contains("{}")).map(|line| with_path(line, &locked.new));
         locked.prepare(text).map_err(unwritable)?;
         self.run(early_check.as_deref()).await?;
         locked.swap().map_err(unwritable)?;

@@ -29,11 +29,8 @@ pub(super) fn add(jinja: &mut Environment<'_>, context: &RenderContext) {
                 return Ok(trim(&text).to_owned());
             }
             let origin = context.reader().origin_of(&text).map(|origin| format!(" in {origin}"));
-            Err(template_error(format!(
-                "{:?}{} is not {expected}",
-                preview(&text),
-                origin.unwrap_or_default()
-            )))
+            let origin = origin.unwrap_or_default();
+            Err(template_error(format!("{:?}{origin} is not {expected}", preview(&text))))
         });
         jinja.add_test(name, move |value: &Value| is_valid(trim(&lines.unmarked(value).to_string())));
     }
@@ -114,11 +111,8 @@ pub(super) fn require_defined(value: &Value) -> Result<&Value, Error> {
 
 /// Serializes a value as JSON. With `indent=`, the output is pretty-printed.
 fn to_json(value: &Value, kwargs: Kwargs) -> Result<String, Error> {
-    let write = if kwargs.get::<Option<usize>>("indent")?.is_some() {
-        serde_json::to_string_pretty
-    } else {
-        serde_json::to_string
-    };
+    let is_pretty = kwargs.get::<Option<usize>>("indent")?.is_some();
+    let write = if is_pretty { serde_json::to_string_pretty } else { serde_json::to_string };
     kwargs.assert_all_used()?;
     write(require_defined(value)?)
         .map_err(|error| template_error(format!("the value cannot be written as JSON: {error}")))

@@ -41,9 +41,8 @@ impl RenderContext {
         let from_json = move |text: &Value| -> Result<Value, Error> {
             let text = lines.unmarked(require_defined(text)?).to_string();
             let parsed = serde_json::from_str(text.trim_start_matches('\u{feff}'));
-            Ok(lines.track(
-                parsed.map_err(|error| template_error(format!("the value is not valid JSON: {error}")))?,
-            ))
+            let invalid = |error| template_error(format!("the value is not valid JSON: {error}"));
+            Ok(lines.track(parsed.map_err(invalid)?))
         };
         jinja.add_function("json", from_json.clone());
         jinja.add_filter("from_json", from_json);
@@ -81,18 +80,16 @@ impl RenderContext {
         };
         let all = self.instances(&format!("{}/", self.unmark(name).to_ascii_lowercase()), "")?.into_iter();
         let wanted = all.filter(|(_, _, instance)| instance.healthy && has_tag(instance));
-        Ok(self
-            .lines
-            .track(wanted.filter_map(|(_, board, instance)| instance_value(&board, &instance)).collect()))
+        let values = wanted.filter_map(|(_, board, instance)| instance_value(&board, &instance));
+        Ok(self.lines.track(values.collect()))
     }
 
     /// Returns the service, board and instance for each service key whose name starts with `start` and ends with `end`.
     /// Skips invalid keys with a warning.
     fn instances(&self, start: &str, end: &str) -> Result<Vec<(String, String, Instance)>, Error> {
         let (mut reader, mut instances) = (self.reader(), Vec::new());
-        for (key, value) in
-            reader.read_prefix(&format!("{SERVICES_PREFIX}{start}")).map_err(template_error)?
-        {
+        let prefix = format!("{SERVICES_PREFIX}{start}");
+        for (key, value) in reader.read_prefix(&prefix).map_err(template_error)? {
             let problem = match (parse_key(&key), Instance::parse(&value)) {
                 _ if !key.ends_with(end.as_bytes()) => continue,
                 (Some((_, board)), _) if !is_word(board) && !reader.is_member(board) => {

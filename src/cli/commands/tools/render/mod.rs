@@ -33,7 +33,7 @@ use solder_client::client::Client;
 use self::{file::OutputFile, reader::ReadSet, template::Rendered};
 use crate::support::backoff::{Backoff, RECONNECT, RERUN, jitter};
 use crate::support::problem::ProblemReporter;
-use crate::{CliError, Output, Session, child, store, values};
+use crate::{CliError, CliResult, Output, Session, child, store, values};
 
 /// Debounce time. Changes that are closer together than this are combined, for at most `DEBOUNCE_MAX`.
 const DEBOUNCE: Duration = Duration::from_millis(200);
@@ -85,7 +85,7 @@ struct ReloadArgs {
     time_limit: Duration,
 }
 
-pub(crate) async fn run(args: RenderArgs, session: &Session) -> Result<(), CliError> {
+pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
     let RenderArgs { template, file, commands, strict, in_place, once, splay } = args;
     let client = &session.client;
     if ["-", "/dev/stdout"].map(Path::new).contains(&&*file) {
@@ -153,7 +153,7 @@ impl RenderLoop<'_> {
         is_strict: bool,
         splay: Option<Duration>,
         client: &Client,
-    ) -> Result<(), CliError> {
+    ) -> CliResult {
         let mut signals = child::stop_signals()?;
         let (mut backoff, mut warnings) = (RECONNECT, BTreeSet::new());
         loop {

@@ -8,7 +8,8 @@ use solder_base::types::{Bytes, KeyRange};
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::MemberListRequest;
 
-use crate::{go, store};
+use crate::go;
+use crate::store::{RangeCursor, range_at};
 
 /// Limits the data that a template reads. All of it is in memory at once, along with the output.
 const BYTES_MAX: usize = 16 << 20;
@@ -118,8 +119,7 @@ impl KeyReader {
             ));
         }
         let name = go::quote(&range.key);
-        let mut cursor =
-            store::RangeCursor::new(&self.client, store::range_at(range.clone(), self.reads.revision));
+        let mut cursor = RangeCursor::new(&self.client, range_at(range.clone(), self.reads.revision));
         while let Some(kv) = block_on(cursor.next()).map_err(|error| self.reads.record_error(&name, error))? {
             self.bytes += kv.key.len() + kv.value.len() + KEY_OVERHEAD_BYTES;
             if self.bytes > BYTES_MAX {

@@ -9,7 +9,7 @@ use solder_client::client::Client;
 use super::filters::{self, require_defined};
 use super::reader::{KeyReader, ReadSet};
 use super::{functions::RenderContext, lines::Violation, missing};
-use crate::{CliError, go};
+use crate::{CliResult, go};
 
 /// The step limit of the template engine. It allows a hundred thousand lines, and takes seconds on the smallest board.
 const FUEL: u64 = 5_000_000;
@@ -26,7 +26,7 @@ pub(super) struct Rendered {
 }
 
 impl Rendered {
-    pub(super) fn into_text(self) -> Result<Vec<u8>, CliError> {
+    pub(super) fn into_text(self) -> CliResult<Vec<u8>> {
         match self.reads.error {
             Some(error) if error.is_transient() => Err(error.into()),
             _ => Ok(self.text?),
@@ -60,10 +60,8 @@ fn read_source(path: &Path) -> Result<String, String> {
 fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> Result<Vec<u8>, String> {
     let text = render_once(template, context)
         .map_err(|error| explain(&error, template, &context.missing.unhandled()))?;
-    let (string, problem, filters) = match context
-        .lines
-        .check(&text, is_strict, || render_once(template, context).ok())
-    {
+    let violation = context.lines.check(&text, is_strict, || render_once(template, context).ok());
+    let (string, problem, filters) = match violation {
         None => return Ok(text.into_bytes()),
         Some(Violation::WithinLine(string)) => {
             (string, "that would land in the middle of a line", "`trim`, `json` or `raw`")
