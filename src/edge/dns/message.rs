@@ -34,7 +34,7 @@ const OPT_BYTES: usize = 11;
 const RECORD_BYTES_MIN: usize = 16;
 
 /// The buffer of a response that is being built. It compresses repeated names into pointers.
-type ResponseBuffer = StaticCompressor<Vec<u8>>;
+type Buffer = StaticCompressor<Vec<u8>>;
 
 /// A valid query for this board's zone.
 pub(super) struct Query<'a> {
@@ -94,15 +94,15 @@ pub(super) fn parse_query(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
 impl Edns {
     /// `None`: the query has no OPT record.
     fn parse(message: &Message<[u8]>) -> Result<Option<Edns>, ParseError> {
-        let mut entry = None;
+        let mut edns = None;
         for record in message.additional()?.limit_to::<Opt<_>>() {
             let opt = OptRecord::from(record?);
             let (udp_bytes, version, dnssec_ok) = (opt.udp_payload_size(), opt.version(), opt.dnssec_ok());
-            if entry.replace(Edns { udp_bytes, version, dnssec_ok }).is_some() {
+            if edns.replace(Edns { udp_bytes, version, dnssec_ok }).is_some() {
                 return Err(ParseError::form_error("two OPT records"));
             }
         }
-        Ok(entry)
+        Ok(edns)
     }
 }
 
@@ -112,13 +112,13 @@ fn header_only_response(query: &Message<[u8]>, code: Rcode) -> Vec<u8> {
 }
 
 /// Starts a response without records.
-fn start_response(query: &Message<[u8]>, code: Rcode) -> AnswerBuilder<ResponseBuffer> {
+fn start_response(query: &Message<[u8]>, code: Rcode) -> AnswerBuilder<Buffer> {
     let Ok(empty) = MessageBuilder::from_target(StaticCompressor::new(Vec::with_capacity(UDP_BYTES.into())));
     empty.start_error(query, code)
 }
 
 /// Adds the OPT record and finishes the response. The caller must have left space for the record.
-fn finish(mut answer: AdditionalBuilder<ResponseBuffer>, edns: Option<Edns>, code: OptRcode) -> Vec<u8> {
+fn finish(mut answer: AdditionalBuilder<Buffer>, edns: Option<Edns>, code: OptRcode) -> Vec<u8> {
     answer.clear_push_limit();
     answer.header_mut().set_rcode(code.rcode());
     if let Some(edns) = edns {
@@ -176,11 +176,7 @@ impl Query<'_> {
     }
 
     /// Adds the answer records. Fails if they do not all fit.
-    fn add_answers(
-        &self,
-        answer: &mut AnswerBuilder<ResponseBuffer>,
-        records: &Records,
-    ) -> Result<(), PushError> {
+    fn add_answers(&self, answer: &mut AnswerBuilder<Buffer>, records: &Records) -> Result<(), PushError> {
         let name = self.question.qname();
         let kinds = match self.question.qtype() {
             Rtype::ANY => &[Rtype::A, Rtype::AAAA, Rtype::SRV, Rtype::TXT, Rtype::SOA][..],
@@ -215,24 +211,20 @@ impl Query<'_> {
 
 /// Returns the addresses of one family, without duplicates.
 fn addresses(records: &Records, is_v4: bool) -> Vec<IpAddr> {
-    let own =
-        records.instances.iter().filter_map(|entry| entry.instance.socket_addr()).map(|socket| socket.ip());
+    let own = records.instances.iter().filter_map(|entry| Some(entry.instance.socket_addr()?.ip()));
     distinct(own.chain(records.addresses.iter().copied()).filter(|address| address.is_ipv4() == is_v4))
 }
 
 /// Adds the address record for the target of an SRV record.
-fn add_srv_address(
-    additional: &mut AdditionalBuilder<ResponseBuffer>,
-    entry: &BoardInstance,
-) -> Result<(), PushError> {
+fn add_srv_address(section: &mut AdditionalBuilder<Buffer>, entry: &BoardInstance) -> Result<(), PushError> {
     match entry.instance.socket_addr().map(|socket| socket.ip()) {
-        Some(IpAddr::V4(address)) => additional.push((srv_target(entry), TTL, A::new(address))),
-        Some(IpAddr::V6(address)) => additional.push((srv_target(entry), TTL, Aaaa::new(address))),
+        Some(IpAddr::V4(address)) => section.push((srv_target(entry), TTL, A::new(address))),
+        Some(IpAddr::V6(address)) => section.push((srv_target(entry), TTL, Aaaa::new(address))),
         None => Ok(()),
     }
 }
 
-/// Returns the name `below.solder.internal`, or the zone's own name if `prefix` is empty.
+/// Returns the name `PREFIX.solder.internal`, or the zone's own name if `prefix` is empty.
 fn zone_name(prefix: &str) -> Name<Vec<u8>> {
     let text = if prefix.is_empty() { ZONE.join(".") } else { format!("{prefix}.{}", ZONE.join(".")) };
     parse_name(&text)

@@ -137,7 +137,7 @@ impl DnsServer {
     async fn respond(&self, query: &[u8], is_tcp: bool) -> Vec<u8> {
         match parse_query(query) {
             // Look up one more record than fits, to detect truncation.
-            Ok(query) => match self.look_up(&query.target, query.records_max(is_tcp) + 1).await {
+            Ok(query) => match self.lookup(&query.target, query.records_max(is_tcp) + 1).await {
                 Ok(records) => query.response(&records, is_tcp),
                 Err(error) => {
                     log::debug!("DNS: {:?} could not be looked up: {error}", query.target);
@@ -149,7 +149,7 @@ impl DnsServer {
     }
 
     /// Looks up the records for a name, with at most `limit` instances.
-    async fn look_up(&self, target: &QueryTarget, limit: usize) -> Result<Records, Error> {
+    async fn lookup(&self, target: &QueryTarget, limit: usize) -> Result<Records, Error> {
         Ok(match target {
             QueryTarget::Zone => Records { exists: true, ..Records::default() },
             QueryTarget::Nothing => Records::default(),
@@ -191,8 +191,7 @@ fn weighted_shuffle(instances: Vec<BoardInstance>, limit: usize) -> Vec<BoardIns
         0 => f64::INFINITY,
         weight => -fastrand::f64().max(f64::MIN_POSITIVE).ln() / f64::from(weight),
     };
-    let mut keyed: Vec<(f64, BoardInstance)> =
-        instances.into_iter().map(|entry| (sort_key(&entry), entry)).collect();
+    let mut keyed: Vec<_> = instances.into_iter().map(|entry| (sort_key(&entry), entry)).collect();
     keyed.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     keyed.into_iter().take(limit).map(|(_, entry)| entry).collect()
 }

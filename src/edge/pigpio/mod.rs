@@ -2,7 +2,7 @@
 //! board or of another board.
 //!
 //! ```text
-//!   TCP --PigpioRequest--> PigpioSession --PinCall--> PinBackend --+--> Local:  the agent of this board's devices
+//!   TCP --PigpioRequest-----> Session -----PinCall--> PinBackend --+--> Local:  the agent of this board's devices
 //!                               ^                                  '--> Remote: the keys of another board's devices
 //!                               '--Notification-- Notifier <------ levels
 //! ```

@@ -80,12 +80,7 @@ impl NotifyHandle {
 impl Notifier {
     pub(super) fn new() -> Notifier {
         let started_at = Instant::now();
-        Notifier {
-            started_at,
-            state: RefCell::default(),
-            reschedule: Signal::new(),
-            changes: OnceCell::new(),
-        }
+        Self { started_at, state: RefCell::default(), reschedule: Signal::new(), changes: OnceCell::new() }
     }
 
     /// Returns pigpio's tick: a microsecond counter that wraps around every 72 minutes.
@@ -93,21 +88,16 @@ impl Notifier {
         self.started_at.elapsed().as_micros() as u32
     }
 
-    /// Opens a handle that watches no lines yet. `last_read` holds the levels that the client last read, if any. The client
-    /// compares reports with those levels. Returns `None` if all handles are in use.
+    /// Opens a handle that watches no lines yet. `last_read` holds the levels that the client last read, if any. The
+    /// client compares reports with those levels. Returns `None` if all handles are in use.
     pub(super) fn open(&self, last_read: Option<LevelMask>) -> Option<(u32, Receiver<(u16, Notification)>)> {
         let mut state = self.state.borrow_mut();
         let free = (0..HANDLES_MAX).find(|handle| !state.handles.contains_key(handle))?;
         let (reports, receiver) = bounded(REPORTS_MAX);
         let (now, levels) = (Instant::now(), state.levels);
-        let mut handle = NotifyHandle {
-            lines: 0,
-            compares: last_read.is_some(),
-            is_behind: false,
-            last_sent: now,
-            reports,
-            sequence: 0,
-        };
+        let compares = last_read.is_some();
+        let mut handle =
+            NotifyHandle { lines: 0, compares, is_behind: false, last_sent: now, reports, sequence: 0 };
         if last_read.is_some_and(|last_read| last_read != levels) {
             handle.send(now, Notification { flags: 0, tick: self.tick(), levels });
         }
@@ -209,18 +199,14 @@ impl Notifier {
         for (line, watchdog) in watchdogs {
             if watchdog.last_change + watchdog.timeout <= now {
                 watchdog.last_change = now;
+                let flags = Notification::watchdog_flags(*line);
                 for handle in handles.values_mut().filter(|handle| handle.lines >> line & 1 == 1) {
-                    handle.send(
-                        now,
-                        Notification { flags: Notification::watchdog_flags(*line), tick, levels: *levels },
-                    );
+                    handle.send(now, Notification { flags, tick, levels: *levels });
                 }
             }
         }
-        for handle in handles
-            .values_mut()
-            .filter(|handle| handle.lines != 0 && handle.last_sent + KEEP_ALIVE_INTERVAL <= now)
-        {
+        let watching = handles.values_mut().filter(|handle| handle.lines != 0);
+        for handle in watching.filter(|handle| handle.last_sent + KEEP_ALIVE_INTERVAL <= now) {
             handle.send(now, Notification { flags: Notification::KEEP_ALIVE, tick, levels: *levels });
         }
     }

@@ -119,14 +119,9 @@ impl RemoteBoard {
                     None => self.device_on_line(line).await.ok_or(PinError::NoSuchLine)?,
                 };
                 let revision = self.send_command(&name, &level.to_string()).await?;
+                let is_on = level.is_on();
                 // Cache the state that the board is about to report.
-                let written = RemoteLine {
-                    name,
-                    is_output: true,
-                    is_on: level.is_on(),
-                    revision,
-                    is_unconfirmed: true,
-                };
+                let written = RemoteLine { name, is_output: true, is_on, revision, is_unconfirmed: true };
                 self.lines.borrow_mut().insert(line, written);
                 self.pending_inputs.borrow_mut().remove(&line);
                 self.notify_levels();
@@ -288,10 +283,8 @@ impl RemoteBoard {
             };
             let mut lines = self.lines.borrow_mut();
             // Ignore a report that is older than the newest write, because it would briefly undo that write.
-            if lines
-                .get(&line)
-                .is_none_or(|newest| !newest.is_unconfirmed || newest.revision <= cached.revision)
-            {
+            let is_newer = |known: &RemoteLine| known.is_unconfirmed && known.revision > cached.revision;
+            if !lines.get(&line).is_some_and(is_newer) {
                 lines.insert(line, cached);
             }
         } else if let Some(line) = number(&device.name).filter(|_| info.device.line.is_empty()) {

@@ -33,6 +33,9 @@ const SERVO_PULSE_RANGE_US: (u32, u32) = (500, 2500);
 const WATCHDOG_MS_MAX: u32 = 60_000;
 const FILTER_US_MAX: u32 = 300_000;
 
+/// A command's return value, or a pigpio error code.
+type CommandResult = Result<i32, i32>;
+
 /// What all connections of a listener share.
 pub(super) struct PigpioServer {
     pins: PinBackend,
@@ -44,7 +47,7 @@ pub(super) struct PigpioServer {
 
 /// The state of one connection.
 #[derive(Default)]
-struct PigpioSession {
+struct Session {
     /// The notification handles that the client has opened.
     handles: BTreeSet<u32>,
     reports: Option<Receiver<(u16, Notification)>>,
@@ -79,7 +82,7 @@ impl PigpioServer {
         sockopt::set_tcp_keepintvl(&stream, KEEP_ALIVE_IDLE / 6)?;
         // Probes are not sent while notifications are unacknowledged.
         sockopt::set_tcp_user_timeout(&stream, 2 * KEEP_ALIVE_IDLE.as_millis() as u32)?;
-        let mut session = PigpioSession::default();
+        let mut session = Session::default();
         let result = self.serve_requests(stream, &mut session).await;
         for handle in session.handles {
             self.notifier.close(handle);
@@ -87,11 +90,7 @@ impl PigpioServer {
         result
     }
 
-    async fn serve_requests(
-        &self,
-        mut stream: Async<TcpStream>,
-        session: &mut PigpioSession,
-    ) -> io::Result<()> {
+    async fn serve_requests(&self, mut stream: Async<TcpStream>, session: &mut Session) -> io::Result<()> {
         let (mut head, mut filled) = ([0; REQUEST_BYTES], 0);
         loop {
             let event = {
@@ -135,13 +134,8 @@ impl PigpioServer {
         }
     }
 
-    /// Executes a request. Returns its result, or a pigpio error code. Comments give the command names from `pigpio.h`.
-    async fn execute(
-        &self,
-        call: &PigpioRequest,
-        extension: &[u8],
-        session: &mut PigpioSession,
-    ) -> Result<i32, i32> {
+    /// Executes a request. Comments give the command names from `pigpio.h`.
+    async fn execute(&self, call: &PigpioRequest, extension: &[u8], session: &mut Session) -> CommandResult {
         let PigpioRequest { command, p1, p2, .. } = *call;
         // Check the line number of the commands that take one.
         match command {
@@ -226,8 +220,8 @@ impl PigpioServer {
             37 => self.trigger(call, extension, session).await,
             // GDC: get the duty cycle
             83 => {
-                let fraction = u64::from(self.call_pin(PinCall::DutyCycle(p1)).await? as u32)
-                    * u64::from(self.range(p1));
+                let millionths = self.call_pin(PinCall::DutyCycle(p1)).await? as u32;
+                let fraction = u64::from(millionths) * u64::from(self.range(p1));
                 let full_scale = u64::from(Level::ON.as_millionths());
                 Ok(((fraction + full_scale / 2) / full_scale) as i32)
             }
@@ -258,7 +252,7 @@ impl PigpioServer {
         self.notifier.flush();
     }
 
-    async fn set_mode(&self, line: u32, mode: u32, session: &mut PigpioSession) -> Result<i32, i32> {
+    async fn set_mode(&self, line: u32, mode: u32, session: &mut Session) -> CommandResult {
         match mode {
             0 => {
                 if self.call_pin(PinCall::MakeInput(line)).await? == 1 {
@@ -280,7 +274,7 @@ impl PigpioServer {
         self.ranges.borrow().get(&line).copied().unwrap_or(DEFAULT_RANGE)
     }
 
-    async fn call_pin(&self, call: PinCall) -> Result<i32, i32> {
+    async fn call_pin(&self, call: PinCall) -> CommandResult {
         match self.pins.call(call).await {
             Ok(value) => Ok(value as i32),
             Err(PinError::NoSuchLine) => Err(errors::BAD_GPIO),
@@ -289,18 +283,12 @@ impl PigpioServer {
         }
     }
 
-    async fn write(&self, line: u32, level: Level, session: &mut PigpioSession) -> Result<i32, i32> {
+    async fn write(&self, line: u32, level: Level, session: &mut Session) -> CommandResult {
         self.switch(line, level.is_on(), PinCall::Write(line, level), session).await
     }
 
     /// Executes a call that switches an output. `is_on` says whether the output would be on afterwards.
-    async fn switch(
-        &self,
-        line: u32,
-        is_on: bool,
-        call: PinCall,
-        session: &mut PigpioSession,
-    ) -> Result<i32, i32> {
+    async fn switch(&self, line: u32, is_on: bool, call: PinCall, session: &mut Session) -> CommandResult {
         session.closed.remove(&line);
         let is_first = session.written.insert(line);
         if self.ignores_first_off && is_first && !is_on {
@@ -310,14 +298,14 @@ impl PigpioServer {
         self.call_pin(call).await
     }
 
-    async fn write_bank(&self, lines: u32, level: Level, session: &mut PigpioSession) -> Result<i32, i32> {
+    async fn write_bank(&self, lines: u32, level: Level, session: &mut Session) -> CommandResult {
         for line in (0..USER_LINES).filter(|line| lines >> line & 1 == 1) {
             self.write(line, level, session).await?;
         }
         Ok(0)
     }
 
-    async fn set_duty(&self, line: u32, duty: u32, session: &mut PigpioSession) -> Result<i32, i32> {
+    async fn set_duty(&self, line: u32, duty: u32, session: &mut Session) -> CommandResult {
         let range = self.range(line);
         if duty > range {
             return Err(errors::BAD_DUTYCYCLE);
@@ -327,7 +315,7 @@ impl PigpioServer {
         self.switch(line, fraction.is_on(), PinCall::SetDutyCycle(line, fraction), session).await
     }
 
-    async fn set_servo(&self, line: u32, microseconds: u32, session: &mut PigpioSession) -> Result<i32, i32> {
+    async fn set_servo(&self, line: u32, microseconds: u32, session: &mut Session) -> CommandResult {
         let (shortest, longest) = SERVO_PULSE_RANGE_US;
         if microseconds != 0 && !(shortest..=longest).contains(&microseconds) {
             return Err(errors::BAD_PULSEWIDTH);
@@ -337,12 +325,7 @@ impl PigpioServer {
     }
 
     /// Sends a trigger pulse of up to 100 microseconds.
-    async fn trigger(
-        &self,
-        call: &PigpioRequest,
-        extension: &[u8],
-        session: &mut PigpioSession,
-    ) -> Result<i32, i32> {
+    async fn trigger(&self, call: &PigpioRequest, extension: &[u8], session: &mut Session) -> CommandResult {
         let PigpioRequest { p1: line, p2: microseconds, .. } = *call;
         let Ok(level) = <[u8; 4]>::try_from(extension) else { return Err(errors::BAD_LEVEL) };
         let level: Level = (u32::from_le_bytes(level) == 1).into();
@@ -353,6 +336,6 @@ impl PigpioServer {
 }
 
 /// Returns the result of a command that names a notification handle.
-fn handle_result(exists: bool) -> Result<i32, i32> {
+fn handle_result(exists: bool) -> CommandResult {
     if exists { Ok(0) } else { Err(errors::BAD_HANDLE) }
 }

@@ -27,7 +27,7 @@ pub struct Alert {
     pub board: String,
 }
 
-/// `json` is an [`Alert`].
+/// Runs the program for an [`Alert`] that is encoded as JSON.
 pub async fn run(program: &Program, json: &str) -> Result<String, String> {
     let alert: Alert =
         serde_json::from_str(json).map_err(|error| format!("the alert is not valid: {error}"))?;
@@ -47,6 +47,6 @@ pub async fn run(program: &Program, json: &str) -> Result<String, String> {
         ("SOLDER_ALERT_BOARD", &board),
     ];
     // Replace control characters. Scripts put these values in mail and HTTP headers, where a line break adds a header.
-    run_with_env(program, None, &variables.map(|(name, text)| (name, text.replace(char::is_control, " "))))
-        .await
+    let variables = variables.map(|(name, text)| (name, text.replace(char::is_control, " ")));
+    run_with_env(program, None, &variables).await
 }

@@ -11,8 +11,8 @@ use super::Program;
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
-/// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish after the
-/// "off" that follows the crash.
+/// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish
+/// after the "off" that follows the crash.
 struct GroupKiller(smol::process::Child);
 
 impl GroupKiller {
@@ -27,7 +27,8 @@ impl GroupKiller {
     }
 }
 
-/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a message for the user.
+/// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a message for the
+/// user.
 pub async fn run(program: &Program, last_arg: Option<&str>) -> Result<String, String> {
     run_with_env(program, last_arg, &[]).await
 }

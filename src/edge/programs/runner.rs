@@ -29,31 +29,22 @@ pub const UNIT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 pub struct ProgramRunner(pub Option<PathBuf>);
 
 impl ProgramRunner {
-    /// Runs the program for `name` and returns its output. `argument` is the level for an output device's program, or the
+    /// Runs the program for `name` and returns its output. `arg` is the level for an output device's program, or the
     /// JSON for the alert program.
-    pub async fn run(
-        self,
-        name: String,
-        program: Program,
-        argument: Option<String>,
-    ) -> Result<String, String> {
-        let socket = match (&self.0, argument.as_deref()) {
+    pub async fn run(self, name: String, program: Program, arg: Option<String>) -> Result<String, String> {
+        let socket = match (&self.0, arg.as_deref()) {
             (Some(socket), _) => socket,
             (None, Some(json)) if name == alert::NAME => return alert::run(&program, json).await,
-            (None, argument) => return run(&program, argument).await,
+            (None, arg) => return run(&program, arg).await,
         };
-        let request = format!("{name} {}\n", argument.unwrap_or_default());
+        let request = format!("{name} {}\n", arg.unwrap_or_default());
         let response = within(program.time_limit + UNIT_GRACE_PERIOD, call_unit(socket, &request)).await;
         let response = response.ok_or(
             "solder-command@.service has not answered in time: see `journalctl -u 'solder-command@*'`",
         )?;
-        let response = response.map_err(|error| {
-            format!(
-                "{} cannot be reached: {error}: try `systemctl enable --now solder-command.socket`",
-                socket.display()
-            )
-        })?;
-        decode_response(&response)
+        let fix = "try `systemctl enable --now solder-command.socket`";
+        let describe = |error: io::Error| format!("{} cannot be reached: {error}: {fix}", socket.display());
+        decode_response(&response.map_err(describe)?)
     }
 }
 

@@ -3,13 +3,13 @@
 //!
 //! ```text
 //!   settings, services.toml, requests --> services --checks--> health --> publisher    keys on a lease
-//!                                                                    '--> SharedNames  web.local
+//!                                                                    '--> HealthyNames web.local
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
-use std::{future::poll_fn, path::PathBuf, rc::Rc, task::Poll};
+use std::{future::poll_fn, mem, path::PathBuf, rc::Rc, task::Poll};
 
 use futures_lite::future::or;
 use solder_base::logging;
@@ -178,11 +178,8 @@ impl ServiceAgent {
         if self.services.is_empty() && self.publisher.is_idle(&self.desired) {
             return request.await;
         }
-        let checks = self
-            .services
-            .values()
-            .filter(|local| local.running_check.is_none())
-            .map(|local| local.next_check);
+        let idle = self.services.values().filter(|local| local.running_check.is_none());
+        let checks = idle.map(|local| local.next_check);
         // There may be no services left, with only a key deletion still waiting for quorum.
         let address_poll =
             (!self.services.is_empty()).then_some(self.addresses_read_at + ADDRESS_POLL_INTERVAL);
@@ -209,9 +206,8 @@ impl ServiceAgent {
 
     fn start_checks(&mut self) {
         let now = self.now();
-        if !self.services.is_empty()
-            && (self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL)
-        {
+        let is_stale = self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL;
+        if is_stale && !self.services.is_empty() {
             // Fall back to localhost, so that programs on this board find each other without a network.
             let primary_ip = primary_address().unwrap_or(Ipv4Addr::LOCALHOST.into());
             (self.primary_ip, self.networks, self.addresses_read_at) = (Some(primary_ip), networks(), now);
@@ -220,18 +216,14 @@ impl ServiceAgent {
             if local.next_check > now || local.running_check.is_some() {
                 continue;
             }
-            local.next_check = now + local.health.next_check_delay(local.service.interval);
-            let interval = local.service.interval;
-            local.running_check = Some(match local.service.check {
-                HealthCheck::Heartbeat if std::mem::take(&mut local.has_heartbeat) => {
-                    Box::pin(async { Ok(()) })
-                }
+            let (service, interval) = (&local.service, local.service.interval);
+            local.next_check = now + local.health.next_check_delay(interval);
+            local.running_check = Some(match service.check {
+                HealthCheck::Heartbeat if mem::take(&mut local.has_heartbeat) => Box::pin(async { Ok(()) }),
                 HealthCheck::Heartbeat => {
                     Box::pin(async move { Err(format!("it has not said that it is well for {interval:?}")) })
                 }
-                _ => {
-                    Box::pin(check(name.clone(), local.service.clone(), self.primary_ip, self.runner.clone()))
-                }
+                _ => Box::pin(check(name.clone(), service.clone(), self.primary_ip, self.runner.clone())),
             });
         }
     }
@@ -260,9 +252,8 @@ impl ServiceAgent {
                 HealthState::Healthy => String::new(),
                 HealthState::Failing(error) => error.clone(),
             };
-            let healthy = error.is_empty();
-            let mut instance =
-                Instance { healthy, error, since: failing_since.clone(), ..service.instance.clone() };
+            let (healthy, since) = (error.is_empty(), failing_since.clone());
+            let mut instance = Instance { healthy, error, since, ..service.instance.clone() };
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses();
                 // Only announce services that use this board's addresses, not those on other machines.
@@ -288,23 +279,20 @@ impl ServiceAgent {
     async fn handle_request(&mut self, request: &QueuedRequest) -> Result<(), ServiceError> {
         let name = validate_name(&request.name).map_err(ServiceError::Invalid)?;
         if let ServiceRequest::Add(pairs) = &request.action {
-            return self.add_from_request(name, pairs).await;
+            return self.register(name, pairs).await;
         }
         let now = self.now();
         let missing = || ServiceError::NotFound(format!("{} serves no {name}", self.cluster.name()));
         let local = self.services.get_mut(&name).ok_or_else(missing)?;
         let previous = local.health.state.clone();
+        let is_checked = local.service.check != HealthCheck::Heartbeat;
         match &request.action {
             ServiceRequest::Add(_) => unreachable!("it was added above"),
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary if local.service.is_trusted => {
-                return Err(ServiceError::Invalid(format!(
-                    "{name} is in this board's settings: remove it there"
-                )));
+                return reject(format!("{name} is in this board's settings: remove it there"));
             }
             ServiceRequest::RemoveTemporary if !local.service.is_temporary => {
-                return Err(ServiceError::Invalid(format!(
-                    "{name} is not temporary: `solder service rm {name}` removes it"
-                )));
+                return reject(format!("{name} is not temporary: `solder service rm {name}` removes it"));
             }
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
                 self.services.remove(&name);
@@ -314,12 +302,10 @@ impl ServiceAgent {
                 return Ok(());
             }
             // The next check would override the reported state.
-            ServiceRequest::Heartbeat | ServiceRequest::Fail(_)
-                if local.service.check != HealthCheck::Heartbeat =>
-            {
-                return Err(ServiceError::Invalid(format!(
+            ServiceRequest::Heartbeat | ServiceRequest::Fail(_) if is_checked => {
+                return reject(format!(
                     "this board checks {name} itself: only a service with the check 'heartbeat' says how it is"
-                )));
+                ));
             }
             ServiceRequest::Heartbeat => {
                 local.has_heartbeat = true;
@@ -335,40 +321,34 @@ impl ServiceAgent {
         Ok(())
     }
 
-    async fn add_from_request(
-        &mut self,
-        name: String,
-        pairs: &BTreeMap<String, String>,
-    ) -> Result<(), ServiceError> {
+    /// Adds or replaces a service at a client's request, and saves it unless it is temporary.
+    async fn register(&mut self, name: String, pairs: &BTreeMap<String, String>) -> Result<(), ServiceError> {
         let service =
-            Service::parse(pairs, false).map_err(|invalid| ServiceError::Invalid(invalid.to_string()))?;
+            Service::parse(pairs, false).map_err(|error| ServiceError::Invalid(error.to_string()))?;
         match self.services.get(&name) {
             Some(existing) if existing.service.is_trusted => {
-                return Err(ServiceError::Invalid(format!(
-                    "{name} is in this board's settings: change it there"
-                )));
+                return reject(format!("{name} is in this board's settings: change it there"));
             }
             Some(existing) if existing.service == service => return Ok(()),
             // A temporary service must not replace a permanent one, which would be lost when the command exits.
             Some(existing) if service.is_temporary && !existing.service.is_temporary => {
-                return Err(ServiceError::Invalid(format!(
+                return reject(format!(
                     "this board serves {name} already: use another name, or remove it with `solder service rm {name}`"
-                )));
+                ));
             }
             None if self.services.len() >= SERVICES_MAX => {
-                return Err(ServiceError::Invalid(format!("a board serves at most {SERVICES_MAX} services")));
+                return reject(format!("a board serves at most {SERVICES_MAX} services"));
             }
             _ => {}
         }
         let is_temporary = service.is_temporary;
         self.add(name.clone(), service);
-        let previous =
-            if is_temporary { self.saved.remove(&name) } else { self.saved.insert(name, pairs.clone()) };
-        if is_temporary && previous.is_none() {
-            Ok(())
-        } else {
-            self.save().await.map_err(ServiceError::Invalid)
+        if !is_temporary {
+            self.saved.insert(name, pairs.clone());
+        } else if self.saved.remove(&name).is_none() {
+            return Ok(());
         }
+        self.save().await.map_err(ServiceError::Invalid)
     }
 
     /// Writes `services.toml`.
@@ -380,8 +360,13 @@ impl ServiceAgent {
     }
 }
 
+fn reject(message: String) -> Result<(), ServiceError> {
+    Err(ServiceError::Invalid(message))
+}
+
 impl LocalService {
-    /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of a failing service never changes.
+    /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of a failing service
+    /// never changes.
     fn record_transition(&mut self, name: &str, previous: &HealthState) {
         match &self.health.state {
             state if state == previous => {}

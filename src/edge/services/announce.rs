@@ -62,11 +62,8 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
             }
         }
         published.set(mdns_names(&free), wanted.networks);
-        or(
-            healthy.changed(),
-            sleep_until((!conflicts.is_empty()).then(|| Instant::now() + RECHECK_INTERVAL)),
-        )
-        .await;
+        let recheck_at = (!conflicts.is_empty()).then(|| Instant::now() + RECHECK_INTERVAL);
+        or(healthy.changed(), sleep_until(recheck_at)).await;
     }
 }
 

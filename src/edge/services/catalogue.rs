@@ -132,10 +132,8 @@ impl Catalogue {
     pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
         let path = prefix.get(SERVICES_PREFIX.len()..).unwrap_or_default();
         let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
-        let rows = self
-            .cluster
-            .read_hidden(KeyRange::prefix(&[REGISTRY_PREFIX.as_bytes(), service].concat()))
-            .await?;
+        let range = KeyRange::prefix(&[REGISTRY_PREFIX.as_bytes(), service].concat());
+        let rows = self.cluster.read_hidden(range).await?;
         let boards = self.cluster.named_members();
         let registered = rows.iter().filter_map(|row| {
             let (service, id) =
@@ -164,19 +162,16 @@ impl Catalogue {
     }
 
     fn has_responded(&self, instance: &Instance) -> bool {
-        let probes = self.probes.borrow();
-        instance
-            .socket_addr()
-            .and_then(|address| probes.get(&address))
-            .is_some_and(|(_, responded)| *responded)
+        let Some(address) = instance.socket_addr() else { return false };
+        self.probes.borrow().get(&address).is_some_and(|(_, responded)| *responded)
     }
 
     async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
         let now = Instant::now();
         self.probes.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < PROBE_CACHE_TTL);
         let is_unprobed = |address: &SocketAddr| !self.probes.borrow().contains_key(address);
-        let targets = instances
-            .filter_map(|instance| Some((instance.socket_addr().filter(is_unprobed)?, instance.udp)));
+        let targets =
+            instances.filter_map(|entry| Some((entry.socket_addr().filter(is_unprobed)?, entry.udp)));
         let probe = async |(address, udp)| (address, (now, is_reachable(address, udp).await));
         let results = join_all(targets.take(PROBES_MAX).map(&probe)).await;
         self.probes.borrow_mut().extend(results);
@@ -184,10 +179,8 @@ impl Catalogue {
 }
 
 fn instances_of(services: &InstanceMap, service: &str) -> Vec<BoardInstance> {
-    let instances = services.get(service).into_iter().flatten();
-    instances
-        .map(|(board, instance)| BoardInstance { board: board.clone(), instance: instance.clone() })
-        .collect()
+    let boards = services.get(service).into_iter().flatten();
+    boards.map(|(board, entry)| BoardInstance { board: board.clone(), instance: entry.clone() }).collect()
 }
 
 fn services(rows: &[RevRecord]) -> InstanceMap {

@@ -25,16 +25,11 @@ pub(super) async fn check(
     let timeout = service.timeout;
     match &service.check {
         HealthCheck::Off | HealthCheck::Heartbeat => Ok(()),
-        HealthCheck::Port => {
-            let address = service.instance.socket_addr();
-            match address.filter(|address| !may_reach(&service, *address)) {
-                Some(address) => Err(remote_check_error(&address)),
-                None => {
-                    check_port(address.map(|address| address.ip()).or(own_ip), service.instance.port, timeout)
-                        .await
-                }
-            }
-        }
+        HealthCheck::Port => match service.instance.socket_addr() {
+            Some(address) if !may_reach(&service, address) => Err(remote_check_error(&address)),
+            Some(address) => check_port(Some(address.ip()), service.instance.port, timeout).await,
+            None => check_port(own_ip, service.instance.port, timeout).await,
+        },
         HealthCheck::Tcp(endpoint) => {
             let addresses = allowed_addresses(endpoint, &service).await?;
             connect(&addresses, timeout).await.map_err(|error| format!("{endpoint}: {error}"))
@@ -87,8 +82,8 @@ async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Res
     }
 }
 
-/// Returns whether the service's check may connect to `address`. A service added by a request may only check this board's
-/// own addresses, so that clients cannot use checks to scan the network.
+/// Returns whether the service's check may connect to `address`. A service added by a request may only check this
+/// board's own addresses, so that clients cannot use checks to scan the network.
 fn may_reach(service: &Service, address: SocketAddr) -> bool {
     service.is_trusted || is_own_address(address.ip())
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 /// The check interval after a failure, until the service either passes or counts as failing.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A service that fails within `FLAP_WINDOW` of recovering is flapping. It must then pass its checks for at least `PROBATION_MIN` to
-/// count as healthy again, and that time doubles with each flap.
+/// A service that fails within `FLAP_WINDOW` of recovering is flapping. It must then pass its checks for at least
+/// `PROBATION_MIN` to count as healthy again, and that time doubles with each flap.
 const FLAP_WINDOW: Duration = Duration::from_secs(600);
 const PROBATION_MIN: Duration = Duration::from_secs(10);
 /// The limit for that time. Every state change is written to all boards' disks, and two per minute are acceptable.
@@ -71,13 +71,9 @@ impl HealthTracker {
         if let HealthState::Failing(_) = self.state {
             return;
         }
-        let is_flapping =
-            self.recovered_at.is_some_and(|recovered| now.saturating_sub(recovered) < FLAP_WINDOW);
-        self.probation = if is_flapping {
-            (2 * self.probation).clamp(PROBATION_MIN, PROBATION_MAX)
-        } else {
-            Duration::ZERO
-        };
+        let is_flapping = self.recovered_at.is_some_and(|at| now.saturating_sub(at) < FLAP_WINDOW);
+        let doubled = (2 * self.probation).clamp(PROBATION_MIN, PROBATION_MAX);
+        self.probation = if is_flapping { doubled } else { Duration::ZERO };
         (self.state, self.passing_since) = (HealthState::Failing(error), None);
     }
 

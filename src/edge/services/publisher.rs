@@ -25,7 +25,8 @@ const UNREPORTED_FAILURES_MAX: u32 = 5;
 /// The maximum changes per transaction, to stay within the limit on operations.
 const CHANGES_MAX: usize = 100;
 
-/// In `ServiceValues`, a service name with this prefix stands for its key under `REGISTRY_PREFIX`. Names cannot contain it.
+/// In `ServiceValues`, a service name with this prefix stands for its key under `REGISTRY_PREFIX`. Names cannot contain
+/// it.
 pub(super) const REGISTRATION_MARK: char = '~';
 
 /// The value of each service's key.
@@ -61,9 +62,8 @@ impl ServicePublisher {
             cluster.read_hidden(KeyRange::prefix(REGISTRY_PREFIX.as_bytes())).await.unwrap_or_default();
         let suffix = format!("/{}", cluster.id());
         let own = rows.iter().filter_map(|row| {
-            let service =
-                str::from_utf8(&row.key).ok()?.strip_prefix(REGISTRY_PREFIX)?.strip_suffix(&suffix)?;
-            Some((format!("{REGISTRATION_MARK}{service}"), row.value.to_vec()))
+            let name = str::from_utf8(&row.key).ok()?.strip_prefix(REGISTRY_PREFIX)?.strip_suffix(&suffix)?;
+            Some((format!("{REGISTRATION_MARK}{name}"), row.value.to_vec()))
         });
         let registered: ServiceValues = own.collect();
         let publisher = ServicePublisher {
@@ -133,7 +133,7 @@ impl ServicePublisher {
     pub(super) async fn finish_pending(&mut self) {
         enum Completion {
             Leased(LeaseOutcome),
-            WriteOutcome(WriteOutcome),
+            Written(WriteOutcome),
         }
         if self.is_verify_due {
             self.verify_published().await;
@@ -141,7 +141,7 @@ impl ServicePublisher {
             return;
         }
         let leased = async { Completion::Leased(self.lease.outcome().await) };
-        let written = async { Completion::WriteOutcome(finished(&mut self.writing).await) };
+        let written = async { Completion::Written(finished(&mut self.writing).await) };
         match or(leased, written).await {
             Completion::Leased(LeaseOutcome::New) => {
                 self.published.retain(|name, _| name.starts_with(REGISTRATION_MARK))
@@ -154,10 +154,10 @@ impl ServicePublisher {
                 self.record_failure("the cluster grants no lease")
             }
             Completion::Leased(LeaseOutcome::Failed) => {}
-            // The write used a previous lease, so its keys are gone.
-            Completion::WriteOutcome(WriteOutcome { lease, result: Ok(()), .. })
+            // The write used a previous lease, so its keys have expired.
+            Completion::Written(WriteOutcome { lease, result: Ok(()), .. })
                 if self.lease.id() != Some(lease) => {}
-            Completion::WriteOutcome(WriteOutcome { changes, result: Ok(()), .. }) => {
+            Completion::Written(WriteOutcome { changes, result: Ok(()), .. }) => {
                 self.failures = 0;
                 self.cluster.clear(SERVICES_NOT_RUNNING);
                 for (service, value) in changes {
@@ -167,7 +167,7 @@ impl ServicePublisher {
                     }
                 }
             }
-            Completion::WriteOutcome(WriteOutcome { result: Err(error), .. }) => {
+            Completion::Written(WriteOutcome { result: Err(error), .. }) => {
                 self.record_failure(&error.to_string());
                 self.lease.on_failure(&error);
                 self.retry_at = Instant::now() + RETRY_DELAY;

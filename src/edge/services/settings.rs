@@ -65,7 +65,7 @@ pub struct Service {
     pub timeout: Duration,
     /// The number of consecutive failed checks after which the service is unhealthy.
     pub failures: u32,
-    /// The service is not saved, so it is gone after a restart.
+    /// The service is not saved, so it does not survive a restart.
     pub is_temporary: bool,
     /// The service is defined in the board's config file, so its check may connect to any address.
     pub is_trusted: bool,
@@ -105,10 +105,9 @@ impl Service {
             let message = format!("there is no such key: there are {}", KEYS.join(", "));
             return Err(DefinitionError { key: unknown.clone(), message });
         }
-        let interval =
-            pairs.get("interval", |text| parse_duration(text, INTERVAL_MIN))?.unwrap_or(DEFAULT_INTERVAL);
-        let timeout =
-            pairs.get("timeout", |text| parse_duration(text, TIMEOUT_MIN))?.unwrap_or(DEFAULT_TIMEOUT);
+        let duration = |key: &str, min: Duration| pairs.get(key, |text| parse_duration(text, min));
+        let interval = duration("interval", INTERVAL_MIN)?.unwrap_or(DEFAULT_INTERVAL);
+        let timeout = duration("timeout", TIMEOUT_MIN)?.unwrap_or(DEFAULT_TIMEOUT);
         let udp = pairs.get("udp", parse_bool)?.unwrap_or_default();
         let port = pairs.get("port", port)?.unwrap_or_default();
         let program = pairs.get("check-command", |text| {
@@ -130,11 +129,10 @@ impl Service {
             (None, None) => HealthCheck::Port,
         };
         let parse_u16 = |text: &str| Ok(input::parse_integer(text, 0..=65_535)? as u16);
+        let parse_tags = |text: &str| input::split_commas(text).map(validate_name).collect();
         let instance = Instance {
             addresses: pairs.get("address", address)?.into_iter().collect(),
-            tags: pairs
-                .get("tags", |text| input::split_commas(text).map(validate_name).collect())?
-                .unwrap_or_default(),
+            tags: pairs.get("tags", parse_tags)?.unwrap_or_default(),
             weight: pairs.get("weight", parse_u16)?.unwrap_or(DEFAULT_WEIGHT),
             meta: pairs.get("meta", meta)?.unwrap_or_default(),
             port,
@@ -142,14 +140,14 @@ impl Service {
             web: matches!(check, HealthCheck::Http(..)) && !udp,
             ..Instance::default()
         };
-        let failures = pairs
-            .get("failures", |text| Ok(input::parse_integer(text, 1..=1000)? as u32))?
-            .unwrap_or(DEFAULT_FAILURES);
+        let failures = pairs.get("failures", |text| input::parse_integer(text, 1..=1000))?;
+        let failures = failures.map_or(DEFAULT_FAILURES, |count| count as u32);
         let is_temporary = pairs.get("temporary", parse_bool)?.unwrap_or_default();
         Ok(Service { instance, check, interval, timeout, failures, is_temporary, is_trusted })
     }
 }
 
+/// The keys and values of a service definition.
 struct Pairs<'a>(&'a BTreeMap<String, String>);
 
 impl Pairs<'_> {
@@ -174,7 +172,7 @@ impl HealthCheck {
             "tcp" | "port" if port > 0 => return Ok(HealthCheck::Port),
             "tcp" | "port" | "http" | "https" if port == 0 => return Err(NO_PORT.to_owned()),
             "http" | "https" => {
-                return HealthCheck::parse_http(&format!("{lower}://localhost:{port}/"), port);
+                return Self::parse_http(&format!("{lower}://localhost:{port}/"), port);
             }
             _ => {}
         }
@@ -184,7 +182,7 @@ impl HealthCheck {
             ));
         }
         if text.starts_with('/') {
-            return HealthCheck::parse_http(&format!("http://localhost:{port}{text}"), port);
+            return Self::parse_http(&format!("http://localhost:{port}{text}"), port);
         }
         if lower.starts_with("unit:") || lower.ends_with(".service") {
             let unit = if lower.starts_with("unit:") { &text["unit:".len()..] } else { text };
@@ -195,13 +193,13 @@ impl HealthCheck {
             return parse_tcp(target.trim_start_matches('/')).ok_or_else(invalid);
         }
         if lower.starts_with("http://") || lower.starts_with("https://") {
-            return HealthCheck::parse_http(text, port);
+            return Self::parse_http(text, port);
         }
         match text.split_once('/') {
             _ if text.contains("://") => Err(invalid()),
             // A URL without its scheme.
             Some((target, _)) if target.contains([':', '.']) || target.eq_ignore_ascii_case("localhost") => {
-                HealthCheck::parse_http(&format!("http://{text}"), port)
+                Self::parse_http(&format!("http://{text}"), port)
             }
             Some(_) => Err(invalid()),
             None => parse_tcp(text).ok_or_else(invalid),

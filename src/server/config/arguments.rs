@@ -125,8 +125,8 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
     result
 }
 
-/// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no command follows. (etcdctl's
-/// flags may come before its commands.)
+/// True for `solder --discovery URL` and `solder --name x`: the first word is a setting, and no command follows.
+/// (etcdctl's flags may come before its commands.)
 fn implies_serve(arguments: &[OsString]) -> bool {
     let mut words = arguments.iter().skip(1).map(|word| word.to_str().unwrap_or_default());
     let mut is_setting = false;

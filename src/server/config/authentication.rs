@@ -46,9 +46,8 @@ fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, String> {
             "pub-key" => public = Some(host.resolve_path(value)?),
             "ttl" => keys.ttl = input::parse_duration(value, input::SECOND)?,
             _ => {
-                return Err(format!(
-                    "unknown word {name:?}: there are pub-key, priv-key, sign-method and ttl"
-                ));
+                let known = "pub-key, priv-key, sign-method and ttl";
+                return Err(format!("unknown word {name:?}: there are {known}"));
             }
         }
     }

@@ -5,13 +5,9 @@ use std::path::{Path, PathBuf};
 
 use super::{HostInfo, reader::SettingsReader, resolve::DEFAULT_NAME};
 
-/// Finds an existing store to use instead of an empty `default_data_dir`: a path with a literal `~` or quotation marks, or a
+/// Finds an existing store to use instead of an empty `data_dir`: a path with a literal `~` or quotation marks, or a
 /// container's `NAME.solder` outside `STATE_DIRECTORY`. If there is one, adds a warning and records it in the report.
-pub(super) fn legacy_data_dir(
-    reader: &mut SettingsReader<'_>,
-    name: &str,
-    data_dir: &Path,
-) -> Option<PathBuf> {
+pub(super) fn legacy_dir(reader: &mut SettingsReader<'_>, name: &str, data_dir: &Path) -> Option<PathBuf> {
     let HostInfo { current_dir, environment, .. } = reader.host;
     let raw_text = |key| reader.raw.value(key).as_written;
     let role = reader.raw.role;

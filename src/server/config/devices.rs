@@ -17,8 +17,8 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use solder_base::{input, types::scaled_timeout};
 use solder_control::device::{Failsafe, Interlock, Level, Location, OutputRules, controller::CounterSpec};
 use solder_edge::devices::{
-    self, Bias, DeviceConfig, DeviceSettings, Drive, GpioBackend, Pwm, SensorConfig, SensorSource, level,
-    parse_line_name, unit_of_sensor, validate_name,
+    Bias, DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm, SensorConfig, SensorSource,
+    level, parse_line_name, unit_of_sensor, validate_name,
 };
 use solder_edge::mqtt::{Broker, Tls, classes, units_of};
 use solder_edge::{pigpio, programs::Program};
@@ -71,27 +71,27 @@ const DEFAULT_RETRIES: i64 = 2;
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns `None` if GPIO is off, or if no setting needs it.
-pub(super) fn settings(reading: &mut SettingsReader<'_>) -> Result<Option<DeviceSettings>, String> {
-    let text = reading.text("gpio");
-    let allows_free_lines = reading.parse_bool("gpio-all")?;
-    let report_bytes_per_day = reading.bytes("device-report-bytes", 4096..=i64::MAX)? as u64;
-    let mut devices = devices(reading)?;
-    devices.iter_mut().for_each(|(name, device)| reading.warnings.extend(round_up_levels(name, device)));
-    reading.warnings.extend(shared_line_warnings(&devices));
-    reading.warnings.extend(unify_interlock_pauses(&mut devices));
-    warn_without_unit(reading);
-    let location = reading.optional("location", Location::parse)?;
-    let trusts_clock = reading.parse_bool("trust-clock")?;
-    let has_clients = !reading.list("pigpio").is_empty();
+pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<Option<DeviceSettings>, String> {
+    let text = reader.text("gpio");
+    let allows_free_lines = reader.parse_bool("gpio-all")?;
+    let report_bytes_per_day = reader.bytes("device-report-bytes", 4096..=i64::MAX)? as u64;
+    let mut devices = devices(reader)?;
+    devices.iter_mut().for_each(|(name, device)| reader.warnings.extend(round_up_levels(name, device)));
+    reader.warnings.extend(shared_line_warnings(&devices));
+    reader.warnings.extend(unify_interlock_pauses(&mut devices));
+    warn_without_unit(reader);
+    let location = reader.optional("location", Location::parse)?;
+    let trusts_clock = reader.parse_bool("trust-clock")?;
+    let has_clients = !reader.list("pigpio").is_empty();
     let chips = match text.to_ascii_lowercase().as_str() {
         "off" | "false" | "no" => return Ok(None),
         "" if devices.is_empty() && !allows_free_lines && !has_clients => return Ok(None),
         "" | "auto" | "on" | "true" | "yes" => GpioBackend::Kernel,
         "simulated" => GpioBackend::Simulated(Vec::new()),
-        _ => GpioBackend::Simulated(pairs(&text).map_err(|error| reading.error("gpio", error))?),
+        _ => GpioBackend::Simulated(pairs(&text).map_err(|error| reader.error("gpio", error))?),
     };
     let allows_free_lines = allows_free_lines || chips != GpioBackend::Kernel;
-    let command_socket = command_socket(reading)?;
+    let command_socket = command_socket(reader)?;
     Ok(Some(DeviceSettings {
         chips,
         allows_free_lines,
@@ -104,61 +104,58 @@ pub(super) fn settings(reading: &mut SettingsReader<'_>) -> Result<Option<Device
 }
 
 /// Parses the listen addresses and options for pigpiod's protocol.
-pub(super) fn pigpio(reading: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSettings, String> {
+pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSettings, String> {
     let mut listen = Vec::new();
-    for item in reading.list("pigpio") {
+    for item in reader.list("pigpio") {
         let (address, board) =
             item.split_once('=').map_or((&*item, None), |(address, board)| (address, Some(board)));
         let invalid =
-            || reading.error("pigpio", format!("{item:?} is no address: write for example 127.0.0.1:8888"));
+            || reader.error("pigpio", format!("{item:?} is no address: write for example 127.0.0.1:8888"));
         let address = parse_listen_address(address, PIGPIO_PORT).ok_or_else(invalid)?;
         let board = board.map(|board| input::unquote(board).to_owned());
         listen.push((address, board));
     }
     let mut allow: Vec<IpAddr> = Vec::new();
-    for item in reading.list("pigpio-allow") {
-        let invalid =
-            || reading.error("pigpio-allow", format!("{item:?} is no IP address such as 192.168.1.20"));
-        allow.push(item.parse().map_err(|_| invalid())?);
+    for item in reader.list("pigpio-allow") {
+        let message = format!("{item:?} is no IP address such as 192.168.1.20");
+        allow.push(item.parse().map_err(|_| reader.error("pigpio-allow", message))?);
     }
-    if let Some((address, _)) =
-        listen.iter().find(|(address, _)| !address.ip().is_loopback() && allow.is_empty())
-    {
-        let what =
-            format!("{address} is open to other machines: name those that may use it with --pigpio-allow");
-        return Err(reading.error("pigpio", what));
+    let exposed = listen.iter().map(|(address, _)| address).find(|address| !address.ip().is_loopback());
+    if let Some(address) = exposed.filter(|_| allow.is_empty()) {
+        let fix = "name those that may use it with --pigpio-allow";
+        return Err(reader.error("pigpio", format!("{address} is open to other machines: {fix}")));
     }
-    let ignores_first_off = reading.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
+    let ignores_first_off = reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
     Ok(pigpio::PigpioSettings { listen, allow, ignores_first_off })
 }
 
 /// `mqtt://user:password@host:1883`, or `mqtts://` for TLS.
-pub(super) fn mqtt(reading: &mut SettingsReader<'_>) -> Result<Option<Broker>, String> {
-    let text = reading.text("mqtt");
-    let ca = reading.optional_path("mqtt-ca")?;
+pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, String> {
+    let text = reader.text("mqtt");
+    let ca = reader.optional_path("mqtt-ca")?;
     if text.is_empty() {
         return Ok(None);
     }
-    let invalid = |what: &str| reading.error("mqtt", format!("{what}: write for example mqtt://10.0.0.5"));
+    let invalid = |what: &str| reader.error("mqtt", format!("{what}: write for example mqtt://10.0.0.5"));
     let (scheme, rest) = text.split_once("://").unwrap_or(("mqtt", &text));
     let tls = match (&*scheme.to_ascii_lowercase(), ca) {
         ("mqtt", None) => Tls::Off,
         ("mqtt", Some(_)) => {
-            return Err(reading.error("mqtt-ca", "it is for TLS: let the URL in `mqtt` begin with mqtts://"));
+            return Err(reader.error("mqtt-ca", "it is for TLS: let the URL in `mqtt` begin with mqtts://"));
         }
         ("mqtts", None) => Tls::SystemCas,
         ("mqtts", Some(file)) => Tls::Ca(file),
         _ => return Err(invalid("the URL does not begin with mqtt:// or mqtts://")),
     };
-    let (user, place) = rest.rsplit_once('@').map_or((None, rest), |(user, place)| (Some(user), place));
+    let (user, address) = rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
     let user = user.map(|user| user.split_once(':').unwrap_or((user, "")));
-    let place = place.trim_end_matches('/');
-    let (host, port) = match place.rsplit_once(':') {
+    let address = address.trim_end_matches('/');
+    let (host, port) = match address.rsplit_once(':') {
         // A colon inside an IPv6 address does not start the port.
         Some((host, port)) if !port.ends_with(']') => {
             (host, port.parse().map_err(|_| invalid("that is no port"))?)
         }
-        _ => (place, if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT }),
+        _ => (address, if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT }),
     };
     let host = host.trim_matches(['[', ']']).to_owned();
     if host.is_empty() {
@@ -167,7 +164,7 @@ pub(super) fn mqtt(reading: &mut SettingsReader<'_>) -> Result<Option<Broker>, S
     let user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
     let broker = Broker { host, port, user, tls };
     // Reports must not show the password.
-    reading.record("mqtt", format!("{broker:?}"));
+    reader.record("mqtt", format!("{broker:?}"));
     Ok(Some(broker))
 }
 
@@ -185,11 +182,11 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     input::split_commas(pairs).map(pair).collect()
 }
 
-fn devices(reading: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>, String> {
+fn devices(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>, String> {
     let device = |section: Section<'_>| {
         let name = validate_name(section.name).map_err(|error| section.error(error))?;
         let device = section.device()?;
-        let is_sensor = device.counter.is_some() || matches!(device.kind, devices::HardwareKind::Sensor(_));
+        let is_sensor = device.counter.is_some() || matches!(device.kind, HardwareKind::Sensor(_));
         let classes = Vec::from_iter(classes(device.is_output(), is_sensor).map(|class| (class, class)));
         let class = section.keyword("class", &classes)?.unwrap_or_default();
         if is_sensor && !class.is_empty() && !units_of(class).contains(&device.unit()) {
@@ -198,7 +195,7 @@ fn devices(reading: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig
         }
         Ok((name, DeviceConfig { class: class.to_owned(), ..device }))
     };
-    reading.raw.sections(TableKind::Device).into_iter().map(device).collect()
+    reader.raw.sections(TableKind::Device).into_iter().map(device).collect()
 }
 
 /// Gives every output of an interlock group the group's longest pause, so that the pause applies in both directions.
@@ -222,7 +219,7 @@ fn unify_interlock_pauses(devices: &mut BTreeMap<String, DeviceConfig>) -> Vec<S
 
 /// A GPIO line is either on or off. Rounds partial `initial` and `failsafe` levels up to on, and returns warnings.
 fn round_up_levels(name: &str, device: &mut DeviceConfig) -> Vec<String> {
-    let devices::HardwareKind::Output(_) = device.kind else { return Vec::new() };
+    let HardwareKind::Output(_) = device.kind else { return Vec::new() };
     let rules = &mut device.rules;
     let failsafe = rules.failsafe.as_mut().map(|failsafe| ("failsafe", &mut failsafe.level));
     let levels = [("initial", &mut rules.initial)].into_iter().chain(failsafe);
@@ -236,13 +233,13 @@ fn round_up_levels(name: &str, device: &mut DeviceConfig) -> Vec<String> {
 
 /// Warns if `debounce` or `pulse` is 1 or more without a unit. Solder reads seconds, but other programs use
 /// milliseconds.
-fn warn_without_unit(reading: &mut SettingsReader<'_>) {
-    let sections = reading.raw.sections(TableKind::Device);
+fn warn_without_unit(reader: &mut SettingsReader<'_>) {
+    let sections = reader.raw.sections(TableKind::Device);
     for (section, key) in sections.iter().flat_map(|section| [(section, "debounce"), (section, "pulse")]) {
         if let Some(FileEntry { text, line, .. }) = section.entry(key)
             && input::unquote(text).parse().is_ok_and(|seconds: f64| seconds >= 1.0)
         {
-            reading.warnings.push(format!(
+            reader.warnings.push(format!(
                 "line {line}: device {}: {key} = {text} is {text} seconds: for milliseconds write \"{text}ms\"",
                 section.name
             ));
@@ -256,7 +253,7 @@ fn shared_line_warnings(devices: &BTreeMap<String, DeviceConfig>) -> Vec<String>
     let mut first: BTreeMap<&str, &str> = BTreeMap::new();
     let mut warnings = Vec::new();
     for (name, device) in devices {
-        if matches!(device.kind, devices::HardwareKind::Program(_) | devices::HardwareKind::Sensor(_)) {
+        if matches!(device.kind, HardwareKind::Program(_) | HardwareKind::Sensor(_)) {
             continue;
         }
         let (line, other) = (&device.line, *first.entry(&device.line).or_insert(name));
@@ -310,19 +307,19 @@ impl Section<'_> {
 
     fn led(&self) -> Result<DeviceConfig, String> {
         let name = self.get("led", |text| Ok(input::unquote(text).to_owned()))?.unwrap_or_default();
-        self.output(&format!("led {name}"), devices::HardwareKind::Led(name))
+        self.output(&format!("led {name}"), HardwareKind::Led(name))
     }
 
     fn pwm_output(&self) -> Result<DeviceConfig, String> {
         let pwm = self.pwm()?;
         let line = self.get("line", parse_line_name)?.unwrap_or(format!("{}:{}", pwm.chip, pwm.channel));
         let is_active_low = self.get("active-low", parse_bool)?.unwrap_or_default();
-        Ok(DeviceConfig { is_active_low, ..self.output(&line, devices::HardwareKind::Pwm(pwm))? })
+        Ok(DeviceConfig { is_active_low, ..self.output(&line, HardwareKind::Pwm(pwm))? })
     }
 
     fn program_output(&self) -> Result<DeviceConfig, String> {
         let program = self.program("command")?;
-        self.output(&program.argv[0], devices::HardwareKind::Program(program.clone()))
+        self.output(&program.argv[0], HardwareKind::Program(program.clone()))
     }
 
     fn file_sensor(&self) -> Result<DeviceConfig, String> {
@@ -335,7 +332,7 @@ impl Section<'_> {
         self.sensor(&program.argv[0], SensorSource::Program(program.clone()))
     }
 
-    fn output(&self, line: &str, kind: devices::HardwareKind) -> Result<DeviceConfig, String> {
+    fn output(&self, line: &str, kind: HardwareKind) -> Result<DeviceConfig, String> {
         Ok(DeviceConfig { rules: self.rules()?, ..DeviceConfig::new(line, kind) })
     }
 
@@ -344,12 +341,9 @@ impl Section<'_> {
         let line = self.get("line", parse_line_name)?.unwrap_or_default();
         let debounce = self.duration("debounce")?.unwrap_or_default();
         let device = if is_output {
-            self.output(
-                &line,
-                devices::HardwareKind::Output(self.keyword("drive", &DRIVES)?.unwrap_or_default()),
-            )?
+            self.output(&line, HardwareKind::Output(self.keyword("drive", &DRIVES)?.unwrap_or_default()))?
         } else {
-            DeviceConfig::new(&line, devices::HardwareKind::Input(debounce))
+            DeviceConfig::new(&line, HardwareKind::Input(debounce))
         };
         Ok(DeviceConfig {
             is_active_low: self.get("active-low", parse_bool)?.unwrap_or_default(),
@@ -369,9 +363,8 @@ impl Section<'_> {
             (None, None) => None,
             (Some(shortest), Some(longest)) if shortest < longest => Some((shortest, longest)),
             _ => {
-                return Err(self.error(
-                    "a servo needs both: for example shortest-pulse = \"1ms\", longest-pulse = \"2ms\"",
-                ));
+                let example = "shortest-pulse = \"1ms\", longest-pulse = \"2ms\"";
+                return Err(self.error(format_args!("a servo needs both: for example {example}")));
             }
         };
         // Servos need a period of 20 ms. LEDs and fans work well with 1 ms.
@@ -408,15 +401,14 @@ impl Section<'_> {
         // The kernel's unit no longer applies if the user sets a scale.
         let kernel_unit =
             unit_of_sensor(line).filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
+        let parse_retries = |text: &str| input::parse_integer(text, 0..=100);
         let sensor = SensorConfig {
             source,
             scale: self.number("scale")?.unwrap_or(1.0),
             offset: self.number("offset")?.unwrap_or_default(),
             plausible: self.number("min")?.unwrap_or(f64::NEG_INFINITY)
                 ..=self.number("max")?.unwrap_or(f64::INFINITY),
-            retries: self
-                .get("retries", |text| input::parse_integer(text, 0..=100))?
-                .unwrap_or(DEFAULT_RETRIES) as u32,
+            retries: self.get("retries", parse_retries)?.unwrap_or(DEFAULT_RETRIES) as u32,
             unit: unit.or(kernel_unit.map(str::to_owned)).unwrap_or_default(),
             interval: self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL).max(Duration::from_secs(1)),
             min_change: self.number("change")?.unwrap_or_default(),
@@ -424,7 +416,7 @@ impl Section<'_> {
         if sensor.plausible.is_empty() {
             return Err(self.error("`min` is greater than `max`"));
         }
-        Ok(DeviceConfig::new(line, devices::HardwareKind::Sensor(sensor)))
+        Ok(DeviceConfig::new(line, HardwareKind::Sensor(sensor)))
     }
 
     fn counter(&self) -> Result<DeviceConfig, String> {
@@ -467,9 +459,8 @@ impl Section<'_> {
         })?;
         let failsafe = failsafe.flatten();
         if after.is_some() && failsafe.is_none() {
-            return Err(
-                self.error("`failsafe-after` needs a `failsafe`: write for example failsafe = \"off\"")
-            );
+            let message = "`failsafe-after` needs a `failsafe`: write for example failsafe = \"off\"";
+            return Err(self.error(message));
         }
         let pause = self.duration("interlock-pause")?;
         let group = self.get("interlock", |text| Ok(input::unquote(text).to_lowercase()))?;
@@ -482,9 +473,7 @@ impl Section<'_> {
             failsafe: failsafe.map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
             longest_on: self.duration("longest-on")?,
             interlock: group.map(|group| Interlock { group, pause: pause.unwrap_or_default() }),
-            wires_only_when_cut_off: self
-                .keyword("when-cut-off", &[("obey", false), ("wires-only", true)])?
-                == Some(true),
+            wires_only_when_cut_off: self.keyword("when-cut-off", &CUT_OFF_MODES)? == Some(true),
             pulse: self.duration("pulse")?,
             runs_at_startup: self.get("run-at-startup", parse_bool)?.unwrap_or(true),
         };
@@ -493,6 +482,7 @@ impl Section<'_> {
     }
 }
 
+const CUT_OFF_MODES: [(&str, bool); 2] = [("obey", false), ("wires-only", true)];
 const DRIVES: [(&str, Drive); 3] =
     [("push-pull", Drive::PushPull), ("open-drain", Drive::OpenDrain), ("open-source", Drive::OpenSource)];
 const BIASES: [(&str, Bias); 4] =

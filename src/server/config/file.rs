@@ -164,8 +164,7 @@ fn without_comment(value: &str) -> &str {
 
 /// Parses strict TOML into entries.
 fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
-    let line =
-        |offset: usize| 1 + file[..offset.min(file.len())].bytes().filter(|byte| *byte == b'\n').count();
+    let line = |offset: usize| 1 + file.bytes().take(offset).filter(|byte| *byte == b'\n').count();
     let table = DeTable::parse(file).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         let problem = match error.message() {
@@ -192,13 +191,8 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
                     };
                     let table_name = || Some(TableName { kind, name: name.get_ref().to_string() });
                     if table.is_empty() {
-                        let line = line(name.span().start);
-                        entries.push(FileEntry {
-                            table: table_name(),
-                            key: String::new(),
-                            text: String::new(),
-                            line,
-                        });
+                        let (table, line) = (table_name(), line(name.span().start));
+                        entries.push(FileEntry { table, key: String::new(), text: String::new(), line });
                     }
                     for entry in table {
                         entries.push(parse_entry(table_name(), entry, &line)?);

@@ -11,7 +11,7 @@ use super::quota::DiskSpace;
 
 #[derive(Clone, Debug)]
 pub struct HostInfo {
-    /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `PLACEHOLDER_ADDRESS`.
+    /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `HOME`.
     pub environment: BTreeMap<String, String>,
     /// The base of relative paths.
     pub current_dir: PathBuf,

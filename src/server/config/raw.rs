@@ -164,10 +164,7 @@ impl RawSettings {
 }
 
 /// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, if there is one.
-fn config_file(
-    overrides: &BTreeMap<&'static str, RawValue>,
-    host: &HostInfo,
-) -> Result<Option<PathBuf>, String> {
+fn config_file(overrides: &BTreeMap<&str, RawValue>, host: &HostInfo) -> Result<Option<PathBuf>, String> {
     if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
         let path = if text.is_empty() { Err("empty".to_owned()) } else { host.resolve_path(text) };
         return path.map(Some).map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));

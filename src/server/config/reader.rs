@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
 
 use solder_base::input::{self, Url, write_duration};
+use toml::Value;
 
 use super::HostInfo;
 use super::raw::{RawSettings, ValueSource};
 
 /// For each key, the value as TOML and its source.
-pub(super) type SettingsReport = BTreeMap<&'static str, (toml::Value, String)>;
+pub(super) type SettingsReport = BTreeMap<&'static str, (Value, String)>;
 
 /// Reads typed values from the raw settings, and collects the report and warnings.
 pub(super) struct SettingsReader<'a> {
@@ -36,14 +37,14 @@ impl SettingsReader<'_> {
     pub(super) fn record_derived(
         &mut self,
         key: &'static str,
-        value: impl Into<toml::Value>,
+        value: impl Into<Value>,
         origin: impl ToString,
     ) {
         self.report.insert(key, (value.into(), origin.to_string()));
     }
 
     /// Records the effective value of a key in the report.
-    pub(super) fn record(&mut self, key: &'static str, value: impl Into<toml::Value>) {
+    pub(super) fn record(&mut self, key: &'static str, value: impl Into<Value>) {
         self.record_derived(key, value, self.source(key));
     }
 
@@ -57,7 +58,7 @@ impl SettingsReader<'_> {
     }
 
     /// Like `parse`, but also records the value in the report.
-    pub(super) fn read<T: Copy + Into<toml::Value>>(
+    pub(super) fn read<T: Copy + Into<Value>>(
         &mut self,
         key: &'static str,
         read: impl FnOnce(&str) -> Result<T, String>,

@@ -44,7 +44,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         );
     }
     let data_dir = data_dir(reader, &name)?;
-    let data_dir = compat::legacy_data_dir(reader, &name, &data_dir).unwrap_or(data_dir);
+    let data_dir = compat::legacy_dir(reader, &name, &data_dir).unwrap_or(data_dir);
     let client_urls = reader.urls("listen-client-urls")?;
     let listen_client = addresses(reader, "listen-client-urls", &client_urls)?;
     let (client_tls, tls_policy) = client_tls(reader)?;
@@ -74,13 +74,18 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
     let reach = peer_tls.is_none().then(|| reach(&listen_peer, &advertise_peer_urls, discovery.as_ref()));
     warn_about_patterns(reader);
     let (heartbeat_interval, election_timeout) = intervals(reader)?;
-    let budget = resources(reader)?;
+    let resources = resources(reader)?;
     let services = super::services::settings(reader, discovery.is_some())?;
     let listen_metrics = listen_metrics(reader)?;
     let advertise_client_urls = advertise_client_urls(reader, client_urls)?;
     let joins_existing = reader.choice("initial-cluster-state", &[("new", false), ("existing", true)])?;
     let replaces = reader.optional("replace", validate_name)?;
     let (autopilot, learners_max, starts_with_autopilot) = autopilot(reader)?;
+    let force_new_cluster = reader.parse_bool("force-new-cluster")?;
+    let force_new_cluster_source = match reader.source("force-new-cluster") {
+        ValueSource::Flag { .. } => None,
+        source => force_new_cluster.then(|| source.error_prefix("force-new-cluster")),
+    };
     let settings = Settings {
         listen_client,
         https_only,
@@ -97,13 +102,8 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         reach,
         autopilot,
         is_default_name,
-        force_new_cluster: reader.parse_bool("force-new-cluster")?,
-        force_new_cluster_source: match reader.source("force-new-cluster") {
-            ValueSource::Flag { .. } => None,
-            source => {
-                reader.parse_bool("force-new-cluster")?.then(|| source.error_prefix("force-new-cluster"))
-            }
-        },
+        force_new_cluster,
+        force_new_cluster_source,
         peer_tls,
         cluster_token: reader.text("initial-cluster-token"),
         heartbeat_interval,
@@ -111,7 +111,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         strict_reconfig_check: reader.parse_bool("strict-reconfig-check")?,
         learners_max,
         starts_with_autopilot,
-        quota_bytes: quota(reader, &budget, &data_dir)?,
+        quota_bytes: quota(reader, resources.db_map_bytes_max, &data_dir)?,
         auto_compaction: auto_compaction(reader)?,
         request_bytes_max: reader.bytes("max-request-bytes", 1..=limits::COMMAND_BYTES_MAX as i64)? as usize,
         txn_ops_max: reader.number("max-txn-ops", 1..=limits::TXN_OPS_MAX as i64)? as usize,
@@ -133,7 +133,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         pigpio: super::devices::pigpio(reader)?,
         #[cfg(feature = "gpio")]
         mqtt: super::devices::mqtt(reader)?,
-        resources: budget,
+        resources,
         warnings: std::mem::take(&mut reader.warnings),
         name,
         data_dir,
@@ -310,10 +310,7 @@ fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, St
 
 /// Defaults to the listen addresses, whereas etcd requires --advertise-client-urls for non-default listen addresses.
 /// `http://0.0.0.0:2379` is kept as is. The member replaces it with its current address, which may change.
-fn advertise_client_urls(
-    reader: &mut SettingsReader<'_>,
-    listen_urls: Vec<Url>,
-) -> Result<Vec<String>, String> {
+fn advertise_client_urls(reader: &mut SettingsReader<'_>, listen: Vec<Url>) -> Result<Vec<String>, String> {
     const KEY: &str = "advertise-client-urls";
     let urls = reader.urls(KEY)?;
     if !urls.is_empty() {
@@ -325,8 +322,8 @@ fn advertise_client_urls(
         return Ok(urls);
     }
     // Other boards cannot use a loopback address.
-    let has_external = listen_urls.iter().any(|url| !url.is_loopback());
-    let urls = listen_urls.into_iter().filter(|url| !has_external || !url.is_loopback());
+    let has_external = listen.iter().any(|url| !url.is_loopback());
+    let urls = listen.into_iter().filter(|url| !has_external || !url.is_loopback());
     let urls: Vec<String> = urls.map(format_wildcard_url).collect();
     reader.record_derived(KEY, urls.clone(), "listen-client-urls");
     Ok(urls)
@@ -387,19 +384,19 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
 
 /// Parses `a=http://x:1,a=http://y:1,b=http://z:1`.
 fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<BTreeMap<String, Vec<Url>>, String> {
-    let text = reader.text("initial-cluster");
+    const KEY: &str = "initial-cluster";
+    let text = reader.text(KEY);
     let mut cluster: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for item in input::split_commas(&text) {
-        let malformed =
-            || reader.error("initial-cluster", format!("{item:?} does not have the form NAME=URL"));
+        let malformed = || reader.error(KEY, format!("{item:?} does not have the form NAME=URL"));
         let (name, url) = item.split_once('=').ok_or_else(malformed)?;
         let (name, url) = (input::unquote(name), input::clean_url(url));
         if name.is_empty() {
             return Err(malformed());
         }
-        let url = Url::parse_listen(&url).map_err(|error| reader.error("initial-cluster", error))?;
+        let url = Url::parse_listen(&url).map_err(|error| reader.error(KEY, error))?;
         if cluster.values().flatten().any(|other| *other == url) {
-            return Err(reader.error("initial-cluster", format!("{url} is named twice")));
+            return Err(reader.error(KEY, format!("{url} is named twice")));
         }
         cluster.entry(name.into()).or_default().push(url);
     }
@@ -419,7 +416,7 @@ fn peer_tls(reader: &mut SettingsReader<'_>) -> Result<Option<TlsFiles>, String>
         let all = KEYS.map(|key| format!("--{key}")).join(", ");
         return Err(format!("--{} is missing: {all} belong together", KEYS[first_missing]));
     }
-    let path = |location: usize| reader.path(KEYS[location], &texts[location]);
+    let path = |index: usize| reader.path(KEYS[index], &texts[index]);
     Ok(Some(TlsFiles { cert: path(0)?, key: path(1)?, trusted_ca: path(2)? }))
 }
 
@@ -508,14 +505,10 @@ fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, String> {
 }
 
 /// Returns the database size at which writes are rejected. A negative setting means no quota.
-fn quota(
-    reader: &mut SettingsReader<'_>,
-    resources: &ResourceLimits,
-    data_dir: &Path,
-) -> Result<Option<u64>, String> {
+fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Result<Option<u64>, String> {
     const KEY: &str = "quota-backend-bytes";
     let requested = reader.bytes(KEY, i64::MIN..=i64::MAX)?;
-    let half = resources.db_map_bytes_max / 2;
+    let half = map_bytes / 2;
     let Ok(requested) = u64::try_from(requested) else { return Ok(None) };
     if requested > 0 && reader.is_explicit(KEY) {
         let too_large = || format!("{requested} is more than half of the database's map: the most is {half}");
@@ -523,7 +516,7 @@ fn quota(
     }
     // An explicit 0 selects etcd's default and overrides the profile.
     let profile = matches!(reader.source(KEY), ValueSource::Profile { .. }).then_some(requested);
-    let bytes = default_quota_bytes(profile, resources.db_map_bytes_max, (reader.host.disk_space)(data_dir));
+    let bytes = default_quota_bytes(profile, map_bytes, (reader.host.disk_space)(data_dir));
     let origin = match bytes {
         _ if Some(bytes) == profile => reader.source(KEY).to_string(),
         QUOTA_DEFAULT_BYTES if profile.is_none() => "default".into(),

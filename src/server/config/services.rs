@@ -17,14 +17,11 @@ use super::reader::SettingsReader;
 
 const DNS_PORT: u16 = 8600;
 
-/// `joins_by_url` is true if this board's cluster is one that boards join by URL.
-pub(super) fn settings(
-    reader: &mut SettingsReader<'_>,
-    joins_by_url: bool,
-) -> Result<ServiceSettings, String> {
+/// Parses the service settings. `by_url` is true if this board's cluster is one that boards join by URL.
+pub(super) fn settings(reader: &mut SettingsReader<'_>, by_url: bool) -> Result<ServiceSettings, String> {
     let services = services(reader)?;
     let configured = reader.list("dns");
-    let dns_by_default = joins_by_url || !services.is_empty() || reader.raw.profile.is_some();
+    let dns_by_default = by_url || !services.is_empty() || reader.raw.profile.is_some();
     let dns_is_optional = configured.is_empty();
     let dns = match &configured[..] {
         [] if dns_by_default => {

@@ -1,7 +1,7 @@
 //! Accepts etcd's YAML config file by rewriting the few constructs in it that TOML lacks.
 //!
 //! ```yaml
-//! name: kitchen                  # `file` reads this
+//! name: kitchen                  # file.rs parses this
 //! wal-dir:                       # not set
 //! peer-transport-security:
 //!   cert-file: /etc/peer.crt     # --peer-cert-file

@@ -30,9 +30,8 @@ impl Connection {
                 return Err(BodyError::TooLarge { bytes_max });
             }
             // The total length is unknown, so reserve memory for the largest allowed body.
-            if !has_share
-                && body.len() + piece.data.len() + chunked.pending_data() as usize > BODY_BYTES_EXEMPT
-            {
+            let known_bytes = body.len() + piece.data.len() + chunked.pending_data() as usize;
+            if !has_share && known_bytes > BODY_BYTES_EXEMPT {
                 Box::pin(self.reserve_body(bytes_max)).await?;
                 has_share = true;
             }

@@ -128,17 +128,16 @@ impl Connection {
         socket: ClientSocket,
         addresses: ConnectionAddresses,
         needs_tls: bool,
-    ) -> Connection {
+    ) -> Self {
         let socket = Rc::new(socket);
         let id = shared.register(&socket);
         shared.set_phase(&socket, Phase::Head);
-        let (input, head) = (Vec::new(), 0..0);
-        Connection {
+        Self {
             shared,
             socket,
             id,
-            input,
-            head,
+            input: Vec::new(),
+            head: 0..0,
             cursor: 0,
             message_bytes: 0,
             is_eof: false,
@@ -171,9 +170,7 @@ impl Connection {
     fn log_tls_failure(&self, error: &io::Error) {
         let from = self.addresses.peer;
         match super::tls::describe_failure(error) {
-            Some(reason) => {
-                self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {reason}"))
-            }
+            Some(why) => self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}")),
             None => log::debug!("no TLS with the client at {from}: {error}"),
         }
     }
@@ -388,13 +385,8 @@ impl Connection {
     fn check_origin<H: Handler>(&self, head: &RequestHead, handler: &H) -> Result<(), GuardError> {
         let header = |name| head.header(self.head_bytes(), name);
         let (host, origin, user_agent) = (header("host"), header("origin"), header("user-agent"));
-        let request = RequestSource {
-            local_ip: self.addresses.local,
-            is_tls: self.socket.is_tls(),
-            host,
-            origin,
-            user_agent,
-        };
+        let (local_ip, is_tls) = (self.addresses.local, self.socket.is_tls());
+        let request = RequestSource { local_ip, is_tls, host, origin, user_agent };
         self.shared.guard.check(&request, &SystemIdentity(handler))
     }
 
@@ -469,25 +461,19 @@ mod tests {
     fn a_waiting_connection_is_small() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
-        let link = ClientSocket::new(Async::new(socket).expect("a socket"));
+        let socket = ClientSocket::new(Async::new(socket).expect("a socket"));
         let shared = Rc::new(ServerState::new(Options::default()));
-        let connection = Connection::new(
-            shared,
-            link,
-            ConnectionAddresses {
-                local: std::net::Ipv4Addr::LOCALHOST.into(),
-                peer: std::net::Ipv4Addr::LOCALHOST.into(),
-            },
-            false,
-        );
+        let localhost = IpAddr::from([127, 0, 0, 1]);
+        let addresses = ConnectionAddresses { local: localhost, peer: localhost };
+        let connection = Connection::new(shared, socket, addresses, false);
         assert_eq!(connection.input.capacity(), 0);
-        let (link_bytes, future) = (size_of::<ClientSocket>(), run(connection, Rc::new(EmptyHandler)));
-        let bytes = link_bytes + size_of_val(&future);
+        let (socket_bytes, future) = (size_of::<ClientSocket>(), run(connection, Rc::new(EmptyHandler)));
+        let bytes = socket_bytes + size_of_val(&future);
         assert!(
             bytes <= 1024,
-            "a link has {link_bytes} bytes, the future of a connection {}",
+            "a socket has {socket_bytes} bytes, the future of a connection {}",
             size_of_val(&future)
         );
-        println!("{bytes} bytes a connection, {link_bytes} of them its link");
+        println!("{bytes} bytes a connection, {socket_bytes} of them its socket");
     }
 }

@@ -158,8 +158,8 @@ impl<'a> Exchange<'a> {
         Backpressure(self.connection.shared.clone())
     }
 
-    /// Holds the memory reservation of a large response until the response is sent or `hold_memory` is called again. While
-    /// holding a share, the caller must not wait for another one.
+    /// Holds the memory reservation of a large response until the response is sent or `hold_memory` is called again.
+    /// While holding a reservation, the caller must not wait for another one.
     pub(crate) fn hold_memory(&self, share: Option<BudgetPermit>) {
         self.connection.socket.hold_memory(share);
     }
@@ -169,12 +169,7 @@ impl<'a> Exchange<'a> {
 impl Exchange<'_> {
     /// Sends a complete response.
     pub async fn reply(&mut self, head: ResponseHead<'_>, body: &[u8]) -> Result<(), Closed> {
-        assert!(
-            self.response == ResponseState::NotStarted,
-            "{} {} is answered twice",
-            self.method(),
-            self.path()
-        );
+        assert!(!self.has_responded(), "{} {} is answered twice", self.method(), self.path());
         let framing = match head.status {
             204 | 304 => ResponseFraming::Implicit,
             _ => ResponseFraming::Length(body.len()),
@@ -200,11 +195,7 @@ impl Exchange<'_> {
     }
 
     /// Sends a complete response, and closes the connection afterwards.
-    pub(super) async fn reply_and_close(
-        &mut self,
-        head: ResponseHead<'_>,
-        body: &[u8],
-    ) -> Result<(), Closed> {
+    pub(super) async fn reply_last(&mut self, head: ResponseHead<'_>, body: &[u8]) -> Result<(), Closed> {
         self.is_last = true;
         self.reply(head, body).await
     }
@@ -231,12 +222,7 @@ impl Exchange<'_> {
 
     /// Begins a chunked response.
     pub async fn start(&mut self, head: ResponseHead<'_>) -> Result<(), Closed> {
-        assert!(
-            self.response == ResponseState::NotStarted,
-            "{} {} is answered twice",
-            self.method(),
-            self.path()
-        );
+        assert!(!self.has_responded(), "{} {} is answered twice", self.method(), self.path());
         let is_chunked = !self.head.is_http_1_0;
         self.is_last |= !is_chunked;
         let framing = if is_chunked { ResponseFraming::Chunked } else { ResponseFraming::Implicit };
@@ -334,6 +320,6 @@ impl Exchange<'_> {
     /// Responds with 500, because the handler has returned without a response.
     async fn reply_unhandled(&mut self) -> Result<(), Closed> {
         log::error!("{} {} was not answered by its handler", self.method(), self.path());
-        self.reply_and_close(ResponseHead { status: 500, content_type: "", headers: &[] }, b"").await
+        self.reply_last(ResponseHead { status: 500, content_type: "", headers: &[] }, b"").await
     }
 }

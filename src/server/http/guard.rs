@@ -79,7 +79,7 @@ const BROWSERS: [&[u8]; 2] = [b"Mozilla/", b"Opera/"];
 const NON_BROWSERS: [&[u8]; 2] = [b"PowerShell/", b"WinHttp."];
 
 impl OriginGuard {
-    /// From the settings, see [`Options`](super::Options).
+    /// Creates a guard from the lists in [`Options`](super::Options).
     pub fn new(host_whitelist: &[String], cors: &[String]) -> OriginGuard {
         OriginGuard { hosts: host_whitelist.to_vec(), origins: cors.to_vec() }
     }
@@ -93,24 +93,17 @@ impl OriginGuard {
                 return Err(GuardError::Host(name.to_owned()));
             }
         }
-        match request.origin {
-            Some(origin) if !is_same_origin(origin, request.host, request.is_tls) => {
-                self.check_origin(origin)
-            }
-            _ => Ok(()),
-        }
+        let foreign = request.origin.filter(|origin| !is_same_origin(origin, request.host, request.is_tls));
+        foreign.map_or(Ok(()), |origin| self.check_origin(origin))
     }
 
     fn is_host_allowed(&self, request: &RequestSource<'_>, name: &str, board: &impl BoardIdentity) -> bool {
         let (is_browser, address) = (request.is_browser(), address_of(name));
+        let local_ip = request.local_ip.to_canonical();
+        let allows_any_name = !is_browser && !local_ip.is_loopback() && self.hosts.is_empty();
         let is_exempt = match address {
-            Some(address) => {
-                !is_browser || address.is_loopback() || address == request.local_ip.to_canonical()
-            }
-            None => {
-                (!is_browser && !request.local_ip.to_canonical().is_loopback() && self.hosts.is_empty())
-                    || is_same_name(name, "localhost")
-            }
+            Some(address) => !is_browser || address.is_loopback() || address == local_ip,
+            None => allows_any_name || is_same_name(name, "localhost"),
         };
         is_exempt
             || allows(&self.hosts, |entry| is_same_name(name, host_of(entry)))
@@ -120,9 +113,8 @@ impl OriginGuard {
 
     fn check_origin(&self, origin: &[u8]) -> Result<(), GuardError> {
         let origin = String::from_utf8_lossy(origin).into_owned();
-        let is_allowed =
-            allows(&self.origins, |entry| entry.trim_end_matches('/').eq_ignore_ascii_case(&origin));
-        if is_allowed { Ok(()) } else { Err(GuardError::Origin(origin)) }
+        let matches = |entry: &str| entry.trim_end_matches('/').eq_ignore_ascii_case(&origin);
+        if allows(&self.origins, matches) { Ok(()) } else { Err(GuardError::Origin(origin)) }
     }
 }
 

@@ -110,10 +110,7 @@ fn validate_head(head: &[u8], request: &httparse::Request<'_, '_>) -> Result<Req
         path: span(head, path),
         query: query.map(|query| span(head, query)),
         headers: offset(headers_start)..offset(head.len()),
-        name_filter: request
-            .headers
-            .iter()
-            .fold(0, |names, header| names | bloom_bit(header.name.as_bytes())),
+        name_filter: request.headers.iter().fold(0, |bits, header| bits | bloom_bit(header.name.as_bytes())),
         framing: control.framing()?,
         is_http_1_0,
         keep_alive: if is_http_1_0 { control.keep_alive && !control.close } else { !control.close },

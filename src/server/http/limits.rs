@@ -29,8 +29,8 @@ pub struct Options {
     pub limits: Limits,
     /// Several servers can share these counters.
     pub traffic: Arc<Traffic>,
-    /// Host names that requests may use besides the board's own. Empty: programs that are not browsers may use any name, except
-    /// on loopback. `*`: any, everywhere. See `guard`.
+    /// Host names that requests may use besides the board's own. Empty: programs that are not browsers may use any
+    /// name, except on loopback. `*`: any, everywhere. See `guard`.
     pub host_whitelist: Vec<String>,
     /// Origins (`http://name:port`) whose web pages may use this board, besides its own. `*`: any.
     pub cors: Vec<String>,
@@ -50,8 +50,9 @@ pub struct Limits {
     /// [`BodyError::Busy`](super::BodyError::Busy).
     pub bodies_bytes_max: usize,
     /// The total memory for response data that clients have not read yet. Above this limit, large responses wait
-    /// ([`Room`](super::Room)) and stalled clients are disconnected. An HTTP/1.1 client is disconnected after a tenth
-    /// of `body_timeout`, or after a hundredth if twice the limit is in use. Watchers resume at their revision.
+    /// ([`Backpressure`](super::Backpressure)) and stalled clients are disconnected. An HTTP/1.1 client is disconnected
+    /// after a tenth of `body_timeout`, or after a hundredth if twice the limit is in use. Watchers resume at their
+    /// revision.
     pub unsent_bytes_max: usize,
     /// The time allowed for a complete head, counted from its first byte or from the start of the connection.
     pub head_timeout: Duration,
@@ -81,7 +82,8 @@ impl Default for Limits {
 /// The most headers in a request. Browsers send about twenty.
 pub(super) const HEADERS_MAX: usize = 100;
 
-/// The size of a pooled buffer. Most heads with their bodies fit; larger bodies are read directly into their own memory.
+/// The size of a pooled buffer. Most heads with their bodies fit; larger bodies are read directly into their own
+/// memory.
 pub(super) const BUFFER_BYTES: usize = 4096;
 
 /// The most buffers in the pool. They are only needed during a request, so a few serve many connections.

@@ -69,7 +69,8 @@ fn set_socket_options(socket: &TcpListener) -> io::Result<()> {
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(60))?;
     sockopt::set_tcp_keepintvl(socket, Duration::from_secs(15))?;
     sockopt::set_tcp_keepcnt(socket, 4)?;
-    // Keep-alive probes are not sent while data is unacknowledged. Without this, the kernel would retransmit for 15 minutes.
+    // Keep-alive probes are not sent while data is unacknowledged. Without this, the kernel would retransmit for 15
+    // minutes.
     Ok(sockopt::set_tcp_user_timeout(socket, 120_000)?)
 }
 

@@ -89,8 +89,8 @@ pub trait Handler: 'static {
     }
 }
 
-/// The head of a response. The server adds Content-Length or Transfer-Encoding and the headers of every response (CORS), but no
-/// Date.
+/// The head of a response. The server adds Content-Length or Transfer-Encoding and the headers of every response
+/// (CORS), but no Date.
 #[derive(Clone, Copy, Debug)]
 pub struct ResponseHead<'a> {
     pub status: u16,

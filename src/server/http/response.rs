@@ -22,7 +22,7 @@ pub(super) enum ResponseFraming {
     Implicit,
 }
 
-/// The value of the `Connection` header. `Untold` omits the header, so the HTTP version's default applies.
+/// The value of the `Connection` header. With `Omit` there is no such header, so the HTTP version's default applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionHeader {
     Omit,

@@ -36,12 +36,8 @@ pub struct HttpServer<H> {
 
 impl<H: Handler> HttpServer<H> {
     pub fn new(options: Options, handler: Rc<H>, executor: Rc<LocalExecutor<'static>>) -> HttpServer<H> {
-        HttpServer {
-            shared: Rc::new(ServerState::new(options)),
-            handler,
-            executor,
-            accepting: RefCell::default(),
-        }
+        let shared = Rc::new(ServerState::new(options));
+        HttpServer { shared, handler, executor, accepting: RefCell::default() }
     }
 
     /// Accepts connections on one more address.
@@ -114,10 +110,8 @@ async fn accept<H: Handler>(
 async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: &mut RateLimit) {
     if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
         if let Some(suppressed) = log_limit.try_acquire(Instant::now()) {
-            log::warn!(
-                "accepting on {}: {error}; trying again in {ACCEPT_RETRY_DELAY:?}{suppressed}",
-                listener.address()
-            );
+            let address = listener.address();
+            log::warn!("accepting on {address}: {error}; trying again in {ACCEPT_RETRY_DELAY:?}{suppressed}");
         }
         Timer::after(ACCEPT_RETRY_DELAY).await;
     }

@@ -70,9 +70,8 @@ impl ServerState {
 
     /// Logs a warning that clients can cause at any rate, unless one of this topic was logged recently.
     pub(super) fn warn(&self, topic: &'static str, message: fmt::Arguments<'_>) {
-        if let Some(suppressed) =
-            self.warnings.borrow_mut().entry(topic).or_default().try_acquire(Instant::now())
-        {
+        let mut warnings = self.warnings.borrow_mut();
+        if let Some(suppressed) = warnings.entry(topic).or_default().try_acquire(Instant::now()) {
             log::warn!("{message}{suppressed}");
         }
     }
@@ -128,10 +127,10 @@ impl ServerState {
     /// Counts unsent response data against `unsent_bytes_max` until the guard is dropped. Returns `None` if the data
     /// is small or already covered by a share.
     ///
-    /// While memory is short, the sweeper closes `socket` if it stalls. An HTTP/2 stream passes no link, and aborts
+    /// While memory is short, the sweeper closes `socket` if it stalls. An HTTP/2 stream passes no socket, and aborts
     /// itself instead.
     pub(super) fn track_unsent(
-        self: &Rc<ServerState>,
+        self: &Rc<Self>,
         socket: Option<&Rc<ClientSocket>>,
         bytes: usize,
     ) -> Option<UnsentGuard> {
@@ -165,7 +164,7 @@ impl ServerState {
         if self.has_capacity() { u64::MAX } else { interval_ms.max(1) }
     }
 
-    /// Sets the link's phase, and wakes the sweeper if its next pass would be too late for that phase's timeout.
+    /// Sets the socket's phase, and wakes the sweeper if its next pass would be too late for that phase's timeout.
     pub(super) fn set_phase(&self, socket: &ClientSocket, phase: Phase) {
         socket.set_phase(phase);
         if sweep_interval_ms(phase, &self.limits) < self.sweep_after_ms.get() {

@@ -69,7 +69,8 @@ pub(super) struct ClientSocket {
     share: RefCell<Option<BudgetPermit>>,
     /// True while this connection's unsent response data counts against `Limits::unsent_bytes_max`.
     pub(super) has_unsent: Cell<bool>,
-    /// The total bytes transferred. `last_sample` is the sweeper's last sample of it, taken while others waited for `share`.
+    /// The total bytes transferred. `last_sample` is the sweeper's last sample of it, taken while others waited for
+    /// `share`.
     total_bytes: Cell<u64>,
     last_sample: Cell<Option<ProgressSample>>,
 }

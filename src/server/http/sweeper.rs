@@ -1,5 +1,5 @@
-//! Closes connections that take too long. There is one sweeper for the whole server, because a timer for every request would
-//! cost more than most requests do. It sleeps without a timer while no connection has a timeout.
+//! Closes connections that take too long. There is one sweeper for the whole server, because a timer for every request
+//! would cost more than most requests do. It sleeps without a timer while no connection has a timeout.
 
 use std::time::{Duration, Instant};
 

@@ -106,10 +106,7 @@ pub(super) struct TlsSession(Box<ServerConnection>);
 
 impl TlsSession {
     /// Performs the handshake with a client that has sent its first byte. All socket I/O stays on this thread.
-    pub(super) async fn accept(
-        socket: &Async<TcpStream>,
-        worker: &HandshakeWorker,
-    ) -> io::Result<TlsSession> {
+    pub(super) async fn accept(socket: &Async<TcpStream>, worker: &HandshakeWorker) -> io::Result<Self> {
         let config = worker.config().ok_or_else(|| io::Error::other("TLS is off"))?;
         let mut session = Box::new(ServerConnection::new(config).map_err(io::Error::other)?);
         session.set_buffer_limit(Some(SEND_BUFFER_BYTES));

@@ -52,7 +52,7 @@ impl Exchange<'_> {
             Err((status, text)) => {
                 let headers = &[("Sec-WebSocket-Version", "13")];
                 let head = ResponseHead { status, content_type: "text/plain; charset=utf-8", headers };
-                self.reply_and_close(head, text).await?;
+                self.reply_last(head, text).await?;
                 return Err(Closed);
             }
         }
@@ -62,9 +62,8 @@ impl Exchange<'_> {
             .max_message_size(Some(message_bytes_max))
             .max_frame_size(Some(message_bytes_max));
         let buffered = self.connection.take_input();
-        let transport = WebSocketIo { connection: self.connection, idle_phase: Phase::Waiting, received: 0 };
-        let stream =
-            WebSocketStream::from_partially_read(transport, buffered, Role::Server, Some(config)).await;
+        let io = WebSocketIo { connection: self.connection, idle_phase: Phase::Waiting, received: 0 };
+        let stream = WebSocketStream::from_partially_read(io, buffered, Role::Server, Some(config)).await;
         Ok(WebSocket { stream: Box::new(stream) })
     }
 
@@ -128,16 +127,11 @@ impl WebSocket<'_> {
     }
 
     /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before its last one.
-    pub async fn send_fragment(
-        &mut self,
-        text: Vec<u8>,
-        is_first: bool,
-        is_last: bool,
-    ) -> Result<(), Closed> {
+    pub async fn send_fragment(&mut self, text: Vec<u8>, first: bool, last: bool) -> Result<(), Closed> {
         let connection = &self.stream.get_ref().connection;
         let _unsent = connection.shared.track_unsent(Some(&connection.socket), text.len());
-        let kind = OpCode::Data(if is_first { Data::Text } else { Data::Continue });
-        self.stream.send(Message::Frame(Frame::message(text, kind, is_last))).await.map_err(|_| Closed)
+        let kind = OpCode::Data(if first { Data::Text } else { Data::Continue });
+        self.stream.send(Message::Frame(Frame::message(text, kind, last))).await.map_err(|_| Closed)
     }
 
     /// See [`Exchange::hold_memory`].
@@ -203,16 +197,12 @@ impl WebSocketIo<'_> {
 }
 
 impl AsyncRead for WebSocketIo<'_> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut [u8],
-    ) -> Poll<io::Result<usize>> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         loop {
             if self.is_stopping() {
                 return Poll::Pending;
             }
-            match self.connection.socket.try_read_slice(buffer) {
+            match self.connection.socket.try_read_slice(buf) {
                 Ok(bytes) => {
                     self.received += bytes;
                     self.connection.shared.count_received(bytes);

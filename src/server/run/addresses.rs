@@ -25,9 +25,9 @@ pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
         Timer::after(POLL_INTERVAL).await;
         let (appeared, remaining): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|address| is_own_address(address.ip()));
-        appeared
-            .iter()
-            .for_each(|address| log::info!("this board has the address of {address} now, and serves there"));
+        for address in appeared {
+            log::info!("this board has the address of {address} now, and serves there");
+        }
         missing = remaining;
     }
     member.health().clear(ADDRESS_MISSING);

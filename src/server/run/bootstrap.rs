@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use solder_base::signal::join_all;
-use solder_node::member::{self, Bootstrap, Options};
+use solder_node::member::{self, Bootstrap, Options, find_own_member};
 use solder_node::peer::{MemberList, MemberListClient, PeerUrl, Tls};
 
 use super::{needs_operator::ServeError, waiting::WaitingServer};
@@ -100,8 +100,7 @@ impl PeerPoller {
             let mut errors = Vec::new();
             let mut rejection = None;
             for response in self.poll_all().await {
-                match response.map(|list| member::find_own_member(options, &settings.initial_cluster, &list))
-                {
+                match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
                     Ok(Ok(Some(start_mode))) => return Ok(start_mode),
                     Ok(Ok(None)) => {
                         errors.push("a member has not received the list of members itself".to_owned())

@@ -65,10 +65,6 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &Claim) -> Re
 ///
 /// The former CA matches too, because a board that was recovered with a new CA still has the old URL in its config.
 fn is_own_cluster(url: &JoinUrl, tls: Option<&TlsIdentity>, token: &str) -> bool {
-    match url.ca_fingerprint() {
-        Some(pin) => tls.is_some_and(|tls| {
-            [tls.ca_fingerprint(), tls.former_ca_fingerprint()].contains(&Some(pin.clone()))
-        }),
-        None => !token.is_empty() && token == url.token,
-    }
+    let Some(pin) = url.ca_fingerprint() else { return !token.is_empty() && token == url.token };
+    tls.is_some_and(|tls| [tls.ca_fingerprint(), tls.former_ca_fingerprint()].contains(&Some(pin.clone())))
 }

@@ -68,9 +68,9 @@ fn load_config(
     let expiry = tls::expiries(&files.cert, &chain).min();
     let client_authorities =
         files.trusted_ca.as_deref().map(tls::read_certificates).transpose()?.unwrap_or_default();
-    let listening =
-        ServerTlsSettings { chain, key: tls::read_private_key(&files.key)?, client_authorities, policy };
-    let config = listening.config(clock).map_err(|error| {
+    let key = tls::read_private_key(&files.key)?;
+    let settings = ServerTlsSettings { chain, key, client_authorities, policy };
+    let config = settings.config(clock).map_err(|error| {
         format!("{} and {} cannot be used together: {error}", files.cert.display(), files.key.display())
     })?;
     Ok((config, expiry))
@@ -109,8 +109,8 @@ async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: b
             member.auth().wait_client_tokens(true).await;
         }
         let unused = async { if always { std::future::pending().await } else { until_unused(member).await } };
-        or(member.certificates().maintain_https_certificate(|config| install(slot, Some(config))), unused)
-            .await;
+        let on_renewal = |config| install(slot, Some(config));
+        or(member.certificates().maintain_https_certificate(on_renewal), unused).await;
         install(slot, None);
     }
 }
@@ -159,6 +159,7 @@ fn sync_listeners(
         opened.contains_key(address) || settings.listen_client.iter().any(covers)
     };
     member.health().clear(HTTPS_NOT_LISTENING);
+    let fix = "free the port. Solder retries every few seconds";
     for address in current.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
         match Listener::bind(SocketAddr::new(address, port), true) {
             Ok(listener) => {
@@ -166,9 +167,7 @@ fn sync_listeners(
                 opened.insert(address, listener.address());
                 server.open(listener);
             }
-            Err(error) => member
-                .health()
-                .report(HTTPS_NOT_LISTENING.with(error, "free the port. Solder retries every few seconds")),
+            Err(error) => member.health().report(HTTPS_NOT_LISTENING.with(error, fix)),
         }
     }
 }

@@ -79,7 +79,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     resources::raise_open_file_limit(settings.resources.connections_max);
     let sockets = Listeners::bind(settings)?;
     let load_cert = |files| https::ProvidedCert::load(files, settings.tls_policy);
-    let provided_cert = settings.client_tls.as_ref().map(load_cert).transpose()?;
+    let cert = settings.client_tls.as_ref().map(load_cert).transpose()?;
     let _published = sockets.publish_addresses();
     notify::extend_startup(START_TIMEOUT);
     // Peer listeners are bound only after the board has bootstrapped or joined. Until then, other boards get
@@ -113,13 +113,11 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
         }
     }
     let address_watch = executor.spawn(addresses::watch(member.clone(), missing));
-    let warning = plain_http_warning(settings)
-        .map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text)));
-    let founding =
-        founding.map(|founding| executor.spawn(finish_founding(member.clone(), founding, tls_dir)));
+    let warning = plain_http_warning(settings);
+    let warning = warning.map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text)));
+    let founding = founding.map(|state| executor.spawn(finish_founding(member.clone(), state, tls_dir)));
     let advertising = executor.spawn(advertise_mdns(member.clone(), settings.clone(), is_first_start));
-    let serving =
-        executor.spawn(sockets.serve(member, provided_cert, settings.clone(), executor.clone(), started_at));
+    let serving = executor.spawn(sockets.serve(member, cert, settings.clone(), executor.clone(), started_at));
     let exit = async_io::block_on(executor.run(engine));
     // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(advertising.cancel()));
@@ -154,13 +152,13 @@ fn plain_http_warning(settings: &Settings) -> Option<Condition> {
 /// Reports the plain HTTP warning whenever authentication is disabled. While it is enabled, clients must log in.
 async fn warn_while_auth_disabled(member: Member, warning: Condition) {
     loop {
-        let has_users = member.auth().users().is_enabled;
-        if has_users {
+        let is_enabled = member.auth().users().is_enabled;
+        if is_enabled {
             member.health().clear(conditions::HTTP_OPEN)
         } else {
             member.health().warn(warning.clone())
         }
-        member.auth().wait_while_users(|users| users.is_enabled == has_users).await;
+        member.auth().wait_while_users(|users| users.is_enabled == is_enabled).await;
     }
 }
 
@@ -183,10 +181,8 @@ impl Listeners {
     fn bind(settings: &Settings) -> Result<Listeners, String> {
         let bind = |addresses: &[SocketAddr]| {
             let needs_tls = |address| settings.https_only.contains(address);
-            addresses
-                .iter()
-                .map(|urls| Listener::bind_early(*urls, needs_tls(urls)))
-                .collect::<Result<Vec<_>, _>>()
+            let bound = addresses.iter().map(|address| Listener::bind_early(*address, needs_tls(address)));
+            bound.collect::<Result<Vec<_>, _>>()
         };
         Ok(Listeners {
             clients: bind(&settings.listen_client)?,
@@ -213,7 +209,7 @@ impl Listeners {
     async fn serve(
         self,
         member: Member,
-        provided_cert: Option<https::ProvidedCert>,
+        cert: Option<https::ProvidedCert>,
         settings: Settings,
         executor: Executor,
         started_at: Instant,
@@ -223,28 +219,23 @@ impl Listeners {
         let (api, _services) = services::start(api, self.dns, &member, &settings, &executor);
         let mut devices = self.devices;
         let api = Rc::new(devices.start(api, &member, &settings, &executor));
-        let monitor = Rc::new(MetricsHandler(api.clone()));
+        let metrics = Rc::new(MetricsHandler(api.clone()));
         let wear = executor.spawn(watch_wear(api.clone()));
-        let address = ProgramRunner(settings.services.command_socket.clone());
-        let alerts = settings
-            .on_alert
-            .clone()
-            .map(|program| executor.spawn(send_alerts(api.clone(), program, address)));
+        let runner = ProgramRunner(settings.services.command_socket.clone());
+        let alerts = settings.on_alert.clone().map(|program| send_alerts(api.clone(), program, runner));
+        let alerts = alerts.map(|sending| executor.spawn(sending));
         let stop = StopSignal::new();
-        let certificate = http::CertificateSlot::default();
-        let client_options = options::http_options(&settings, Some(certificate.clone()));
-        let metrics_options = http::Options {
-            traffic: client_options.traffic.clone(),
-            ..options::http_options(&settings, None)
-        };
+        let slot = http::CertificateSlot::default();
+        let client_options = options::http_options(&settings, Some(slot.clone()));
+        let traffic = client_options.traffic.clone();
+        let metrics_options = http::Options { traffic, ..options::http_options(&settings, None) };
         let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
-        let https =
-            https::serve(member.clone(), server.clone(), certificate, provided_cert, settings.clone());
+        let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
         let https: Task<()> = executor.spawn(https);
         let stopped = stop.clone().triggered();
         let sockets = [
             executor.spawn(serve_clients(member.clone(), server, self.clients, stop.clone())),
-            executor.spawn(http::serve(self.metrics, metrics_options, monitor, executor.clone(), stopped)),
+            executor.spawn(http::serve(self.metrics, metrics_options, metrics, executor.clone(), stopped)),
         ];
         let watchdog = executor.spawn(watchdog::run(member.clone()));
         let announcement = executor.spawn(report_ready(member.clone(), settings, urls, started_at));

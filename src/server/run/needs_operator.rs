@@ -50,14 +50,14 @@ impl ServeError {
 
     /// Re-executes the process to wait, if there is a pause and a service manager. Otherwise returns the error message.
     pub(super) fn reexec_or_message(self) -> String {
-        let Some(retry_delay) = self.retry_delay.filter(|_| notify::has_service_manager()) else {
+        let Some(pause) = self.retry_delay.filter(|_| notify::has_service_manager()) else {
             return self.message;
         };
         // An upgrade may have replaced the executable.
         let program = env::current_exe().ok().filter(|program| program.exists());
         let error = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
             .args(env::args_os().skip(1))
-            .env(REASON_VARIABLE, format!("{} {}", retry_delay.as_secs(), self.message))
+            .env(REASON_VARIABLE, format!("{} {}", pause.as_secs(), self.message))
             .exec();
         log::debug!("cannot begin anew: {error}");
         self.message
@@ -78,26 +78,20 @@ impl From<String> for ServeError {
 
 /// Returns the pause and the reason if this process was re-executed to wait, or `None` if it should serve.
 pub(super) fn inherited_error() -> Option<(Duration, String)> {
-    let inherited_error = env::var(REASON_VARIABLE).ok()?;
-    let (seconds, message) = inherited_error.split_once(' ')?;
+    let value = env::var(REASON_VARIABLE).ok()?;
+    let (seconds, message) = value.split_once(' ')?;
     Some((Duration::from_secs(seconds.parse().ok()?), message.to_owned()))
 }
 
 /// Reports the error to clients until the pause is over or a stop signal arrives.
-pub(super) fn report_and_wait(
-    settings: &Settings,
-    retry_delay: Duration,
-    message: &str,
-) -> Result<(), String> {
+pub(super) fn report_and_wait(settings: &Settings, pause: Duration, message: &str) -> Result<(), String> {
     let sockets = Listeners::bind(settings)?;
     let waiting = WaitingServer::new(&sockets, settings);
     waiting.set_reason(message);
     notify::needs_operator(message);
-    log::error!(
-        "{message}; the next try is in {} min, or at `systemctl restart solder`",
-        retry_delay.as_secs() / 60
-    );
-    waiting.serve_during(within(retry_delay, future::or(signals::wait_for_termination(), ping_watchdog())));
+    let minutes = pause.as_secs() / 60;
+    log::error!("{message}; the next try is in {minutes} min, or at `systemctl restart solder`");
+    waiting.serve_during(within(pause, future::or(signals::wait_for_termination(), ping_watchdog())));
     notify::stopping();
     Ok(())
 }

@@ -46,7 +46,8 @@ pub fn waiting(status: &str, within: Duration) {
     send(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(status)]);
 }
 
-/// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)` advises. `None`: it has no watchdog.
+/// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)` advises. `None`: it
+/// has no watchdog.
 pub fn watchdog_interval() -> Option<Duration> {
     sd_notify::watchdog_enabled().map(|timeout| timeout / 2).filter(|interval| !interval.is_zero())
 }

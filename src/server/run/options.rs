@@ -12,7 +12,7 @@ use crate::{api, config::Settings, http};
 /// The minimum disk space that the database preallocates beyond its used pages.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
 
-/// The initial size of the database's memory map. It grows up to `Budget::db_map_bytes_max`.
+/// The initial size of the database's memory map. It grows up to `ResourceLimits::db_map_bytes_max`.
 const INITIAL_MAP_BYTES: u64 = 64 << 20;
 
 /// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its WAL and database.
@@ -83,10 +83,9 @@ pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember
 
 /// Returns the options of an HTTP server. Without `certificate`, it never accepts TLS.
 pub(super) fn http_options(settings: &Settings, certificate: Option<http::CertificateSlot>) -> http::Options {
-    let limits =
-        http::Limits { connections_max: settings.resources.connections_max, ..http::Limits::default() };
+    let connections_max = settings.resources.connections_max;
     http::Options {
-        limits,
+        limits: http::Limits { connections_max, ..http::Limits::default() },
         host_whitelist: settings.host_whitelist.clone(),
         cors: settings.cors.clone(),
         certificate,

@@ -141,7 +141,7 @@ fn join_by_url(
         }
         None => (&settings.name, settings.is_default_name),
     };
-    let newcomer = JoinOptions {
+    let join_options = JoinOptions {
         url,
         name,
         is_default_name,
@@ -151,5 +151,5 @@ fn join_by_url(
         key_dir: tls_dir,
         on_wait: &|reason| waiting.set_reason(reason),
     };
-    waiting.serve_during(join::join_cluster(newcomer, tls))
+    waiting.serve_during(join::join_cluster(join_options, tls))
 }

@@ -43,12 +43,11 @@ fn is_unused(dir: &Path) -> bool {
 /// Used data directories that no process has open, with the names of their members.
 fn other_data_dirs(dir: &Path) -> Vec<(PathBuf, String)> {
     let cwd = env::current_dir().ok();
-    let mut candidates: Vec<PathBuf> =
-        dir.parent().into_iter().chain(cwd.as_deref()).flat_map(data_dirs_in).collect();
-    candidates.push(SYSTEM_DATA_DIR.into());
+    let nearby = dir.parent().into_iter().chain(cwd.as_deref()).flat_map(data_dirs_in);
+    let candidates = nearby.chain([PathBuf::from(SYSTEM_DATA_DIR)]);
     let own = fs::canonicalize(dir).ok();
     let mut found = Vec::new();
-    for path in candidates.iter().filter_map(|path| fs::canonicalize(path).ok()) {
+    for path in candidates.filter_map(|path| fs::canonicalize(path).ok()) {
         let is_duplicate = Some(&path) == own.as_ref() || found.iter().any(|(seen, _)| *seen == path);
         let Some(name) = member::member_name(&path).filter(|_| !is_duplicate) else { continue };
         if !member::is_in_use(&path) && !is_unused(&path) {

@@ -12,10 +12,10 @@ pub(super) async fn run(member: Member) {
     let Some(interval) = notify::watchdog_interval() else { return };
     loop {
         Timer::after(interval).await;
-        let pulse = member.health().liveness();
-        match pulse.engine.max(pulse.log).max(pulse.store) {
+        let liveness = member.health().liveness();
+        match liveness.engine.max(liveness.log).max(liveness.store) {
             age if age <= stall_limit(interval) => notify::ping_watchdog(),
-            age => log::warn!("a thread has shown no sign of life for {} s: {pulse:?}", age.as_secs()),
+            age => log::warn!("a thread has shown no sign of life for {} s: {liveness:?}", age.as_secs()),
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Replaces values of `:authority` that h2 would reject, before h2 reads them.
 //!
-//! etcd's clientv3 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379` for several addresses. Solder does not
-//! use the value. The replacement has the same length both encoded and decoded, so the frames and the HPACK tables stay as they are.
+//! etcd's clientv3 3.5.0 sends `#initially=[host:2379]`, and gRPC's C core sends `a:2379,b:2379` for several addresses.
+//! Solder does not use the value. The replacement has the same length both encoded and decoded, so the frames and the
+//! HPACK tables stay as they are.
 //!
 //! ```text
 //!   frame   length:24 type:8 flags:8 stream:32 payload                               RFC 9113, section 4.1
@@ -54,7 +55,8 @@ const FILLERS: [(usize, u32); 7] =
 pub(super) struct AuthorityRewriter {
     /// The number of bytes to pass through before the next frame header.
     skip: usize,
-    /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes has at most 128 entries.
+    /// Bit N is set if entry N of the dynamic table is named `:authority`. A table of 4096 bytes has at most 128
+    /// entries.
     entries: u128,
 }
 
@@ -63,7 +65,8 @@ impl AuthorityRewriter {
         AuthorityRewriter { skip: PREFACE_BYTES, entries: 0 }
     }
 
-    /// Repairs `input` in place, and returns how many bytes are done. The next call must start with the remaining bytes.
+    /// Repairs `input` in place, and returns how many bytes are done. The next call must start with the remaining
+    /// bytes.
     pub(super) fn scan(&mut self, input: &mut [u8]) -> usize {
         let mut at = 0;
         loop {
@@ -82,7 +85,8 @@ impl AuthorityRewriter {
         }
     }
 
-    /// Repairs the header block at the start of `input`, and returns the length of its frames. `None`: it is incomplete.
+    /// Repairs the header block at the start of `input`, and returns the length of its frames. `None`: it is
+    /// incomplete.
     fn repair_frames(&mut self, input: &mut [u8]) -> Option<usize> {
         let (_, mut flags, first) = parse_frame(input, 0)?;
         let padding = input.get(first.clone())?.first().filter(|_| flags & PADDED != 0);

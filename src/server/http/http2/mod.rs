@@ -140,7 +140,8 @@ fn builder() -> Builder {
         .max_pending_accept_reset_streams(2 * READ_QUOTA_BYTES / 25)
         // h2 charges up to 256 bytes for each unread frame. The whole window may be filled with keep-alives of 8 bytes.
         .data_frame_budget(CONNECTION_WINDOW as usize / 8 * 256)
-        // This counts over the life of a connection. It includes calls that were sent before the client knew `STREAMS_MAX`.
+        // This counts over the life of a connection. It includes calls that were sent before the client knew
+        // `STREAMS_MAX`.
         .max_local_error_reset_streams(Some(64 * STREAMS_MAX as usize))
         // Late frames are ignored for this many streams that the server has ended, and for this long.
         .max_concurrent_reset_streams(STREAMS_MAX as usize)

@@ -13,9 +13,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, request::Pa
 use solder_base::{budget::BudgetPermit, signal::returning};
 
 use super::{FRAME_BYTES, Http2Session, STREAM_BYTES};
-use crate::http::{
-    Backpressure, BodyError, Closed, Requester, limits::PROGRESS_BYTES_MIN, requester::Headers,
-};
+use crate::http::requester::{Headers, Requester};
+use crate::http::{Backpressure, BodyError, Closed, limits::PROGRESS_BYTES_MIN};
 
 /// What h2 allocates for each frame in its queue.
 const FRAME_OVERHEAD_BYTES: usize = 320;
@@ -201,16 +200,16 @@ impl Stream {
     pub async fn send(&mut self, mut bytes: Cow<'_, [u8]>) -> Result<(), Closed> {
         let (session, share, length) = (&*self.session, self.share.borrow().clone(), bytes.len());
         let output = self.output.as_mut().expect("the response has begun");
-        let unsent =
-            session.shared.track_unsent(None, if share.is_some() { length.min(FRAME_BYTES) } else { length });
+        let unsent_bytes = if share.is_some() { length.min(FRAME_BYTES) } else { length };
+        let unsent = session.shared.track_unsent(None, unsent_bytes);
         let is_contended = || {
             share.as_deref().is_some_and(BudgetPermit::has_waiters)
                 || unsent.is_some() && !session.shared.has_capacity()
         };
         let (mut sent, mut progress) = (0, MessageProgress::default());
         while sent < length {
-            let (wanted, since) =
-                ((length - sent).min(FRAME_BYTES), *progress.since.get_or_insert_with(Instant::now));
+            let wanted = (length - sent).min(FRAME_BYTES);
+            let since = *progress.since.get_or_insert_with(Instant::now);
             output.reserve_capacity(wanted);
             if output.capacity() == 0 {
                 let capacity =
@@ -239,7 +238,8 @@ impl Stream {
         output.send_trailers(header_map(trailers)).map_err(|_| Closed)
     }
 
-    /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat it (RFC 9113, section 8.7).
+    /// Ends a stream whose request may have been executed. REFUSED_STREAM would make clients repeat it (RFC 9113,
+    /// section 8.7).
     pub(super) fn abort(&mut self) {
         self.response.send_reset(Reason::INTERNAL_ERROR);
     }
@@ -290,10 +290,7 @@ pub(super) struct ConnectionProgress {
 
 impl ConnectionProgress {
     pub(super) fn new() -> ConnectionProgress {
-        ConnectionProgress {
-            last_progress: Cell::new(Instant::now()),
-            served_since: Cell::new(Instant::now()),
-        }
+        Self { last_progress: Cell::new(Instant::now()), served_since: Cell::new(Instant::now()) }
     }
 
     /// Records that a stream made progress after waiting from `since`. Returns the current time.

@@ -17,7 +17,7 @@ pub(super) struct Http2Transport {
     input: Vec<u8>,
     /// The range of `input` that h2 may read. Any bytes after it are an incomplete header block.
     ready: std::ops::Range<usize>,
-    repair: AuthorityRewriter,
+    rewriter: AuthorityRewriter,
     /// True if the last read emptied the socket. h2 tries to read after each response, and this saves the system call.
     is_drained: bool,
 }
@@ -25,30 +25,30 @@ pub(super) struct Http2Transport {
 impl Http2Transport {
     /// `input` was read before the protocol was known.
     pub(super) fn new(session: Rc<Http2Session>, mut input: Vec<u8>) -> Http2Transport {
-        let mut repair = AuthorityRewriter::new();
-        Http2Transport { session, ready: 0..repair.scan(&mut input), input, repair, is_drained: false }
+        let mut rewriter = AuthorityRewriter::new();
+        Self { session, ready: 0..rewriter.scan(&mut input), input, rewriter, is_drained: false }
     }
 
     /// Returns the number of new bytes.
-    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, read_quota, .. } = &*self.session;
         self.input.drain(..std::mem::take(&mut self.ready).end);
         loop {
             if read_quota.get() == 0 {
-                context.waker().wake_by_ref();
+                cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
             if self.is_drained {
                 if self.input.is_empty() {
                     self.input.shrink_to(READ_BYTES);
                 }
-                ready!(socket.poll_readable(context))?;
+                ready!(socket.poll_readable(cx))?;
             }
             self.input.reserve_exact(if self.is_drained { READ_BYTES } else { FRAME_BYTES });
             match socket.try_read(&mut self.input) {
                 Ok(bytes) => {
                     self.is_drained = self.input.len() < self.input.capacity();
-                    self.ready = 0..self.repair.scan(&mut self.input);
+                    self.ready = 0..self.rewriter.scan(&mut self.input);
                     read_quota.set(read_quota.get().saturating_sub(bytes));
                     shared.count_received(bytes);
                     return Poll::Ready(Ok(bytes));
@@ -60,16 +60,12 @@ impl Http2Transport {
     }
 
     /// The sweeper closes a connection that stays in `Phase::Write` without progress.
-    fn poll_output<T>(
-        &self,
-        context: &mut Context<'_>,
-        write: impl Fn() -> io::Result<T>,
-    ) -> Poll<io::Result<T>> {
+    fn poll_output<T>(&self, cx: &mut Context<'_>, write: impl Fn() -> io::Result<T>) -> Poll<io::Result<T>> {
         loop {
             match write() {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.session.shared.set_phase(&self.session.socket, Phase::Write);
-                    ready!(self.session.socket.poll_writable(context))?;
+                    ready!(self.session.socket.poll_writable(cx))?;
                 }
                 result => return Poll::Ready(result),
             }
@@ -80,38 +76,38 @@ impl Http2Transport {
 impl AsyncRead for Http2Transport {
     fn poll_read(
         mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while self.ready.is_empty() && ready!(self.poll_fill(context))? > 0 {}
-        let bytes = self.ready.len().min(buffer.remaining());
-        buffer.put_slice(&self.input[self.ready.start..][..bytes]);
+        while self.ready.is_empty() && ready!(self.poll_fill(cx))? > 0 {}
+        let bytes = self.ready.len().min(buf.remaining());
+        buf.put_slice(&self.input[self.ready.start..][..bytes]);
         self.ready.start += bytes;
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Http2Transport {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
-        context: &mut Context<'_>,
+        cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, .. } = &*self.session;
-        self.poll_output(context, || socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes)))
+        self.poll_output(cx, || socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes)))
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Http2Session { socket, shared, .. } = &*self.session;
-        ready!(self.poll_output(context, || socket.try_flush()))?;
+        ready!(self.poll_output(cx, || socket.try_flush()))?;
         if socket.phase() == Phase::Write {
             shared.set_phase(socket, Phase::Streams);
         }
