@@ -64,9 +64,8 @@ pub fn mdns_source_addresses() -> Vec<IpAddr> {
 
 /// All addresses at which others may reach this board, starting with the one that most of them see.
 pub fn addresses() -> Vec<IpAddr> {
-    let on_interfaces =
-        interface_ipv4s().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
-    distinct(primary_address().into_iter().chain(on_interfaces).chain(interface_ipv6s()))
+    let ipv4s = interface_ipv4s().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
+    distinct(primary_address().into_iter().chain(ipv4s).chain(interface_ipv6s()))
 }
 
 /// Removes duplicates, keeping the first occurrence of each item.
@@ -87,11 +86,8 @@ pub fn networks() -> Vec<Network> {
     let network = |(interface, network, mask): (&str, Ipv4Addr, Ipv4Addr)| {
         let address = v4(source_address_for(IpAddr::V4(Ipv4Addr::from_bits(network.to_bits() | 1))))?;
         let prefix_len = mask.to_bits().leading_ones() as u8;
-        Some(Network {
-            interface: name_to_index(&socket, interface).ok()?,
-            address: address.into(),
-            prefix_len,
-        })
+        let interface = name_to_index(&socket, interface).ok()?;
+        Some(Network { interface, address: address.into(), prefix_len })
     };
     let ipv4 = parse_routes_v4(&table).into_iter().filter_map(network).collect();
     let ipv6 = parse_addresses_v6(&fs::read_to_string(ADDRESSES_V6).unwrap_or_default());
@@ -106,8 +102,7 @@ fn one_per_interface(mut ipv4: Vec<Network>, ipv6: Vec<Network>, primary: Option
     let mut found: Vec<Network> = Vec::new();
     for network in ipv4.into_iter().chain(ipv6) {
         // Two interfaces in one network have the same route, and therefore the same source address.
-        if !found.iter().any(|known| known.interface == network.interface || known.address == network.address)
-        {
+        if !found.iter().any(|seen| seen.interface == network.interface || seen.address == network.address) {
             found.push(network);
         }
     }
@@ -135,8 +130,8 @@ fn interface_ipv4s() -> Vec<Ipv4Addr> {
     hosts.filter_map(|host| v4(source_address_for(IpAddr::V4(host)))).collect()
 }
 
-/// `eth0 00004D0A 00000000 0001 0 0 0 00FFFFFF ...`: interface, network, router, four numbers, mask. Returns interfaces, networks and
-/// masks.
+/// `eth0 00004D0A 00000000 0001 0 0 0 00FFFFFF ...`: interface, network, router, four numbers, mask. Returns
+/// interfaces, networks and masks.
 fn parse_routes_v4(table: &str) -> Vec<(&str, Ipv4Addr, Ipv4Addr)> {
     let number = |word: &str| u32::from_str_radix(word, 16).ok().map(u32::from_be);
     let network = |line| {
@@ -154,30 +149,26 @@ fn interface_ipv6s() -> Vec<IpAddr> {
     found.into_iter().map(|network| network.address).collect()
 }
 
-/// `fd77..01 02 40 00 80 eth0`: address, interface number, prefix length, scope, flags, interface. Returns one address of each
-/// interface. Temporary addresses come last; tentative, failed and deprecated ones are left out.
+/// `fd77..01 02 40 00 80 eth0`: address, interface number, prefix length, scope, flags, interface. Returns one address
+/// of each interface. Temporary addresses come last; tentative, failed and deprecated ones are left out.
 fn parse_addresses_v6(table: &str) -> Vec<Network> {
     const SCOPE_GLOBAL: u8 = 0;
     const TEMPORARY: u8 = 0x01;
-    const FAILED_OLD_OR_TENTATIVE: u8 = 0x08 | 0x20 | 0x40;
+    // Failed, deprecated or tentative.
+    const UNUSABLE: u8 = 0x08 | 0x20 | 0x40;
     let address = |line: &str| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let [address, number, prefix_len, scope, flags, interface] = fields[..] else { return None };
         let byte = |word: &str| u8::from_str_radix(word, 16).ok();
         let (address, flags) = (Ipv6Addr::from_bits(u128::from_str_radix(address, 16).ok()?), byte(flags)?);
         let (number, prefix_len) = (u32::from_str_radix(number, 16).ok()?, byte(prefix_len)?);
-        let is_usable =
-            byte(scope)? == SCOPE_GLOBAL && flags & FAILED_OLD_OR_TENTATIVE == 0 && !is_virtual(interface);
-        is_usable.then(|| (interface.to_owned(), flags & TEMPORARY, address, number, prefix_len))
+        let is_usable = byte(scope)? == SCOPE_GLOBAL && flags & UNUSABLE == 0 && !is_virtual(interface);
+        is_usable.then(|| (interface.to_owned(), flags & TEMPORARY, IpAddr::V6(address), number, prefix_len))
     };
     let mut found: Vec<_> = table.lines().filter_map(address).collect();
     found.sort();
     found.dedup_by(|later, first| later.0 == first.0);
-    let network = |(_, _, address, interface, prefix_len)| Network {
-        interface,
-        address: IpAddr::V6(address),
-        prefix_len,
-    };
+    let network = |(_, _, address, interface, prefix_len)| Network { interface, address, prefix_len };
     found.into_iter().map(network).collect()
 }
 

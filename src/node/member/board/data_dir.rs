@@ -70,8 +70,8 @@ pub(crate) struct Identity {
     /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
     /// the setting resets this.
     pub(crate) is_forced: bool,
-    /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or the time
-    /// is unknown.
+    /// When this member founded its cluster, alone or with others, in Unix seconds by its own clock. 0: it did not, or
+    /// the time is unknown.
     pub(crate) founded_s: u64,
     /// This member's recent process starts. The last one is the running process. Empty if no start has been recorded
     /// yet, or if the last one could not be written.
@@ -134,8 +134,8 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
 }
 
 impl DataDir {
-    /// Removes the member with all its files except the lock, so that the board can join a cluster. If power fails meanwhile, the next
-    /// start finishes it.
+    /// Removes the member with all its files except the lock, so that the board can join a cluster. If power fails
+    /// part-way, the next start finishes it.
     pub fn clear(&self) -> Result<(), OpenError> {
         let old = self.path.join(MEMBER_OLD);
         let cleared = || {
@@ -224,6 +224,7 @@ impl DataDir {
     }
 
     fn write(&self, identity: &Identity) -> io::Result<()> {
+        let starts = identity.starts.iter().map(|start| format!("{:x}-{:x}", start.number, start.mark));
         let written = IdentityFile {
             format: FORMAT,
             cluster_id: identity.cluster.to_string(),
@@ -236,11 +237,7 @@ impl DataDir {
             becomes: identity.converting_to.map(|cluster| cluster.to_string()),
             is_forced: identity.is_forced.then_some(true),
             founded_s: Some(identity.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
-            starts: identity
-                .starts
-                .iter()
-                .map(|start| format!("{:x}-{:x}", start.number, start.mark))
-                .collect(),
+            starts: starts.collect(),
         };
         let text = toml::to_string(&written).map_err(io::Error::other)?;
         write_atomic(&self.path.join(MEMBER), &format!("{FILE_HEADER}{text}"))
@@ -265,14 +262,12 @@ pub fn member_name(data_dir: &Path) -> Option<String> {
     parse_identity(&path, &fs::read_to_string(&path).ok()?).ok().map(|identity| identity.name)
 }
 
-/// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the lock could make another process
-/// fail.
+/// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the lock could make another
+/// process fail.
 pub fn is_in_use(data_dir: &Path) -> bool {
     let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
     let (locks, inode) = (fs::read_to_string("/proc/locks").unwrap_or_default(), format!(":{}", lock.ino()));
-    let is_our_lock =
-        |line: &str| line.contains("FLOCK") && line.split(' ').any(|word| word.ends_with(&inode));
-    locks.lines().any(is_our_lock)
+    locks.lines().any(|line| line.contains("FLOCK") && line.split(' ').any(|word| word.ends_with(&inode)))
 }
 
 /// Is this the name of a file that belongs in a data directory?
@@ -297,8 +292,8 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
     let failed = |error| io_error(path, "cannot be listed", &error);
     for file in fs::read_dir(path).map_err(failed)? {
         let name = file.map_err(failed)?.file_name();
-        let known = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
-        if !known.iter().chain(&BOARD_FILES).any(|known| name == *known) {
+        let allowed = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
+        if !allowed.iter().chain(&BOARD_FILES).any(|allowed| name == *allowed) {
             return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }

@@ -7,11 +7,10 @@ use solder_base::system::write_atomic;
 
 /// Returns `None` if the file does not exist.
 pub fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
-    match fs::read_to_string(folder.join(name)) {
+    let path = folder.join(name);
+    match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => {
-            read.map(Some).map_err(|error| format!("{} cannot be read: {error}", folder.join(name).display()))
-        }
+        read => read.map(Some).map_err(|error| format!("{} cannot be read: {error}", path.display())),
     }
 }
 

@@ -27,11 +27,9 @@ pub struct Hardware(String);
 
 impl Hardware {
     pub fn detect() -> Hardware {
-        let found = |paths: &[&str]| paths.iter().find_map(|path| read_serial(Path::new(path)));
-        let id = found(&BOARD_SERIALS)
-            .or_else(|| lowest_mac(Path::new(INTERFACES_DIR)))
-            .or_else(|| found(&PC_SERIALS));
-        Hardware(id.unwrap_or_default())
+        let serial = |paths: &[&str]| paths.iter().find_map(|path| read_serial(Path::new(path)));
+        let mac = || lowest_mac(Path::new(INTERFACES_DIR));
+        Hardware(serial(&BOARD_SERIALS).or_else(mac).or_else(|| serial(&PC_SERIALS)).unwrap_or_default())
     }
 
     /// A board with this id, for tests.

@@ -25,7 +25,7 @@ pub struct Options {
     pub is_default_name: bool,
     /// The host's name, if the board takes its name from it.
     pub host_name: Option<String>,
-    /// The member that this board replaces once it has joined by URL. See `join_autopilot::replacement`.
+    /// The member that this board replaces once it has joined by URL. See `join::cluster::replacement`.
     pub replaces: Option<String>,
     /// The board has devices. Their keys contain the board's name, so the name does not change with the host name.
     pub has_devices: bool,
@@ -127,7 +127,7 @@ pub struct Formation {
     pub size: u32,
     /// The hash of the founder's public key.
     pub key: Bytes,
-    /// The founder's hardware mark (`Hardware::fingerprint`).
+    /// The founder's hashed hardware id (`Hardware::fingerprint`).
     pub hardware_id: Bytes,
 }
 
@@ -180,7 +180,7 @@ impl Options {
         (ms(self.heartbeat), ms(self.election))
     }
 
-    /// Sets both, and the request timeout that follows from them.
+    /// Sets the heartbeat interval, the election timeout, and the request timeout that follows from it.
     pub(crate) fn set_timeouts(&mut self, heartbeat: Duration, election: Duration) {
         (self.heartbeat, self.election) = (heartbeat, election);
         self.request_timeout = REQUEST_TIMEOUT + 2 * election;
@@ -241,12 +241,8 @@ pub struct AutopilotOptions {
 }
 
 impl Default for AutopilotOptions {
-    fn default() -> AutopilotOptions {
-        AutopilotOptions {
-            voters_max: 5,
-            replace_after_s: 600,
-            learners_max: limits::LEARNERS_WITH_AUTOPILOT,
-        }
+    fn default() -> Self {
+        Self { voters_max: 5, replace_after_s: 600, learners_max: limits::LEARNERS_WITH_AUTOPILOT }
     }
 }
 

@@ -51,10 +51,8 @@ impl Checksums {
         let Some(own) = received.get(&me) else { return Verdict::NoMismatch };
         let voter_hashes: Vec<u32> = voters.iter().filter_map(|voter| received.get(voter).copied()).collect();
         let majority = voters.len() / 2 + 1;
-        let agreed = voter_hashes
-            .iter()
-            .find(|hash| voter_hashes.iter().filter(|other| other == hash).count() >= majority);
-        match agreed {
+        let votes_for = |hash: &u32| voter_hashes.iter().filter(|other| *other == hash).count();
+        match voter_hashes.iter().find(|hash| votes_for(hash) >= majority) {
             Some(agreed) if agreed != own => Verdict::LocalMismatch,
             None if voter_hashes.len() == voters.len() => Verdict::NoMajority,
             _ => Verdict::NoMismatch,

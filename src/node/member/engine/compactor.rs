@@ -22,11 +22,11 @@ const REVISION_MODE_INTERVAL: Duration = Duration::from_secs(300);
 const SAMPLES_PER_INTERVAL: u32 = 10;
 
 pub(super) struct Compactor {
-    policy: CompactionPolicy,
+    policy: Policy,
     next_at: Option<Instant>,
 }
 
-enum CompactionPolicy {
+enum Policy {
     Periodic {
         sample_every: Duration,
         /// This many samples make one period.
@@ -51,7 +51,7 @@ impl Compactor {
                 let compact_every = period.min(HOUR);
                 let sample_every = (compact_every / SAMPLES_PER_INTERVAL).max(Duration::from_millis(1));
                 let samples_in_period = period.as_nanos().div_ceil(sample_every.as_nanos());
-                CompactionPolicy::Periodic {
+                Policy::Periodic {
                     sample_every,
                     samples_in_period: usize::try_from(samples_in_period).unwrap_or(usize::MAX),
                     compact_every,
@@ -60,7 +60,7 @@ impl Compactor {
                 }
             }
             AutoCompaction::Revisions(keep) if keep <= 0 => return None,
-            AutoCompaction::Revisions(keep) => CompactionPolicy::Revisions { keep, last: Revision(0) },
+            AutoCompaction::Revisions(keep) => Policy::Revisions { keep, last: Revision(0) },
         };
         Some(Compactor { policy, next_at: None })
     }
@@ -72,7 +72,7 @@ impl Compactor {
             return None;
         }
         match &mut self.policy {
-            CompactionPolicy::Revisions { keep, last } => {
+            Policy::Revisions { keep, last } => {
                 let is_first = self.next_at.replace(now + REVISION_MODE_INTERVAL).is_none();
                 let revision = Revision(newest.0 - *keep);
                 let is_due = !is_first && is_leader && revision.0 > 0 && revision > *last;
@@ -81,13 +81,7 @@ impl Compactor {
                     revision
                 })
             }
-            CompactionPolicy::Periodic {
-                sample_every,
-                samples_in_period,
-                compact_every,
-                samples,
-                compacted_at,
-            } => {
+            Policy::Periodic { sample_every, samples_in_period, compact_every, samples, compacted_at } => {
                 self.next_at = Some(now + *sample_every);
                 samples.push_back(newest);
                 if samples.len() <= *samples_in_period {

@@ -146,28 +146,15 @@ impl Engine {
     pub(crate) fn start(opened: OpenedMember, peers: Option<Peers>) -> Rc<Engine> {
         let inbox = Arc::new(ReportInbox::default());
         let liveness = ProgressClocks::new();
-        let OpenedMember {
-            options,
-            identity,
-            mut replica,
-            store,
-            member_table,
-            leases,
-            backend,
-            wal,
-            board_tls,
-            dir,
-        } = opened;
+        let OpenedMember { options, identity, mut replica, store, backend, wal, dir, .. } = opened;
         let mut effects = replica.start();
         effects.extend(begin_first_election(&mut replica, &options));
-        let mut core = Core::new(replica, &store, member_table, leases, &identity, &options);
+        let mut core = Core::new(replica, &store, opened.member_table, opened.leases, &identity, &options);
         match token_feed::read(&store) {
-            Ok(accesses) => {
-                core.update_tokens(accesses);
-                core.init_client_urls(&client_urls::configured_urls(
-                    &options,
-                    core.tokens.has_client_tokens(),
-                ));
+            Ok(tokens) => {
+                core.update_tokens(tokens);
+                let urls = client_urls::configured_urls(&options, core.tokens.has_client_tokens());
+                core.init_client_urls(&urls);
             }
             // The store thread will hit the same error on its first entry and terminate the process.
             Err(error) => log::error!("the accesses of clients cannot be read: {error}"),
@@ -205,7 +192,7 @@ impl Engine {
             rpcs: RefCell::default(),
             checksum_revision: Slot::new(),
             logins: RefCell::default(),
-            board_tls: RefCell::new(board_tls),
+            board_tls: RefCell::new(opened.board_tls),
             https_key: RefCell::default(),
             key_lock: Arc::default(),
             renewed_tls: Arc::default(),
@@ -214,13 +201,10 @@ impl Engine {
         })
     }
 
-    /// Calls `action` with the peer connections. Fails if there are none, for example because the member is stopping.
-    pub(crate) fn with_peers<T>(
-        &self,
-        action: impl FnOnce(&Peers) -> Result<T, String>,
-    ) -> Result<T, String> {
+    /// Calls `f` with the peer connections. Fails if there are none, for example because the member is stopping.
+    pub(crate) fn with_peers<T>(&self, f: impl FnOnce(&Peers) -> Result<T, String>) -> Result<T, String> {
         let peers = self.peers.borrow();
-        action(peers.as_ref().ok_or("this member has no peers, or is stopping")?)
+        f(peers.as_ref().ok_or("this member has no peers, or is stopping")?)
     }
 
     /// Returns whether this board has the CA key, which it needs to admit other boards.
@@ -280,9 +264,8 @@ impl Engine {
     /// again.
     pub(crate) fn is_stably_connected(&self, id: NodeId) -> bool {
         const STEADY: Duration = Duration::from_secs(5);
-        self.peer_metrics()
-            .iter()
-            .any(|peer| peer.id == id && peer.active_for.is_some_and(|time| time >= scaled_timeout(STEADY)))
+        let is_steady = |time: Duration| time >= scaled_timeout(STEADY);
+        self.peer_metrics().iter().any(|peer| peer.id == id && peer.active_for.is_some_and(is_steady))
     }
 
     /// Like `is_stably_connected`, but also counts a connection that was only just established.
@@ -313,7 +296,7 @@ impl Engine {
         self.wait_in(&self.state_waiters, |core| condition(core).then_some(())).await;
     }
 
-    /// Like [Engine::until], but waits for at most `limit`. Returns whether the condition was met.
+    /// Like [Engine::wait_until], but waits for at most `limit`. Returns whether the condition was met.
     pub(crate) async fn wait_with_timeout(
         &self,
         limit: Duration,
@@ -327,8 +310,8 @@ impl Engine {
         self.wait_in(&self.state_waiters, |core| core.leader()).await
     }
 
-    /// Like [Engine::until], but checks only after each tick. Use it for long-lived waits, which would otherwise slow
-    /// down every request.
+    /// Like [Engine::wait_until], but checks only after each tick. Use it for long-lived waits, which would otherwise
+    /// slow down every request.
     pub(crate) async fn wait_on_ticks(&self, mut condition: impl FnMut(&mut Core) -> bool) {
         self.find_on_ticks(|core| condition(core).then_some(())).await;
     }
@@ -367,8 +350,8 @@ impl Engine {
         // Wait only for entries applied so far, so that later writes by other members cannot delay shutdown.
         let applied = self.with_core(|core| core.storage.progress.applied);
         self.submit(EngineRequest::Store(StoreJob::FlushAll));
-        if !self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, |core| core.storage.progress.flushed >= applied).await
-        {
+        let is_flushed = |core: &mut Core| core.storage.progress.flushed >= applied;
+        if !self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await {
             log::warn!("stopping without a last flush: the log holds what it would have written");
         }
         let peers = self.peers.borrow_mut().take();
@@ -410,8 +393,8 @@ impl Engine {
             return Poll::Ready(Err(failure));
         }
         if ticked && core.is_rtt_sample_due() {
-            let figures = self.peer_metrics();
-            core.record_round_trips(figures.iter().filter_map(|peer| Some((peer.id, peer.round_trip?))));
+            let metrics = self.peer_metrics();
+            core.record_round_trips(metrics.iter().filter_map(|peer| Some((peer.id, peer.round_trip?))));
         }
         if ticked && core.is_link_check_due() {
             core.record_connected(&self.reachable_peers());
@@ -445,8 +428,8 @@ impl Engine {
     fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {
             peers.take_events(&mut core.inbox.peer_events, waker);
-            let mut questions = self.rpcs.borrow_mut();
-            core.inbox.peer_events.retain_mut(|event| !questions.try_consume(event));
+            let mut rpcs = self.rpcs.borrow_mut();
+            core.inbox.peer_events.retain_mut(|event| !rpcs.try_consume(event));
         }
     }
 
@@ -483,9 +466,8 @@ impl Engine {
     }
 }
 
-fn wake(state_waiters: &RefCell<Vec<Waker>>) {
-    let state_waiters = mem::take(&mut *state_waiters.borrow_mut());
-    state_waiters.into_iter().for_each(Waker::wake);
+fn wake(waiters: &RefCell<Vec<Waker>>) {
+    waiters.take().into_iter().for_each(Waker::wake);
 }
 
 /// The timers of the engine.
@@ -517,10 +499,7 @@ const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the member until it stops or fails.
 pub(crate) async fn run(engine: Rc<Engine>) -> Result<(), FatalError> {
-    let mut timers = EngineTimers {
-        tick: Timer::after(engine.options.heartbeat),
-        deadline: Timer::never(),
-        deadline_at: None,
-    };
+    let tick = Timer::after(engine.options.heartbeat);
+    let mut timers = EngineTimers { tick, deadline: Timer::never(), deadline_at: None };
     poll_fn(|context| engine.poll(context, &mut timers)).await
 }

@@ -32,10 +32,8 @@ pub(crate) struct HttpsCa {
 impl HttpsCa {
     /// Ignores a `~ca` row that was copied along with another cluster's data.
     pub(crate) fn read(rows: &[TokenRow], cluster_ids: &[String]) -> HttpsCa {
-        let row = rows
-            .iter()
-            .find(|row| row.name == CA_ROW)
-            .and_then(|row| serde_json::from_slice::<HttpsCaRow>(&row.value).ok());
+        let row = rows.iter().find(|row| row.name == CA_ROW);
+        let row = row.and_then(|row| serde_json::from_slice::<HttpsCaRow>(&row.value).ok());
         let row = row.filter(|row| cluster_ids.contains(&row.cluster)).unwrap_or_default();
         let certificate = decode_hex(&row.certificate);
         let agreed = rows.iter().filter_map(|row| {

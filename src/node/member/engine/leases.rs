@@ -63,7 +63,8 @@ impl Leases {
         term.is_some() && mem::replace(&mut self.barrier_term, term) != term
     }
 
-    /// Handles the result of the read that `set_leader_term` asked for. `term` is `Some` if this member is still the leader.
+    /// Handles the result of the read that `set_leader_term` asked for. `term` is `Some` if this member is still the
+    /// leader.
     pub(crate) fn on_barrier_done(&mut self, succeeded: bool, term: Option<Term>) {
         let barrier_term = self.barrier_term.take();
         if succeeded

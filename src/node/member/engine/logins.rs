@@ -48,12 +48,9 @@ impl Logins {
             self.sessions.retain(|_, session| now < session.expires_at);
         }
         if self.sessions.len() >= SESSIONS_MAX
-            && let Some(next) = self
-                .sessions
-                .iter()
-                .min_by_key(|(_, session)| session.expires_at)
-                .map(|(token, _)| token.clone())
+            && let Some((next, _)) = self.sessions.iter().min_by_key(|(_, session)| session.expires_at)
         {
+            let next = next.clone();
             self.sessions.remove(&next);
         }
         self.sessions.insert(token, LoginSession { login, ttl, expires_at: now + ttl });

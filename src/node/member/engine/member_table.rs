@@ -30,22 +30,22 @@ pub(crate) struct MemberTable {
 impl MemberTable {
     /// Skips member rows in a format that this version cannot read.
     pub(crate) fn new(rows: &[(NodeId, Bytes)]) -> MemberTable {
-        let mut member_table = MemberTable::default();
+        let mut table = MemberTable::default();
         for (id, row) in rows {
             match *id {
-                NodeId(0) => member_table.cluster = ClusterRow::decode(row).unwrap_or_default(),
+                NodeId(0) => table.cluster = ClusterRow::decode(row).unwrap_or_default(),
                 USERS_ROW => {
-                    member_table.users = Rc::new(AuthState::decode(row).unwrap_or_else(|error| {
+                    table.users = Rc::new(AuthState::decode(row).unwrap_or_else(|error| {
                         log::error!(
                             "the users and roles cannot be read, so all clients are refused: {error}"
                         );
                         AuthState { is_enabled: true, ..AuthState::default() }
                     }))
                 }
-                id => member_table.rows.extend(MemberRow::decode(row).map(|row| (id, row))),
+                id => table.rows.extend(MemberRow::decode(row).map(|row| (id, row))),
             }
         }
-        member_table
+        table
     }
 
     /// Replaces all rows.
@@ -62,11 +62,8 @@ impl MemberTable {
     }
 
     pub(crate) fn on_appended(&mut self, entry: &Entry) {
-        if let Payload::Membership {
-            change: MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id),
-            info,
-            ..
-        } = &entry.payload
+        if let Payload::Membership { change, info, .. } = &entry.payload
+            && let MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id) = change
         {
             self.pending.extend(MemberRow::decode(info).map(|row| (*id, row)));
         }
@@ -150,10 +147,8 @@ impl MemberTable {
 
     /// Returns whether a member other than `except` has one of these peer URLs.
     pub(crate) fn has_peer_url(&self, urls: &[String], except: Option<NodeId>) -> bool {
-        self.rows
-            .iter()
-            .filter(|(id, _)| Some(**id) != except)
-            .any(|(_, row)| row.peer_urls.iter().any(|url| urls.contains(url)))
+        let mut others = self.rows.iter().filter(|(id, _)| Some(**id) != except);
+        others.any(|(_, row)| row.peer_urls.iter().any(|url| urls.contains(url)))
     }
 
     /// The highest feature level that all members support. It is 0 if a member has never served, because that member's
@@ -187,16 +182,15 @@ impl MemberTable {
         // A member that replaced one with a lost disk may have its predecessor's URL. This board's own URLs never lead
         // to another member, so skip them.
         let own_urls = self.peer_urls(me);
+        let peer_urls = |id: NodeId| {
+            let published = self.latest_row(id).map_or_else(Vec::new, urls);
+            let all = published.into_iter().chain(self.hints.get(&id).cloned());
+            all.filter(|url| !own_urls.contains(&url.to_string()))
+        };
         let address = |id| MemberAddress {
             id,
             incarnation: self.rows.get(&id).map_or(0, |row| row.incarnation),
-            urls: self
-                .latest_row(id)
-                .map_or_else(Vec::new, urls)
-                .into_iter()
-                .chain(self.hints.get(&id).cloned())
-                .filter(|url| !own_urls.contains(&url.to_string()))
-                .collect(),
+            urls: peer_urls(id).collect(),
             // A member without a leader may have a new address that the voters do not know. It therefore connects to
             // the voters itself, once discovery has found them.
             keep_alive: is_voter(id) && (is_voter(me) || leader.is_none() && self.hints.contains_key(&id)),

@@ -1,5 +1,5 @@
-//! RPCs between members, outside Raft, such as a lease renewal that a follower forwards to the leader. `Question` is
-//! the request message, and `Reply` is its response.
+//! RPCs between members, outside Raft, such as a lease renewal that a follower forwards to the leader. `PeerRequest` is
+//! the request message, and `PeerResponse` is its response.
 //!
 //! Incoming requests are queued here, and `requests::leader_requests` serves them. Each outgoing request has an id,
 //! which its response repeats, so that the response reaches the waiting task.
@@ -47,11 +47,9 @@ impl PeerRpcs {
                     self.arrived.notify();
                 }
             }
-            PeerEvent::Received(PeerMessage::Response { number: request_id, response, .. })
-                if *request_id != UNSOLICITED =>
-            {
+            PeerEvent::Received(PeerMessage::Response { number, response, .. }) if *number != UNSOLICITED => {
                 let response = mem::replace(response, PeerResponse::NotLeading);
-                if let Some(slot) = self.outgoing.remove(request_id) {
+                if let Some(slot) = self.outgoing.remove(number) {
                     slot.put(response);
                 }
             }
@@ -89,18 +87,13 @@ impl Engine {
         let request_id = self.rpcs.borrow_mut().register_request(slot.clone());
         let _guard = OutgoingGuard { rpcs: &self.rpcs, request_id };
         let from = self.identity.member;
-        self.submit(EngineRequest::SendToPeer(PeerMessage::Request {
-            from,
-            to,
-            number: request_id,
-            request,
-        }));
+        let message = PeerMessage::Request { from, to, number: request_id, request };
+        self.submit(EngineRequest::SendToPeer(message));
         let response = async { Some(slot.get().await) };
         let leader = self.with_core(|core| core.leader());
         let leader_changed = returning(self.wait_until(|core| core.leader() != leader), None);
-        within(RESPONSE_TIMEOUT, or(response, leader_changed))
-            .await?
-            .filter(|reply| *reply != PeerResponse::NotLeading)
+        let response = within(RESPONSE_TIMEOUT, or(response, leader_changed)).await?;
+        response.filter(|response| *response != PeerResponse::NotLeading)
     }
 }
 

@@ -46,9 +46,7 @@ impl Quota {
 
     /// Does the quota allow this many more bytes?
     pub(crate) fn allows(&self, more_bytes: u64) -> bool {
-        let total_bytes =
-            [self.pending_bytes, more_bytes].into_iter().fold(self.used_bytes, u64::saturating_add);
-        total_bytes <= self.quota_bytes
+        self.used_bytes.saturating_add(self.pending_bytes).saturating_add(more_bytes) <= self.quota_bytes
     }
 
     /// Returns whether more than 80% of the quota is used.

@@ -40,21 +40,15 @@ pub(crate) struct TokenRecord {
     https_key: String,
 }
 
-fn is_zero(id: &u64) -> bool {
-    *id == 0
+fn is_zero(value: &u64) -> bool {
+    *value == 0
 }
 
 impl TokenRecord {
     pub(crate) fn new(access: &AccessToken, cluster: ClusterId) -> TokenRecord {
         let AccessToken { hash, rights: Rights { read_only, prefix } } = access;
-        let (read_only, prefix) = (*read_only, hex(prefix));
-        TokenRecord {
-            hash: hex(hash),
-            read_only,
-            prefix,
-            cluster: cluster.to_string(),
-            ..TokenRecord::default()
-        }
+        let (hash, prefix, cluster) = (hex(hash), hex(prefix), cluster.to_string());
+        TokenRecord { hash, read_only: *read_only, prefix, cluster, ..TokenRecord::default() }
     }
 
     pub(crate) fn with_https_key(self, https_key: &str) -> TokenRecord {
@@ -127,23 +121,21 @@ pub(crate) struct TokenCache {
 }
 
 impl TokenCache {
-    /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this cluster and of the cluster it
-    /// was restored from.
+    /// Replaces the contents with the rows from the store. `cluster_ids` holds the ids of this cluster and of the
+    /// cluster it was restored from.
     pub(crate) fn update(&mut self, stored: Vec<TokenRow>, cluster_ids: [ClusterId; 2]) {
         self.https_ca = HttpsCa::read(&stored, &cluster_ids.map(|cluster| cluster.to_string()));
         let (renewals, stored): (Vec<_>, Vec<_>) =
             stored.into_iter().partition(|row| row.name.starts_with(RENEWAL_PREFIX));
         self.renewals = renewals.into_iter().map(|row| (row.name, row.value)).collect();
-        let token = stored.into_iter().filter_map(|TokenRow { name, value, lease }| {
-            let value: TokenRecord = serde_json::from_slice(&value).ok()?;
-            let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == value.cluster);
-            let access = value.access().filter(|_| is_ours)?;
-            Some((
-                name,
-                CachedToken { access, lease, expires_at_s: value.until_s, https_key: value.https_key },
-            ))
+        let tokens = stored.into_iter().filter_map(|TokenRow { name, value, lease }| {
+            let record: TokenRecord = serde_json::from_slice(&value).ok()?;
+            let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == record.cluster);
+            let access = record.access().filter(|_| is_ours)?;
+            let TokenRecord { until_s: expires_at_s, https_key, .. } = record;
+            Some((name, CachedToken { access, lease, expires_at_s, https_key }))
         });
-        self.tokens = token.collect();
+        self.tokens = tokens.collect();
         self.wake();
     }
 

@@ -6,9 +6,7 @@ use std::{cell::OnceCell, ops::Deref, rc::Rc, time::Duration};
 use solder_base::budget::BudgetPermit;
 use solder_base::types::{Bytes, KeyRev, Revision};
 use solder_core::store::RevRecord;
-use solder_core::watch::{
-    Hub, HubEvent, HubMessage, HubPayload as HubNews, Options, Scan, ScanSlice, StreamId,
-};
+use solder_core::watch::{Hub, HubEvent, HubMessage, HubPayload, Options, Scan, ScanSlice, StreamId};
 
 use crate::member::threads::watch_feed::{EventBatch, RawEvent, ScanResult};
 
@@ -82,7 +80,7 @@ impl HubEvent for SharedEvent {
 /// The next message of a watch stream.
 pub type WatchMessage = HubMessage<SharedEvent>;
 
-pub type WatchUpdate = HubNews<SharedEvent>;
+pub type WatchUpdate = HubPayload<SharedEvent>;
 
 /// The watch hub and the wakers of its waiting tasks.
 pub(crate) struct Watches {
@@ -148,8 +146,5 @@ impl Watches {
 }
 
 fn shared(events: Vec<RawEvent>) -> Vec<SharedEvent> {
-    events
-        .into_iter()
-        .map(|RawEvent { record, prev }| SharedEvent::from(WatchEvent::new(record, prev)))
-        .collect()
+    events.into_iter().map(|event| SharedEvent::from(WatchEvent::new(event.record, event.prev))).collect()
 }

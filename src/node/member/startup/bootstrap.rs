@@ -61,8 +61,8 @@ pub fn find_own_member(
     if list.members.is_empty() {
         return Ok(None);
     }
-    let rows =
-        list.members.iter().map(|entry| Ok((entry.id, row(entry)?))).collect::<Result<Vec<_>, String>>()?;
+    let rows = list.members.iter().map(|entry| Ok((entry.id, row(entry)?)));
+    let rows = rows.collect::<Result<Vec<_>, String>>()?;
     let own_urls = normalize_urls(&options.peer_urls);
     let invalid =
         |problem: String| format!("error validating peerURLs of cluster {}: {problem}", list.cluster);
@@ -84,9 +84,8 @@ pub fn find_own_member(
         )));
     }
     let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).collect();
-    if let Some((id, row)) =
-        rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)))
-    {
+    let unmatched = rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)));
+    if let Some((id, row)) = unmatched {
         return Err(invalid(format!(
             "unmatched member while checking PeerURLs: --initial-cluster names no member at {}, the URL of member {id}",
             row.peer_urls.join(",")

@@ -33,16 +33,18 @@ use crate::member::board::{open_error::OpenError, options::Options};
 use crate::member::engine::member_table::MemberTable;
 use crate::peer::TlsIdentity;
 
-/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual suggests the same number.
+/// Larger than any number of revisions that the lost boards can have been ahead by. etcd's manual suggests the same
+/// number.
 const RECOVERY_BUMP: i64 = 1_000_000_000;
 
-/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as in etcd, this also bumps and compacts
-/// the revision. Only the named access tokens stay valid. The directory must be a copy, because an interrupted call is not resumed.
+/// Converts the data directory of a stopped board. Unlike `--force-new-cluster`, which behaves as in etcd, this also
+/// bumps and compacts the revision. Only the named access tokens stay valid. The directory must be a copy, because an
+/// interrupted call is not resumed.
 pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
     let dir = lock_data_dir(&options.data_dir)?;
     let identity = dir.ensure_identity(|| initial_identity(options))?;
-    convert(options, &dir, Identity { converting_to: Some(ClusterId(random_id())), ..identity }, Some(tokens))
-        .map(drop)
+    let identity = Identity { converting_to: Some(ClusterId(random_id())), ..identity };
+    convert(options, &dir, identity, Some(tokens)).map(drop)
 }
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes an interrupted conversion.
@@ -51,7 +53,8 @@ pub(super) fn maybe_convert(
     dir: &DataDir,
     identity: Identity,
 ) -> Result<Identity, OpenError> {
-    // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict the other boards.
+    // A setting that was left in the config file or the environment acts only once. Otherwise each restart would evict
+    // the other boards.
     let already_applied = options.is_force_persistent && identity.is_forced;
     if identity.converting_to.is_some() {
         convert(options, dir, identity, None)
@@ -62,9 +65,8 @@ pub(super) fn maybe_convert(
         convert(options, dir, converting, None)
     } else if identity.is_forced != options.is_force_persistent {
         // The board must start even if its disk is full.
-        Ok(dir
-            .save_identity(Identity { is_forced: options.is_force_persistent, ..identity.clone() })
-            .unwrap_or(identity))
+        let updated = Identity { is_forced: options.is_force_persistent, ..identity.clone() };
+        Ok(dir.save_identity(updated).unwrap_or(identity))
     } else {
         Ok(identity)
     }
@@ -82,11 +84,8 @@ fn convert(
     if store.cluster() != cluster {
         let entries = read_wal(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
-        store.force_new_cluster(
-            cluster,
-            identity.member,
-            if tokens.is_some() { RECOVERY_BUMP } else { 0 },
-        )?;
+        let bump = if tokens.is_some() { RECOVERY_BUMP } else { 0 };
+        store.force_new_cluster(cluster, identity.member, bump)?;
     }
     let failed = |error: SnapshotError| OpenError(error.to_string());
     let mut commands = carry_over_tokens(&store, identity.cluster, tokens).map_err(failed)?;
@@ -115,12 +114,8 @@ fn convert(
             "`solder member add`"
         }
     );
-    dir.save_identity(Identity {
-        cluster,
-        converting_to: None,
-        is_forced: options.is_force_persistent,
-        ..identity
-    })
+    let is_forced = options.is_force_persistent;
+    dir.save_identity(Identity { cluster, converting_to: None, is_forced, ..identity })
 }
 
 /// Deletes device commands that no board has acknowledged, so that nothing switches on long after the request. "Off"
@@ -244,8 +239,6 @@ fn create_wal(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -
         .map_err(|error| io_error(&path, "cannot be removed", &error))?;
     sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
     let wal = options.wal(cluster, member);
-    let applied: EntryId = store.applied();
-    let created =
-        snapshot::create_wal(open_disk(&path)?, wal, store.membership(), applied, fastrand::Rng::new());
-    Ok(created?)
+    let disk = open_disk(&path)?;
+    Ok(snapshot::create_wal(disk, wal, store.membership(), store.applied(), fastrand::Rng::new())?)
 }

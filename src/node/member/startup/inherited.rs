@@ -52,18 +52,15 @@ fn user_names(row: &[u8]) -> Vec<String> {
 impl InheritedTokens {
     pub fn from_snapshot(summary: &SnapshotExtract) -> InheritedTokens {
         let rows = summary.keys.values().filter(|record| solder_base::types::is_private(&record.key));
-        let rows = rows.map(|record| InternalKey {
-            key: record.key.clone(),
-            value: record.value.clone(),
-            lease: record.lease,
-        });
+        let rows =
+            rows.map(|row| InternalKey { key: row.key.clone(), value: row.value.clone(), lease: row.lease });
         let cluster_ids = [summary.head.cluster, restored_from(&summary.members)];
         InheritedTokens::issued_by(InternalKeys::new(rows.collect(), summary.leases.clone()), cluster_ids)
     }
 
-    /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of other clusters were copied
-    /// along with their data and are invalid. The records of which boards used an invitation are dropped too, because
-    /// the boards must join again.
+    /// Keeps only the tokens and invitations issued by the clusters in `cluster_ids`. Those of other clusters were
+    /// copied along with their data and are invalid. The records of which boards used an invitation are dropped too,
+    /// because the boards must join again.
     fn issued_by<const N: usize>(mut keys: InternalKeys, cluster_ids: [ClusterId; N]) -> InheritedTokens {
         let cluster_ids = cluster_ids.map(|cluster| cluster.to_string());
         keys.rows.retain(|row| {
@@ -82,12 +79,8 @@ impl InheritedTokens {
 
     /// The ids of invitations.
     pub fn invitations(&self) -> Vec<String> {
-        self.keys
-            .rows
-            .iter()
-            .filter_map(|row| name_after_prefix(INVITATION_PREFIX, row))
-            .map(str::to_owned)
-            .collect()
+        let ids = self.keys.rows.iter().filter_map(|row| name_after_prefix(INVITATION_PREFIX, row));
+        ids.map(str::to_owned).collect()
     }
 
     /// Keeps only the named access tokens. All others are dropped, including those of the old cluster's boards.
@@ -112,25 +105,24 @@ impl InheritedTokens {
     }
 }
 
-/// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that are not in `kept` are deleted, and so
-/// are all invitations. Applying the changes and calling this again loses nothing.
+/// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that are not in `kept`
+/// are deleted, and so are all invitations. Applying the changes and calling this again loses nothing.
 pub(super) fn carry_over_tokens(
     store: &Store,
     old: ClusterId,
     kept: Option<&[String]>,
 ) -> Result<Vec<Command>, SnapshotError> {
     let all = InternalKeys::from_store(store)?;
-    let mut inherited =
-        InheritedTokens::issued_by(all.clone(), [old, restored_from(&store.members()?), store.cluster()]);
+    let cluster_ids = [old, restored_from(&store.members()?), store.cluster()];
+    let mut inherited = InheritedTokens::issued_by(all.clone(), cluster_ids);
     inherited.retain_tokens(&kept.map_or_else(|| inherited.token_names(), <[_]>::to_vec));
     let kept = inherited.reassigned_to(store.cluster()).rows;
-    let change = |InternalKey { key, lease, .. }| match kept
-        .iter()
-        .find(|row| row.key == key && token_name(row).is_some())
-    {
-        Some(row) => {
-            Command::Put(PutRequest { key, value: row.value.clone(), lease, ..PutRequest::default() })
-        }
+    let kept_value = |key: &Bytes| {
+        let row = kept.iter().find(|row| row.key == *key && token_name(row).is_some());
+        row.map(|row| row.value.clone())
+    };
+    let change = |InternalKey { key, lease, .. }| match kept_value(&key) {
+        Some(value) => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),
         None => Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
     };
     let is_secret =

@@ -117,34 +117,24 @@ fn assemble<D: Disk + Send + 'static>(
     boot.restored.entries.iter().for_each(|entry| member_table.on_appended(entry));
     let members = store.membership().clone();
     let replica = Replica::new(replica_options(&options, member), boot, rng.fork());
-    let log = wal_runner(wal, members);
+    let wal = wal_runner(wal, members);
     let ttl_min_s = lease::ttl_min_s(options.election);
     let leases = Leases::new(lease::Options { ttl_min_s, ..options.lease }, &store)?;
-    Ok(OpenedMember {
-        options,
-        identity,
-        replica,
-        store,
-        member_table,
-        leases,
-        backend,
-        wal: log,
-        board_tls: None,
-        dir,
-    })
+    let board_tls = None;
+    Ok(OpenedMember { options, identity, replica, store, member_table, leases, backend, wal, board_tls, dir })
 }
 
 /// The peer URLs were stored when the directory was made. As in etcd, later settings are ignored, with a warning.
 fn apply_stored_identity(options: &mut Options, identity: &Identity, row: Option<&MemberRow>) {
     options.name.clone_from(&identity.name);
-    let known = row.map_or(&[][..], |row| &row.peer_urls);
+    let stored = row.map_or(&[][..], |row| &row.peer_urls);
     let is_configured = options.peer_urls != [DEFAULT_PEER_URL];
-    if is_configured && !known.is_empty() && normalize_urls(known) != normalize_urls(&options.peer_urls) {
+    if is_configured && !stored.is_empty() && normalize_urls(stored) != normalize_urls(&options.peer_urls) {
         let (configured, id) = (options.peer_urls.join(","), identity.member);
         log::warn!(
             "--initial-advertise-peer-urls={configured} is ignored: the cluster has {} for this member; `solder member update {id} \
              --peer-urls={configured}` changes that",
-            known.join(",")
+            stored.join(",")
         );
     }
 }
@@ -157,12 +147,12 @@ pub(super) fn open_wal<D: Disk>(
     rng: &mut fastrand::Rng,
 ) -> Result<(Wal<D>, boot::BootState), OpenError> {
     let wal_options = options.wal(identity.cluster, identity.member);
-    let known = wal::StoreCheckpoint {
+    let checkpoint = wal::StoreCheckpoint {
         applied: store.applied().index,
         catching_up: store.receive_mark().is_some(),
         members: store.membership(),
     };
-    let (mut wal, recovered) = Wal::open(disk, wal_options, known, rng.fork())?;
+    let (mut wal, recovered) = Wal::open(disk, wal_options, checkpoint, rng.fork())?;
     recovered.warning.iter().for_each(|torn| log::warn!("{torn}: it was being written when the power went"));
     recovered.repaired.iter().for_each(|header| log::warn!("{header}"));
     let Recovered { hard_state, start, entries, committed, .. } = recovered;
@@ -247,8 +237,8 @@ fn discovery_membership(options: &Options, formation: &Formation) -> (Membership
     (Membership::from_voters([id]), vec![(NodeId(0), cluster.encode()), (id, me.encode())])
 }
 
-/// The initial membership and rows of a cluster that is restored with the CA of cluster `old_cluster`, so that boards can join
-/// with existing invite URLs. The only member publishes its key later.
+/// The initial membership and rows of a cluster that is restored with the CA of cluster `old_cluster`, so that boards
+/// can join with existing invite URLs. The only member publishes its key later.
 pub(super) fn restored_membership(
     options: &Options,
     id: NodeId,
@@ -287,10 +277,8 @@ fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
 /// its own name.
 fn configured_names(options: &Options) -> Vec<(NodeId, String)> {
     let Bootstrap::Static(members) = &options.start else { return Vec::new() };
-    members
-        .iter()
-        .map(|(name, urls)| (derive_member_id(urls, &options.cluster_token), name.clone()))
-        .collect()
+    let token = &options.cluster_token;
+    members.iter().map(|(name, urls)| (derive_member_id(urls, token), name.clone())).collect()
 }
 
 /// Derives a founder's id from the same inputs as etcd: its peer URLs and the cluster token. The cluster id is in turn

@@ -1,5 +1,5 @@
-//! Flushes pending changes to the database. The store thread decides when to flush (`FlushScheduler`). A separate thread
-//! does the writing, so a slow SD card does not block the store thread.
+//! Flushes pending changes to the database. The store thread decides when to flush (`FlushScheduler`). A separate
+//! thread does the writing, so a slow SD card does not block the store thread.
 //!
 //! The flush thread also runs defragmentation. No flush happens during that time.
 
@@ -67,8 +67,8 @@ pub(crate) fn run(backend: &dyn Backend, mailbox: &Mailbox<FlushTask>, store: &M
     }
 }
 
-/// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns true. This leaves the disk free
-/// for the WAL half of the time.
+/// Pauses for as long as the work since `work_started` has taken, or until `is_urgent` returns true. This leaves the
+/// disk free for the WAL half of the time.
 pub(super) fn yield_disk(work_started: Instant, is_urgent: impl Fn() -> bool) {
     let until = Instant::now() + work_started.elapsed().min(PAUSE_MAX);
     while !is_urgent()
@@ -101,12 +101,8 @@ pub(super) struct FlushScheduler {
 }
 
 impl FlushScheduler {
-    pub(super) fn new(
-        mailbox: Arc<Mailbox<FlushTask>>,
-        interval: Duration,
-        pending_bytes_max: u64,
-    ) -> FlushScheduler {
-        FlushScheduler {
+    pub(super) fn new(mailbox: Arc<Mailbox<FlushTask>>, interval: Duration, pending_bytes_max: u64) -> Self {
+        Self {
             mailbox,
             interval,
             pending_bytes_max,
@@ -193,15 +189,10 @@ impl FlushScheduler {
             || store.pending_bytes() >= self.pending_bytes_max / 8 * 7
     }
 
-    /// How long to pause before applying more changes. `pending_before` is the pending size before the latest batch.
-    pub(super) fn throttle_delay(
-        &self,
-        store: &Store,
-        pending_before: u64,
-        now: Instant,
-    ) -> Option<Duration> {
+    /// How long to pause before applying more changes. `bytes_before` is the pending size before the latest batch.
+    pub(super) fn throttle_delay(&self, store: &Store, bytes_before: u64, now: Instant) -> Option<Duration> {
         let pending = store.pending_bytes();
-        let added = pending.saturating_sub(pending_before);
+        let added = pending.saturating_sub(bytes_before);
         // Use the running flush's duration if it is longer. The first flush has no predecessor, and larger values take
         // longer.
         let flush = self.last_duration.max(now.saturating_duration_since(self.running_since?));
@@ -257,16 +248,11 @@ impl FlushScheduler {
 
 /// Throttles writes once pending changes reach three quarters of their limit. The delay grows as the limit gets closer.
 /// The last quarter then lasts about as long as a flush takes, so no change has to wait for a whole flush.
-fn throttle_delay(
-    flush: Duration,
-    pending_bytes_max: u64,
-    pending_bytes: u64,
-    added_bytes: u64,
-) -> Option<Duration> {
-    let last_quarter_bytes = (pending_bytes_max / 4).max(1);
-    let used_bytes = pending_bytes.checked_sub(pending_bytes_max - last_quarter_bytes)?;
+fn throttle_delay(flush: Duration, max_bytes: u64, pending_bytes: u64, added_bytes: u64) -> Option<Duration> {
+    let last_quarter_bytes = (max_bytes / 4).max(1);
+    let used_bytes = pending_bytes.checked_sub(max_bytes - last_quarter_bytes)?;
     let fraction = |bytes: u64| bytes.min(last_quarter_bytes) as f64 / last_quarter_bytes as f64;
-    // The factor 2 compensates for `share(used_bytes)`, which averages one half.
+    // The factor 2 compensates for `fraction(used_bytes)`, which averages one half.
     Some(flush.mul_f64(2.0 * fraction(used_bytes) * fraction(added_bytes)).min(THROTTLE_MAX))
 }
 

@@ -45,12 +45,8 @@ pub(crate) struct ProgressClocks {
 }
 
 impl ProgressClocks {
-    pub(crate) fn new() -> ProgressClocks {
-        ProgressClocks {
-            engine: ProgressClock::new(),
-            wal: ProgressClock::new(),
-            store: ProgressClock::new(),
-        }
+    pub(crate) fn new() -> Self {
+        Self { engine: ProgressClock::new(), wal: ProgressClock::new(), store: ProgressClock::new() }
     }
 
     pub(crate) fn snapshot(&self) -> Liveness {

@@ -25,7 +25,8 @@ use self::store_thread::{StoreJob, StoreThread};
 use self::wal_thread::{WalJob, WalRunner};
 use self::{flush_thread::FlushTask, liveness::ProgressClocks, mailbox::Mailbox};
 
-/// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of the stack that is touched.
+/// Enough for the deepest nested transaction that is allowed. Memory is only used for the part of the stack that is
+/// touched.
 const STACK_BYTES: usize = 1 << 20;
 
 pub(super) struct Threads {
@@ -44,26 +45,20 @@ impl Threads {
         inbox: &Arc<ReportInbox>,
         clocks: &ProgressClocks,
     ) -> Threads {
-        let wal_mailbox = Arc::new(Mailbox::new());
-        let store_mailbox = Arc::new(Mailbox::new());
-        let flush_mailbox = Arc::new(Mailbox::new());
-        let store_clock = clocks.store.clone();
-        let store_thread = StoreThread::new(
-            store,
-            options,
-            store_mailbox.clone(),
-            flush_mailbox.clone(),
-            inbox.clone(),
-            store_clock,
-        );
-        let (wal_jobs, wal_inbox, wal_clock) = (wal_mailbox.clone(), inbox.clone(), clocks.wal.clone());
-        let (flush_jobs, flush_store) = (flush_mailbox.clone(), store_mailbox.clone());
+        let wal = Arc::new(Mailbox::new());
+        let store_jobs = Arc::new(Mailbox::new());
+        let flush = Arc::new(Mailbox::new());
+        let clock = clocks.store.clone();
+        let store_thread =
+            StoreThread::new(store, options, store_jobs.clone(), flush.clone(), inbox.clone(), clock);
+        let (wal_jobs, wal_inbox, wal_clock) = (wal.clone(), inbox.clone(), clocks.wal.clone());
+        let (flush_jobs, flush_store) = (flush.clone(), store_jobs.clone());
         let handles = vec![
             spawn("wal", inbox, move || run_wal(wal_jobs, wal_inbox, wal_clock)),
             spawn("store", inbox, move || store_thread.run()),
             spawn("flush", inbox, move || flush_thread::run(&*backend, &flush_jobs, &flush_store)),
         ];
-        Threads { wal: wal_mailbox, store: store_mailbox, flush: flush_mailbox, handles }
+        Threads { wal, store: store_jobs, flush, handles }
     }
 }
 
@@ -104,8 +99,8 @@ struct PanicGuard {
 impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.inbox
-                .send(ThreadReport::Failed(format!("the {} thread has panicked: this is a bug", self.name)));
+            let message = format!("the {} thread has panicked: this is a bug", self.name);
+            self.inbox.send(ThreadReport::Failed(message));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! One-shot channels that deliver a result to a task on the main thread: `StoreReply` from the store thread, and `Slot` from
-//! the engine.
+//! One-shot channels that deliver a result to a task on the main thread: `StoreReply` from the store thread, and `Slot`
+//! from the engine.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,8 @@
 //! Pins keep history readable for long reads: compaction removes nothing that a pin needs.
 //!
-//! A pin is released when its `HistoryPin` is dropped, and expires after `PIN_IDLE_MAX` without use. Expiry prevents a stalled
-//! reader from holding on to disk space. That reader's next request fails, so a result is never silently incomplete.
+//! A pin is released when its `HistoryPin` is dropped, and expires after `PIN_IDLE_MAX` without use. Expiry prevents a
+//! stalled reader from holding on to disk space. That reader's next request fails, so a result is never silently
+//! incomplete.
 
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, sync::Arc};
@@ -45,8 +46,8 @@ impl Pins {
         self.used_at.get_mut(&id).map(|used_at| *used_at = now).is_some()
     }
 
-    /// Removes expired pins, and returns the time of the next check. Checks are frequent because dropping a `HistoryPin` does
-    /// not wake the store thread.
+    /// Removes expired pins, and returns the time of the next check. Checks are frequent because dropping a
+    /// `HistoryPin` does not wake the store thread.
     pub(super) fn expire(&mut self, store: &mut Store, now: Instant) -> Option<Instant> {
         let idle = |used_at: &Instant| now.saturating_duration_since(*used_at) >= PIN_IDLE_MAX;
         let stale: Vec<PinId> =

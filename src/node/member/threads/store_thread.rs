@@ -93,7 +93,7 @@ pub(crate) struct StoreThread {
     tokens: TokenFeed,
     long_command: LongCommandLog,
     /// A query that waits until a transfer has completed the store.
-    defer_query: Option<Box<dyn Query>>,
+    deferred_query: Option<Box<dyn Query>>,
     failed: bool,
     /// The requests that are waiting for a defragmentation.
     defragment_waiters: Vec<Arc<StoreReply<Result<(), String>>>>,
@@ -140,7 +140,7 @@ impl StoreThread {
             watch_feed,
             tokens,
             long_command: LongCommandLog::default(),
-            defer_query: None,
+            deferred_query: None,
             failed: false,
             defragment_waiters: Vec::new(),
             defragment_after: Revision(0),
@@ -186,7 +186,7 @@ impl StoreThread {
 
     /// Delays a query until a transfer has completed the store. There is at most one such query.
     pub(super) fn defer_query(&mut self, query: Box<dyn Query>) {
-        let before = self.defer_query.replace(query);
+        let before = self.deferred_query.replace(query);
         assert!(before.is_none(), "two queries are put off");
     }
 
@@ -200,10 +200,10 @@ impl StoreThread {
     fn deadline(&mut self) -> Option<Instant> {
         let now = Instant::now();
         let pins = self.pins.expire(&mut self.store, now);
-        let room = self.space_check_at.filter(|_| !self.flush.is_running());
+        let space_check = self.space_check_at.filter(|_| !self.flush.is_running());
         let flush = self.flush.next_check(&self.store, now);
         let part = self.can_resume_command().then_some(now);
-        [pins, flush, self.work_not_before, room, part].into_iter().flatten().min()
+        [pins, flush, self.work_not_before, space_check, part].into_iter().flatten().min()
     }
 
     /// A command that is applied in parts can continue.
@@ -363,13 +363,8 @@ impl StoreThread {
     /// Reports the store's full state again after a transfer has replaced it.
     fn report_replaced(&mut self) -> Result<(), StoreError> {
         let now = Instant::now();
-        let batch = AppliedBatch {
-            alarms: true,
-            members: true,
-            tokens: true,
-            replaced: true,
-            ..AppliedBatch::default()
-        };
+        let batch =
+            AppliedBatch { alarms: true, members: true, tokens: true, replaced: true, ..Default::default() };
         self.report_applied(batch, now, now)
     }
 
@@ -428,7 +423,7 @@ impl StoreThread {
                     self.report_replaced()?;
                 }
                 if self.store.receive_mark().is_none() {
-                    self.queries.extend(self.defer_query.take());
+                    self.queries.extend(self.deferred_query.take());
                 }
                 Ok(None)
             }
@@ -497,11 +492,8 @@ impl StoreThread {
         self.defragmenting = false;
         let outcome = match self.flush.defragment_done(&mut self.store, result) {
             Ok(Defragmented { before, after }) => {
-                log::info!(
-                    "defragmented: the database had {} bytes, it has {}",
-                    before.file_bytes,
-                    after.file_bytes
-                );
+                let (before, after) = (before.file_bytes, after.file_bytes);
+                log::info!("defragmented: the database had {before} bytes, it has {after}");
                 if !self.store.is_gc_done(self.defragment_after) {
                     log::warn!(
                         "the database still has compacted history, which a client or a peer was reading, or for whose removal \

@@ -47,7 +47,7 @@ impl TokenFeed {
 
     pub(super) fn read(&mut self, store: &Store) -> Result<Vec<TokenRow>, StoreError> {
         let rows = read(store)?;
-        self.leases = rows.iter().map(|access| access.lease).filter(|lease| !lease.is_none()).collect();
+        self.leases = rows.iter().map(|row| row.lease).filter(|lease| !lease.is_none()).collect();
         Ok(rows)
     }
 }

@@ -25,9 +25,9 @@ impl StoreThread {
         self.watch_feed.pinned = Some(pinned);
     }
 
-    /// Narrows the pin to what the hub needs: changes from `needed_from` on must stay readable. `reader` is the revision at
-    /// which a watcher is reading. Does nothing if there has been a newer compaction than `known_compaction`, the last one that
-    /// the hub knows of.
+    /// Narrows the pin to what the hub needs: changes from `needed_from` on must stay readable. `reader` is the
+    /// revision at which a watcher is reading. Does nothing if there has been a newer compaction than
+    /// `known_compaction`, the last one that the hub knows of.
     pub(super) fn pin_needed_history(
         &mut self,
         known_compaction: Revision,

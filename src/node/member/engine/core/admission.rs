@@ -48,14 +48,12 @@ impl Core {
         }
         // A board that joins with a key and a name may reuse another member's URL.
         if row.name.is_empty() {
-            let is_duplicate = |url| row.peer_urls.contains(url);
-            return others()
-                .any(|(_, other)| other.peer_urls.iter().any(is_duplicate))
-                .then_some(RejectReason::PeerUrlExists);
+            let shares_url =
+                |other: &MemberRow| other.peer_urls.iter().any(|url| row.peer_urls.contains(url));
+            return others().any(|(_, other)| shares_url(other)).then_some(RejectReason::PeerUrlExists);
         }
-        others()
-            .any(|(id, other)| other.name == row.name && !self.may_take_name(id, other, &row))
-            .then_some(RejectReason::NameTaken)
+        let mut namesakes = others().filter(|(_, other)| other.name == row.name);
+        namesakes.any(|(id, other)| !self.may_take_name(id, other, &row)).then_some(RejectReason::NameTaken)
     }
 
     /// Returns whether the new member may take the name of member `id`. A board that returns without its data gets its
@@ -63,9 +61,7 @@ impl Core {
     fn may_take_name(&self, id: NodeId, old: &MemberRow, new: &MemberRow) -> bool {
         let node = self.replica.node();
         let is_same_board = !old.board.is_empty() && old.board == new.board;
-        is_same_board
-            && old.has_served()
-            && id != node.id()
-            && (!node.is_responsive(id) || self.peers.exited.contains(&id))
+        let is_offline = || !node.is_responsive(id) || self.peers.exited.contains(&id);
+        is_same_board && old.has_served() && id != node.id() && is_offline()
     }
 }

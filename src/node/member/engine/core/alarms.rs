@@ -76,9 +76,9 @@ impl Core {
             let before = std::mem::replace(&mut self.alarms.active, alarms);
             self.apply_corrupt_alarm(&before);
             self.log_alarm_changes(&before);
-            let is_preexisting = self.storage.progress.applied < self.storage.progress.replay_until
-                || report.all_leases.is_some();
-            if is_preexisting {
+            let is_replaying = self.storage.progress.applied < self.storage.progress.replay_until;
+            // `all_leases` is set if a transfer has replaced the store.
+            if is_replaying || report.all_leases.is_some() {
                 self.adopt_alarm();
             }
             self.alarms.is_proposed = false;

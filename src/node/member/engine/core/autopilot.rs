@@ -12,7 +12,8 @@ use solder_base::types::{
     scaled_timeout,
 };
 use solder_core::autopilot::{
-    self, Advice, Autopilot, Contact, MembershipStep, Observation, STABILIZATION_TIME, as_pending,
+    Advice, Autopilot, AutopilotSettings, Contact, MembershipStep, Observation, STABILIZATION_TIME,
+    as_pending,
 };
 use solder_core::replica::{Event, RequestResult};
 
@@ -120,19 +121,17 @@ impl Core {
         let is_reachable = |id| id == node.id() || node.leader() == Some(id) || connected.contains(&id);
         let members: Vec<_> = node.membership().members().map(|id| (id, is_reachable(id))).collect();
         self.autopilot.checked_at = Some(now);
-        self.autopilot
-            .autopilot
-            .record_members(now.saturating_duration_since(self.peers.started_at), members);
+        let uptime = now.saturating_duration_since(self.peers.started_at);
+        self.autopilot.autopilot.record_members(uptime, members);
     }
 
     fn check_members(&mut self, now: Instant) {
         self.autopilot.checked_at = Some(now);
         self.autopilot.is_founding |= self.member_table.cluster.forming > 0;
-        let (me, observe_members, settings) =
-            (self.id(), self.observe_members(now), self.autopilot_settings());
+        let (me, members, settings) = (self.id(), self.observe_members(now), self.autopilot_settings());
         let uptime = now.saturating_duration_since(self.peers.started_at);
         let Advice { step, reasons, need_ca_key, to_test, distinct } =
-            self.autopilot.autopilot.advise(uptime, &settings, me, &observe_members);
+            self.autopilot.autopilot.advise(uptime, &settings, me, &members);
         self.autopilot.role_reasons = reasons;
         self.set_awaiting_key(need_ca_key, now);
         self.request_link_tests(&to_test, now);
@@ -140,7 +139,7 @@ impl Core {
         match step {
             Some((step, why)) => self.propose_step(step, why),
             None => {
-                let all_caught_up = observe_members.iter().all(|sighting| sighting.is_caught_up);
+                let all_caught_up = members.iter().all(|member| member.is_caught_up);
                 let is_formed = self.member_table.cluster.forming == 0 && all_caught_up;
                 self.autopilot.is_founding &= !is_formed;
             }
@@ -186,7 +185,7 @@ impl Core {
     /// Returns whether the member has the CA key, or there is no point in waiting for it any longer.
     fn has_key(&self, id: NodeId, now: Instant) -> bool {
         let autopilot = &self.autopilot;
-        let is_late = |uptime: &Instant| now.saturating_duration_since(*uptime) >= CA_KEY_TIMEOUT;
+        let is_late = |since: &Instant| now.saturating_duration_since(*since) >= CA_KEY_TIMEOUT;
         !autopilot.can_send_key
             || autopilot.key_holders.contains(&id)
             || autopilot.awaiting_key_since.get(&id).is_some_and(is_late)
@@ -212,7 +211,7 @@ impl Core {
     fn observe_members(&self, now: Instant) -> Vec<Observation> {
         let node = self.replica.node();
         let membership = node.membership();
-        let sighting = |id| {
+        let observe = |id| {
             let is_me = id == node.id();
             let row = self.member_table.row(id);
             let is_reachable = is_me || node.is_responsive(id) && !node.is_peer_rolled_back(id);
@@ -229,20 +228,17 @@ impl Core {
                 unreachable_peers: self.disconnected_from(id),
             }
         };
-        membership.members().map(sighting).collect()
+        membership.members().map(observe).collect()
     }
 
-    fn autopilot_settings(&self) -> autopilot::AutopilotSettings {
+    fn autopilot_settings(&self) -> AutopilotSettings {
         let row = &self.member_table.cluster;
         let replace_after_s = if row.replace_after_s == 0 { REPLACE_AFTER_S } else { row.replace_after_s };
-        autopilot::AutopilotSettings {
+        let stabilization = scaled_timeout(STABILIZATION_TIME);
+        AutopilotSettings {
             voters_max: row.voters_max as usize,
             replace_after: Duration::from_secs(replace_after_s.into()),
-            stabilization: if self.autopilot.is_founding {
-                Duration::ZERO
-            } else {
-                scaled_timeout(STABILIZATION_TIME)
-            },
+            stabilization: if self.autopilot.is_founding { Duration::ZERO } else { stabilization },
             detection_delay: self.contact_timeout(),
             bugs: self.options.bugs,
         }
@@ -251,11 +247,8 @@ impl Core {
     fn propose_step(&mut self, step: MembershipStep, why: String) {
         let change = step.change();
         let info = RoleChange { since_s: now_s(), why: why.clone() }.encode();
-        self.submit(RequestWaiter::Autopilot(step, why), |request| Event::ChangeMembers {
-            request,
-            change,
-            info,
-        });
+        let event = |request| Event::ChangeMembers { request, change, info };
+        self.submit(RequestWaiter::Autopilot(step, why), event);
     }
 
     /// Handles the result of a proposed change. A rejected change is reconsidered at the next check, a second later.
@@ -265,18 +258,15 @@ impl Core {
             // entries through a relay is ready after one round trip.
             self.autopilot.checked_at = None;
         }
+        if !matches!(answer, RequestResult::Applied(_)) {
+            log::debug!("autopilot: {step:?} failed: {answer:?}");
+            return;
+        }
         let id = step.change().node();
-        match (answer, step) {
-            (RequestResult::Applied(_), MembershipStep::Promote(_)) => {
-                log::info!("member {id} is a voter now: {why}")
-            }
-            (RequestResult::Applied(_), MembershipStep::Demote(_)) => {
-                log::info!("member {id} is a learner now: {why}")
-            }
-            (RequestResult::Applied(_), MembershipStep::Remove(_)) => {
-                log::info!("member {id} was removed: {why}")
-            }
-            (answer, _) => log::debug!("autopilot: {step:?} failed: {answer:?}"),
+        match step {
+            MembershipStep::Promote(_) => log::info!("member {id} is a voter now: {why}"),
+            MembershipStep::Demote(_) => log::info!("member {id} is a learner now: {why}"),
+            MembershipStep::Remove(_) => log::info!("member {id} was removed: {why}"),
         }
     }
 
@@ -313,8 +303,7 @@ impl Core {
     /// Returns whether this member became the leader so recently that the others may not have responded yet.
     pub(crate) fn is_new_leader(&self) -> bool {
         let is_noticed = self.autopilot.term == self.leader_term();
-        let is_recent =
-            self.autopilot.term_since.is_some_and(|uptime| uptime.elapsed() < self.contact_timeout());
+        let is_recent = self.autopilot.term_since.is_some_and(|at| at.elapsed() < self.contact_timeout());
         self.is_leader() && (!is_noticed || is_recent)
     }
 
@@ -322,11 +311,8 @@ impl Core {
     pub(crate) fn role_reasons(&self) -> Option<Vec<(NodeId, String)>> {
         let (note, is_new) = (self.formation_note(), self.is_new_leader());
         let why = |(id, why): &(NodeId, String)| {
-            let why = if is_new && Contact::from_reason(why) == Contact::Unreachable {
-                as_pending(why)
-            } else {
-                why.clone()
-            };
+            let is_pending = is_new && Contact::from_reason(why) == Contact::Unreachable;
+            let why = if is_pending { as_pending(why) } else { why.clone() };
             let note = note.clone().filter(|_| *id == self.id());
             let parts = iter::once(why).chain(note).chain(self.link_notes(*id));
             (*id, parts.collect::<Vec<_>>().join("; "))

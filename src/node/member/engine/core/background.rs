@@ -17,7 +17,7 @@ impl Core {
     pub(super) fn drive_leases(&mut self) {
         let term = self.leader_term();
         if self.leases.set_leader_term(term) {
-            self.submit(RequestWaiter::LeaseBarrier, |request| Event::Read { request });
+            self.submit_read(RequestWaiter::LeaseBarrier);
         }
         for command in self.leases.due_commands() {
             self.propose_lease(command, None);
@@ -84,9 +84,7 @@ impl Core {
     /// Proposes a command for which no client waits.
     pub(super) fn propose_internal(&mut self, command: &Command) {
         assert!(self.is_supported_by_all(command), "{command:?} proposed, and somebody does not know it");
-        self.handle_request(EngineRequest::Propose(
-            command.encode(),
-            Proposer::new(command_name(command), Slot::new()),
-        ));
+        let proposer = Proposer::new(command_name(command), Slot::new());
+        self.handle_request(EngineRequest::Propose(command.encode(), proposer));
     }
 }

@@ -88,11 +88,11 @@ impl Core {
         self.test_peers(self.voters(), false);
     }
 
-    fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, follows_leader: bool) {
+    fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, leader_requested: bool) {
         let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).collect();
         let now = Instant::now();
         let test = &mut self.peers.connection_test;
-        (test.until, test.leader_requested) = (Some(now + TEST_DURATION), follows_leader);
+        (test.until, test.leader_requested) = (Some(now + TEST_DURATION), leader_requested);
         if peers != test.peers {
             (test.peers, test.started_at, test.last_report) = (peers, Some(now), None);
             self.peers.table_dirty = true;
@@ -101,11 +101,9 @@ impl Core {
 
     /// Called at each tick.
     pub(super) fn end_connection_test(&mut self, now: Instant) {
-        if self.peers.connection_test.until.is_some_and(|until| now >= until) {
-            self.peers.connection_test = ConnectionTest {
-                last_report: self.peers.connection_test.last_report.take(),
-                ..ConnectionTest::default()
-            };
+        let test = &mut self.peers.connection_test;
+        if test.until.is_some_and(|until| now >= until) {
+            *test = ConnectionTest { last_report: test.last_report.take(), ..ConnectionTest::default() };
             self.peers.table_dirty = true;
         }
     }
@@ -138,40 +136,33 @@ impl Core {
     }
 
     /// Reports to the leader which voters, and which of the peers under test, this member cannot reach.
-    pub(crate) fn report_links(&mut self, link: &[PeerReachability]) {
+    pub(crate) fn report_links(&mut self, links: &[PeerReachability]) {
         let (now, me) = (Instant::now(), self.id());
         let Some(leader) = self.leader() else { return };
         let is_voter = self.is_voter(me);
         let is_relevant = |id: NodeId| {
             ![me, leader].contains(&id) && (is_voter && self.is_voter(id) || self.is_under_test(id))
         };
-        let is_broken =
-            |link: &&PeerReachability| link.tried_for.is_some_and(|time| time >= UNREACHABLE_AFTER);
+        let is_broken = |link: &&PeerReachability| link.tried_for >= Some(UNREACHABLE_AFTER);
         let has_result = |id: &NodeId| {
-            link.iter().any(|link| link.id == *id && (link.disconnected_for.is_none() || is_broken(&link)))
+            links.iter().any(|link| link.id == *id && (link.disconnected_for.is_none() || is_broken(&link)))
         };
-        let started_at =
-            self.peers.connection_test.started_at.filter(|_| self.peers.connection_test.leader_requested);
-        let is_finished = started_at
-            .is_none_or(|started_at| now.saturating_duration_since(started_at) >= 2 * UNREACHABLE_AFTER);
-        if !is_finished
-            && !self.peers.connection_test.peers.iter().filter(|id| is_relevant(**id)).all(has_result)
-        {
+        let test = &self.peers.connection_test;
+        let started_at = test.started_at.filter(|_| test.leader_requested);
+        let is_finished = is_due(started_at, 2 * UNREACHABLE_AFTER, now);
+        if !is_finished && !test.peers.iter().filter(|id| is_relevant(**id)).all(has_result) {
             return;
         }
-        let peer = link.iter().filter(|link| is_relevant(link.id)).filter(is_broken).take(BROKEN_LINKS_MAX);
-        let broken: BrokenLinks =
-            peer.map(|link| (link.id, truncate_reason(&self.describe_unreachable(link)))).collect();
+        let broken = links.iter().filter(|link| is_relevant(link.id)).filter(is_broken);
+        let describe = |link: &PeerReachability| (link.id, truncate_reason(&self.describe_unreachable(link)));
+        let broken: BrokenLinks = broken.take(BROKEN_LINKS_MAX).map(describe).collect();
         let ids: Vec<NodeId> = broken.iter().map(|(id, _)| *id).collect();
         let is_quiet = ids.is_empty() && started_at.is_none();
-        let is_reported =
-            match self.peers.connection_test.last_report.as_ref().filter(|report| report.to == leader) {
-                Some(report) if report.broken == ids => {
-                    is_quiet || !is_due(Some(report.at), REPORT_INTERVAL, now)
-                }
-                Some(_) => false,
-                None => is_quiet,
-            };
+        let is_reported = match test.last_report.as_ref().filter(|last| last.to == leader) {
+            Some(last) if last.broken == ids => is_quiet || !is_due(Some(last.at), REPORT_INTERVAL, now),
+            Some(_) => false,
+            None => is_quiet,
+        };
         if !is_reported {
             self.peers.connection_test.last_report = Some(SentReport { at: now, to: leader, broken: ids });
             self.send_link_message(leader, broken);
@@ -226,16 +217,14 @@ impl Core {
 
     /// Returns whether the learner has reported its test result, or has not responded within `TEST_TIMEOUT`.
     pub(super) fn is_test_done(&self, id: NodeId, now: Instant) -> bool {
-        let requested_at = self.peers.link_reports.under_test.get(&id);
-        let has_reported = |requested_at: &Instant| {
-            self.peers.link_reports.by_member.get(&id).is_some_and(|(at, _)| at >= requested_at)
-        };
-        requested_at.is_some_and(|requested_at| {
-            has_reported(requested_at) || now.saturating_duration_since(*requested_at) >= TEST_TIMEOUT
-        })
+        let reports = &self.peers.link_reports;
+        let Some(&requested_at) = reports.under_test.get(&id) else { return false };
+        let has_reported = reports.by_member.get(&id).is_some_and(|(at, _)| *at >= requested_at);
+        has_reported || is_due(Some(requested_at), TEST_TIMEOUT, now)
     }
 
-    /// The peers that a member has last reported as unreachable. Members that this leader does not reach either are left out.
+    /// The peers that a member has last reported as unreachable. Members that this leader does not reach either are
+    /// left out.
     fn broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
         let node = self.replica.node();
         let is_online = move |id: NodeId| node.membership().contains(id) && node.is_responsive(id);
@@ -246,40 +235,30 @@ impl Core {
 
     /// Like `broken_links`, but for display to operators. Omits links of members that have just come back online.
     fn lasting_broken_links(&self, id: NodeId) -> impl Iterator<Item = &(NodeId, String)> {
-        let report = self.peers.link_reports.by_member.get(&id).map(|(at, _)| *at);
+        let reported_at = self.peers.link_reports.by_member.get(&id).map(|(at, _)| *at);
         let was_online = move |member: NodeId| {
-            let since = self.peers.link_reports.online_since.get(&member);
-            report
-                .zip(since)
-                .is_some_and(|(report, since)| report.saturating_duration_since(*since) >= RECONNECTED_AFTER)
+            let times = self.peers.link_reports.online_since.get(&member).zip(reported_at);
+            times.is_some_and(|(since, at)| at.saturating_duration_since(*since) >= RECONNECTED_AFTER)
         };
         self.broken_links(id).filter(move |(other, _)| was_online(id) && was_online(*other))
     }
 
     /// The members that have no connection to member `id`, regardless of which side reported it.
     pub(super) fn disconnected_from(&self, id: NodeId) -> Vec<NodeId> {
-        let by_others = self
-            .peers
-            .link_reports
-            .by_member
-            .keys()
-            .filter(|by| self.broken_links(**by).any(|(peer, _)| *peer == id));
-        let broken: BTreeSet<NodeId> =
-            self.broken_links(id).map(|(peer, _)| *peer).chain(by_others.copied()).collect();
+        let reporters = self.peers.link_reports.by_member.keys().copied();
+        let by_others = reporters.filter(|by| self.broken_links(*by).any(|(peer, _)| *peer == id));
+        let broken: BTreeSet<_> = self.broken_links(id).map(|(peer, _)| *peer).chain(by_others).collect();
         broken.into_iter().collect()
     }
 
     /// Notes about a member's connections, such as `cannot reach attic (10.0.0.3:2380, timed out, for 40 s)`. Also
     /// notes whether other members have the same peer URL.
     pub(super) fn link_notes(&self, id: NodeId) -> Vec<String> {
-        let broken: Vec<String> = self
-            .lasting_broken_links(id)
-            .map(|(peer, reason)| format!("{} ({reason})", self.display_name(*peer)))
-            .collect();
+        let describe = |(peer, reason): &(NodeId, String)| format!("{} ({reason})", self.display_name(*peer));
+        let broken: Vec<String> = self.lasting_broken_links(id).map(describe).collect();
         let broken = (!broken.is_empty()).then(|| format!("cannot reach {}", broken.join(", ")));
-        let shared = self
-            .shared_peer_url(id)
-            .map(|(url, others)| format!("it has the same peer URL as {others}, {url}"));
+        let shared = self.shared_peer_url(id);
+        let shared = shared.map(|(url, others)| format!("it has the same peer URL as {others}, {url}"));
         broken.into_iter().chain(shared).collect()
     }
 
@@ -318,13 +297,10 @@ impl Core {
             })
             .collect();
         let broken = (!broken.is_empty()).then(|| {
-            conditions::PEERS_DISCONNECTED.with(
-                format!(
-                    "{}: if this leader fails, members that cannot reach each other cannot elect another",
-                    broken.join(", ")
-                ),
-                "check that the network lets them connect (guest Wi-Fi often keeps devices apart)",
-            )
+            let links = broken.join(", ");
+            let risk = "if this leader fails, members that cannot reach each other cannot elect another";
+            let fix = "check that the network lets them connect (guest Wi-Fi often keeps devices apart)";
+            conditions::PEERS_DISCONNECTED.with(format!("{links}: {risk}"), fix)
         });
         shared.chain(broken).collect()
     }
@@ -332,8 +308,7 @@ impl Core {
     fn warn_broken_links(&mut self) {
         let pairs =
             |by: NodeId| self.lasting_broken_links(by).map(move |(peer, _)| (by.min(*peer), by.max(*peer)));
-        let broken: BTreeSet<(NodeId, NodeId)> =
-            self.peers.link_reports.by_member.keys().copied().flat_map(pairs).collect();
+        let broken: BTreeSet<_> = self.peers.link_reports.by_member.keys().copied().flat_map(pairs).collect();
         if !broken.is_subset(&self.peers.link_reports.warned) {
             self.link_conditions().iter().for_each(|note| log::warn!("{note}"));
             self.peers.link_reports.warned.extend(broken);

@@ -62,14 +62,13 @@ impl Core {
         self.mark_corrupt();
         self.raise_alarm(me, AlarmKind::Corrupt);
         if self.is_leader() {
-            self.submit(RequestWaiter::Done(Slot::new()), |request| Event::TransferLeader {
-                request,
-                to: None,
-            });
+            let event = |request| Event::TransferLeader { request, to: None };
+            self.submit(RequestWaiter::Done(Slot::new()), event);
         }
     }
 
-    /// Refuses all requests from now on. Watches end with an error, since they might report changes that never happened.
+    /// Refuses all requests from now on. Watches end with an error, since they might report changes that never
+    /// happened.
     fn mark_corrupt(&mut self) {
         self.alarms.is_corrupt = true;
         self.watches.wake_all();

@@ -41,29 +41,21 @@ impl Core {
     }
 
     pub(super) fn paused_condition(&self, id: NodeId) -> Condition {
-        let details =
-            format!("the disk of {} is full: the others go on without it", self.describe_member(id));
-        self.attribute_to(
-            id,
-            DISK_FULL.with(details, "free some space on that board. It then catches up automatically"),
-        )
+        let member = self.describe_member(id);
+        let details = format!("the disk of {member} is full: the others go on without it");
+        let fix = "free some space on that board. It then catches up automatically";
+        self.attribute_to(id, DISK_FULL.with(details, fix))
     }
 
     /// Returns a condition if this board's disk is full. The board may then never receive the entries that a request
     /// waits for.
     pub(crate) fn disk_full_condition(&self) -> Option<Condition> {
         (!self.storage.quota.has_disk_space()).then(|| {
-            let details = format!(
-                "the disk of this board ({}) is full, so it rejects puts and may miss changes",
-                self.options.name
-            );
-            DISK_FULL.with(
-                details,
-                format!(
-                    "free some space on it{}",
-                    if self.has_others() { ", or ask another member" } else { "" }
-                ),
-            )
+            let name = &self.options.name;
+            let details =
+                format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
+            let alternative = if self.has_others() { ", or ask another member" } else { "" };
+            DISK_FULL.with(details, format!("free some space on it{alternative}"))
         })
     }
 
@@ -71,8 +63,6 @@ impl Core {
     pub(crate) fn explain_no_space(&self) -> Option<String> {
         let alarms = self.active_alarms().into_iter().filter(|(_, kind)| *kind == AlarmKind::NoSpace);
         let alarms: Vec<String> = alarms.map(|alarm| self.alarm_condition(alarm).to_string()).collect();
-        (!alarms.is_empty())
-            .then(|| alarms.join("; "))
-            .or_else(|| Some(self.disk_full_condition()?.to_string()))
+        Some(if alarms.is_empty() { self.disk_full_condition()?.to_string() } else { alarms.join("; ") })
     }
 }

@@ -9,7 +9,8 @@ use solder_core::autopilot::span;
 
 use super::{Core, is_due, notices::Notices};
 
-/// A follower that applies none of the committed entries for this long is stalled. A healthy SD card pauses for a few seconds at most.
+/// A follower that applies none of the committed entries for this long is stalled. A healthy SD card pauses for a few
+/// seconds at most.
 const STALLED_AFTER: Duration = Duration::from_secs(15);
 
 /// A good SD card syncs in under 20 ms.
@@ -54,9 +55,8 @@ impl Health {
     }
 
     fn slow_disk_condition(&self) -> Option<Condition> {
-        let (_, took) = self
-            .last_slow_sync
-            .filter(|(at, _)| self.slow_score >= SLOW_SCORE && at.elapsed() < SLOW_DISK_TTL)?;
+        let is_slow = self.slow_score >= SLOW_SCORE;
+        let (_, took) = self.last_slow_sync.filter(|(at, _)| is_slow && at.elapsed() < SLOW_DISK_TTL)?;
         let details = format!("the disk is slow, and a sync takes {} ms", took.as_millis());
         let fix = "stop other programs that write to it, or replace the SD card";
         Some(conditions::DISK_SLOW.with(details, fix))
@@ -79,8 +79,9 @@ impl Health {
 }
 
 impl Core {
-    /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is not enough, because heartbeats also
-    /// reach a member that gets no entries. Everything that must not act on stale data uses this definition.
+    /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is not enough, because
+    /// heartbeats also reach a member that gets no entries. Everything that must not act on stale data uses this
+    /// definition.
     pub(crate) fn is_current(&self) -> bool {
         let node = self.replica.node();
         let is_stale = !self.storage.quota.has_disk_space()
@@ -97,9 +98,8 @@ impl Core {
         let at = self.storage.transfers.received().or(behind).filter(|_| node.leader().is_some());
         health.last_progress =
             at.map(|at| health.last_progress.filter(|(last, _)| *last == at).unwrap_or((at, now)));
-        health.is_stalled = health
-            .last_progress
-            .is_some_and(|(_, since)| is_due(Some(since), scaled_timeout(STALLED_AFTER), now));
+        let timeout = scaled_timeout(STALLED_AFTER);
+        health.is_stalled = health.last_progress.is_some_and(|(_, since)| is_due(Some(since), timeout, now));
         health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_TTL, now));
     }
 
@@ -122,8 +122,8 @@ impl Core {
 
     /// Reports that a member of this cluster was recovered into a new one.
     pub(crate) fn departure_condition(&self) -> Option<Condition> {
-        let name =
-            self.display_name(self.health.departed_member.filter(|id| self.membership().contains(*id))?);
+        let id = self.health.departed_member.filter(|id| self.membership().contains(*id))?;
+        let name = self.display_name(id);
         let rejoin = if self.member_table.uses_board_keys() {
             format!(
                 "run `solder invite` on {name}, then `sudo solder join --fresh` on each board of this cluster"
@@ -150,12 +150,10 @@ impl Core {
     }
 
     pub(crate) fn stall_condition(&self) -> Option<Condition> {
-        let (_, since) = self
-            .health
-            .last_progress
-            .filter(|_| self.health.is_stalled && self.storage.quota.has_disk_space())?;
-        let details =
-            format!("this board has not applied the cluster's changes for {}", span(since.elapsed()));
+        let is_stalled = self.health.is_stalled && self.storage.quota.has_disk_space();
+        let (_, since) = self.health.last_progress.filter(|_| is_stalled)?;
+        let stalled_for = span(since.elapsed());
+        let details = format!("this board has not applied the cluster's changes for {stalled_for}");
         Some(conditions::BOARD_STALLED.with(details, "check its disk and its log: `journalctl -u solder`"))
     }
 

@@ -219,7 +219,7 @@ pub(super) fn begin_first_election(replica: &mut Replica, options: &Options) -> 
     effects
 }
 
-/// Returns whether `interval` has elapsed since `last_id`, or there is no `last_id`.
+/// Returns whether `interval` has elapsed since `last`, or `last` is `None`.
 fn is_due(last: Option<Instant>, interval: Duration, now: Instant) -> bool {
     last.is_none_or(|at| now.saturating_duration_since(at) >= interval)
 }
@@ -360,9 +360,8 @@ impl Core {
     ///
     /// Returns `None` once replay is complete, or while the member is receiving a store, which replaces its data.
     pub(crate) fn replay_progress(&self) -> Option<(Index, Index)> {
-        let is_behind = self.storage.progress.applied < self.storage.progress.serves_from
-            && !self.replica.node().is_catching_up();
-        is_behind.then_some((self.storage.progress.applied, self.storage.progress.serves_from))
+        let LogProgress { applied, serves_from, .. } = self.storage.progress;
+        (applied < serves_from && !self.replica.node().is_catching_up()).then_some((applied, serves_from))
     }
 
     fn leader_term(&self) -> Option<Term> {
@@ -408,26 +407,20 @@ impl Core {
     }
 
     fn handle_request(&mut self, incoming: EngineRequest) {
+        let is_write = matches!(incoming, EngineRequest::Propose(..) | EngineRequest::ChangeMembers(..));
         match incoming {
-            EngineRequest::Propose(..) | EngineRequest::ChangeMembers(..)
-                if !self.storage.store_has_space =>
-            {
-                self.defer(incoming)
-            }
+            _ if is_write && !self.storage.store_has_space => self.defer(incoming),
             EngineRequest::Propose(data, proposer) => {
                 self.submit(RequestWaiter::Proposal(proposer), |request| Event::Propose { request, data });
             }
-            EngineRequest::Read(query) if self.can_read_locally() => {
+            EngineRequest::Read(query) if !self.can_read_locally() => {
+                self.submit_read(RequestWaiter::Read(query))
+            }
+            EngineRequest::Read(query) | EngineRequest::ReadLocal(query) => {
                 self.outbox.to_store.push(StoreJob::Query(query))
             }
-            EngineRequest::Read(query) => {
-                self.submit(RequestWaiter::Read(query), |request| Event::Read { request })
-            }
-            EngineRequest::ReadLocal(query) => self.outbox.to_store.push(StoreJob::Query(query)),
             EngineRequest::Barrier(slot) if self.can_read_locally() => slot.put(Ok(())),
-            EngineRequest::Barrier(slot) => {
-                self.submit(RequestWaiter::Done(slot), |request| Event::Read { request })
-            }
+            EngineRequest::Barrier(slot) => self.submit_read(RequestWaiter::Done(slot)),
             EngineRequest::ChangeMembers(change, info, proposer) => {
                 match self.rejection_reason(change, &info) {
                     Some(reason) => proposer.slot.put(Err(reason.into())),
@@ -478,6 +471,11 @@ impl Core {
         self.step(event(request));
     }
 
+    /// Asks Raft to confirm a linearizable read.
+    fn submit_read(&mut self, waiter: RequestWaiter) {
+        self.submit(waiter, |request| Event::Read { request });
+    }
+
     pub(super) fn step(&mut self, event: Event) {
         let effects = self.replica.handle(event);
         effects.into_iter().for_each(|effect| self.execute(effect));
@@ -510,7 +508,7 @@ impl Core {
                 self.step(Event::Transfer(done));
             }
             ThreadReport::TransferDiskFull(command) => self.storage.transfers.on_disk_full(command),
-            ThreadReport::QueryResults(answered) => answered.iter().for_each(|answered| answered.deliver()),
+            ThreadReport::QueryResults(results) => results.iter().for_each(|result| result.deliver()),
             ThreadReport::Flushed { index, usage, pending_bytes, took } => {
                 self.storage.progress.flushed = index;
                 took.into_iter().for_each(|took| self.metrics.flushes.observe(took));
@@ -567,8 +565,8 @@ impl Core {
         if let Some(leases) = report.all_leases {
             self.leases.restore(leases);
         }
-        if let Some(accesses) = report.tokens {
-            self.update_tokens(accesses);
+        if let Some(tokens) = report.tokens {
+            self.update_tokens(tokens);
         }
         for (entry, hash, revision) in report.compactions {
             self.on_compacted(DigestScope::Applied(entry), hash, revision);
@@ -683,16 +681,16 @@ impl Core {
         let took = proposed_at.elapsed();
         let Some(suppressed) = self.record_if_slow(took) else { return };
         let RequestTimings { applied, last_sync, .. } = self.requests.timings;
-        let parts =
-            match applied.and_then(|(at, apply)| Some((at.checked_duration_since(proposed_at)?, apply))) {
-                None => ", in which nothing was committed".to_owned(),
-                Some((to_commit, apply)) => format!(
-                    ": to be committed {} ms (last sync {} ms), to be applied {} ms",
-                    to_commit.as_millis(),
-                    last_sync.as_millis(),
-                    apply.as_millis()
-                ),
-            };
+        let phases = applied.and_then(|(at, apply)| Some((at.checked_duration_since(proposed_at)?, apply)));
+        let parts = match phases {
+            None => ", in which nothing was committed".to_owned(),
+            Some((to_commit, apply)) => format!(
+                ": to be committed {} ms (last sync {} ms), to be applied {} ms",
+                to_commit.as_millis(),
+                last_sync.as_millis(),
+                apply.as_millis()
+            ),
+        };
         log::warn!("slow request: {command} took {} ms{parts}{suppressed}", took.as_millis());
     }
 

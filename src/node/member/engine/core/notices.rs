@@ -146,11 +146,10 @@ impl Core {
             self.health.notices.rolled_back_since = None;
             return;
         };
-        let since = *self.health.notices.rolled_back_since.get_or_insert(now);
-        if is_due(Some(since), WARN_AFTER, now)
-            && is_due(self.health.notices.reminded_at, REMINDER_INTERVAL, now)
-        {
-            self.health.notices.reminded_at = Some(now);
+        let notices = &mut self.health.notices;
+        let since = *notices.rolled_back_since.get_or_insert(now);
+        if is_due(Some(since), WARN_AFTER, now) && is_due(notices.reminded_at, REMINDER_INTERVAL, now) {
+            notices.reminded_at = Some(now);
             log::warn!("{NO_LEADER}: {why}");
         }
     }
@@ -162,12 +161,11 @@ impl Core {
             (self.health.notices.leaderless_since, self.health.notices.leaderless_logged) = (None, false);
             return false;
         }
-        let since = *self.health.notices.leaderless_since.get_or_insert(now);
+        let notices = &mut self.health.notices;
+        let since = *notices.leaderless_since.get_or_insert(now);
         let is_late = is_due(Some(since), WARN_AFTER, now);
         // Rolled-back storage has its own reminder.
-        is_late
-            && !mem::replace(&mut self.health.notices.leaderless_logged, is_late)
-            && self.explain_rollback().is_none()
+        is_late && !mem::replace(&mut notices.leaderless_logged, true) && self.explain_rollback().is_none()
     }
 
     /// Tells whether this member has had no leader for much longer than an election takes.

@@ -23,17 +23,15 @@ impl Core {
                 }
                 // Responses to requests have already gone to their tasks. Only `UNSOLICITED` replies arrive here.
                 PeerEvent::Received(PeerMessage::Response { from, response, .. }) => {
-                    if let PeerResponse::Roles(cuts) = response {
-                        self.receive_link_message(from, cuts);
+                    if let PeerResponse::Roles(links) = response {
+                        self.receive_link_message(from, links);
                     }
                 }
                 PeerEvent::Received(message) => match self.reject_forwarded_change(&message) {
-                    Some(answer) => self.outbox.to_peers.push(answer),
+                    Some(rejection) => self.outbox.to_peers.push(rejection),
                     None => self.step(Event::Received(message)),
                 },
-                PeerEvent::MemoryReport { by: peer, memory } => {
-                    self.step(Event::Handshake { by: peer, memory })
-                }
+                PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
                 PeerEvent::Connected(id) => {
                     self.peers.exited.remove(&id);
                     self.health.departed_member.take_if(|left| *left == id);
@@ -43,14 +41,14 @@ impl Core {
                     self.peers.exited.insert(id);
                     self.step(Event::PeerLost(id));
                 }
-                PeerEvent::Rejected { by: peer, reason: PeerRejection::Removed } => self.on_removed(peer),
-                PeerEvent::Rejected { by: peer, reason: PeerRejection::WipedDisk } => {
-                    return Err(self.lost_data_error(peer));
+                PeerEvent::Rejected { by, reason: PeerRejection::Removed } => self.on_removed(by),
+                PeerEvent::Rejected { by, reason: PeerRejection::WipedDisk } => {
+                    return Err(self.lost_data_error(by));
                 }
-                // The other refusals are temporary.
+                // The other rejections are temporary.
                 PeerEvent::Rejected { .. } => {}
-                PeerEvent::IncarnationMismatch { by: peer, has_leader: is_led } => {
-                    self.on_identity_dispute(peer, is_led)?
+                PeerEvent::IncarnationMismatch { by, has_leader } => {
+                    self.on_identity_dispute(by, has_leader)?
                 }
                 PeerEvent::LeftCluster(id) => self.record_departure(id),
                 PeerEvent::FormerPeer { address, has_leader } => self.record_former_peer(address, has_leader),
@@ -147,13 +145,12 @@ impl Core {
     /// The table of members for peers, if it has changed since the last call.
     pub(crate) fn take_peer_table(&mut self) -> Option<PeerTable> {
         mem::take(&mut self.peers.table_dirty).then(|| {
-            let mut take_peer_table =
-                self.member_table.peer_table(self.membership(), self.id(), self.leader());
-            for member in &mut take_peer_table.members {
+            let mut table = self.member_table.peer_table(self.membership(), self.id(), self.leader());
+            for member in &mut table.members {
                 member.is_voter |= self.awaiting_key().contains(&member.id);
                 member.keep_alive |= self.is_under_test(member.id);
             }
-            take_peer_table
+            table
         })
     }
 }

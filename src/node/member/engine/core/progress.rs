@@ -72,13 +72,13 @@ impl Transfers {
                 }
             }
             TransferJob::Close { peer } => {
-                if let Some(progress) =
-                    self.outgoing.remove(peer).filter(|progress| progress.revision > Revision(0))
-                {
-                    let took = progress.started_at.elapsed();
+                let Some(TransferProgress { started_at, revision, .. }) = self.outgoing.remove(peer) else {
+                    return;
+                };
+                if revision > Revision(0) {
+                    let took = started_at.elapsed();
                     log::info!(
-                        "stopped sending the store to member {peer}, at revision {}, after {took:.1?}",
-                        progress.revision
+                        "stopped sending the store to member {peer}, at revision {revision}, after {took:.1?}"
                     );
                 }
             }
@@ -121,14 +121,10 @@ impl Transfers {
             log::info!("there is room again: catching up continues");
         }
         if matches!(done, TransferDone::Finished { .. })
-            && let Some(progress) = self.incoming.take()
+            && let Some(TransferProgress { started_at, records, revision, .. }) = self.incoming.take()
         {
-            let took = progress.started_at.elapsed();
-            log::info!(
-                "caught up: {} records, up to revision {}, in {took:.1?}",
-                progress.records,
-                progress.revision
-            );
+            let took = started_at.elapsed();
+            log::info!("caught up: {records} records, up to revision {revision}, in {took:.1?}");
         }
     }
 }
@@ -150,12 +146,8 @@ impl Core {
         let outgoing = outgoing.iter().map(|(peer, progress)| {
             conditions::SENDING_STORE.with(describe_sending(*peer, progress, self.metrics.revision), "")
         });
-        blocked
-            .iter()
-            .cloned()
-            .chain(incoming)
-            .chain(outgoing)
-            .map(|condition| self.attribute_to(self.id(), condition))
+        let all = blocked.iter().cloned().chain(incoming).chain(outgoing);
+        all.map(|condition| self.attribute_to(self.id(), condition))
     }
 
     /// While the cluster is forming, reports how many boards are missing and how to continue without them.
@@ -193,9 +185,9 @@ impl Core {
         let now = Instant::now();
         self.peers.advice.tick(now);
         let voters = &self.replica.node().membership().voters;
-        trips
-            .filter(|(id, _)| voters.contains(id))
-            .for_each(|(_, took)| self.peers.advice.record_round_trip(took));
+        for (_, took) in trips.filter(|(id, _)| voters.contains(id)) {
+            self.peers.advice.record_round_trip(took);
+        }
         if !self.is_leader() || !is_due(self.peers.advice.logged_at, ADVICE_INTERVAL, now) {
             return;
         }

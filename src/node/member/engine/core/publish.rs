@@ -76,9 +76,8 @@ impl Core {
             // The data was written before members had rows.
             return Some(Command::UpdateMember { member, peer_urls: peer_urls.clone() });
         };
-        if (&row.name, &row.client_urls, row.level, row.incarnation)
-            != (name, client_urls, level, incarnation)
-        {
+        let published = (&row.name, &row.client_urls, row.level, row.incarnation);
+        if published != (name, client_urls, level, incarnation) {
             let (name, client_urls) = (name.clone(), client_urls.clone());
             return Some(Command::Publish { member, name, client_urls, level, incarnation });
         }
@@ -134,13 +133,12 @@ impl Core {
         self.peers.table_dirty = true;
         self.tokens.wake();
         logging::set_member_names(self.member_table.names());
-        check_level(self.member_table.cluster.level)
-            .map_err(|error| FatalError::permanent(error.to_string()))?;
-        if self.member_table.cluster.level > self.peers.published.level_logged {
-            self.peers.published.level_logged = self.member_table.cluster.level;
+        let level = self.member_table.cluster.level;
+        check_level(level).map_err(|error| FatalError::permanent(error.to_string()))?;
+        if level > self.peers.published.level_logged {
+            self.peers.published.level_logged = level;
             log::info!(
-                "the cluster uses feature level {} from now on: every member's build supports it",
-                self.peers.published.level_logged
+                "the cluster uses feature level {level} from now on: every member's build supports it"
             );
         }
         self.peers.published.proposed_at = None;
