@@ -7,13 +7,13 @@
 //! | `devices/kitchen/lamp/set` | an [`Action`] | clients; its board, to claim a command or to show the current intent |
 //! | `devices/kitchen/lamp/asked` | the client that wrote `set`, in the same revision | that client's server |
 //! | `devices/kitchen/lamp/reason` | what switched it last. While this is older than `set`, the command is new | its board |
-//! | `devices/kitchen/lamp/saved` | a [`controller::Saved`] | its board |
+//! | `devices/kitchen/lamp/saved` | a [`controller::SavedState`] | its board |
 //! | `devices/kitchen/lamp/wire/hall/button` | an [`Automation`]: a wire or a threshold | clients |
 //! | `devices/kitchen/lamp/schedule` | an [`Automation`] | clients |
 //! | `devices/kitchen` | a [`BoardList`] | the board |
 //!
-//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board. [`DeviceRegistry`]
-//! combines the keys of all boards into the [`DeviceState`] that the CLI, the web UI and MQTT show.
+//! [`controller`] decides what this board's devices do. [`remote`] follows a command for another board.
+//! [`DeviceRegistry`] combines the keys of all boards into the [`DeviceState`] that the CLI, the web UI and MQTT show.
 
 mod action;
 mod automation;

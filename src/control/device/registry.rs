@@ -86,11 +86,8 @@ impl BoardEntry {
     /// Finds a device's line in a list of version 0.1. Such a list names a device only as the user of a line.
     fn v0_1_device(&self, name: &str) -> Option<ListedDevice> {
         let (_, line) = self.list.as_ref()?.v0_1_devices().find(|(device, _)| *device == name)?;
-        Some(ListedDevice {
-            line: line.name.clone(),
-            direction: line.direction.clone(),
-            ..ListedDevice::default()
-        })
+        let (line, direction) = (line.name.clone(), line.direction.clone());
+        Some(ListedDevice { line, direction, ..ListedDevice::default() })
     }
 
     /// Returns all devices that may exist on this board. `board` is the board's name.
@@ -112,8 +109,8 @@ impl BoardEntry {
 
 impl DeviceRegistry {
     /// `local_board` is this server's board, if its reports are passed in directly through `set_local_reports`.
-    pub fn new(own: Option<&str>) -> DeviceRegistry {
-        DeviceRegistry { local_board: own.map(str::to_owned), ..DeviceRegistry::default() }
+    pub fn new(local_board: Option<&str>) -> DeviceRegistry {
+        DeviceRegistry { local_board: local_board.map(str::to_owned), ..DeviceRegistry::default() }
     }
 
     /// Clears everything that came from keys, before all keys are applied again. Keeps the last seen report of each

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   client                          key `set`                         board
-//!   put on a lease  ------------->  revision R  ------------------->  claims it: rewrites `set` if it still has revision R
+//!   put on a lease  ------------->  revision R  ------------------->  claims it: rewrites `set` if still at revision R
 //!   no answer in 5 s: withdraws it, if it still has revision R        switches the output, only if the claim succeeded
 //!   reports the answer <----------  `answers` in the key `info` <---  publishes the answer with the new state
 //! ```
@@ -61,11 +61,8 @@ pub enum Withdrawal {
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
     pub fn new(board: &str, revision: Revision, expected_state: Option<String>) -> (RemoteCommand, NextStep) {
-        let (board, has_tried_withdrawal) = (board.to_owned(), false);
-        (
-            RemoteCommand { board, revision, expected_state, has_tried_withdrawal },
-            NextStep::Wait(CLAIM_TIMEOUT),
-        )
+        let command = Self { board: board.to_owned(), revision, expected_state, has_tried_withdrawal: false };
+        (command, NextStep::Wait(CLAIM_TIMEOUT))
     }
 
     /// Returns the outcome of the command, if this report has it.
@@ -85,21 +82,17 @@ impl RemoteCommand {
     }
 
     pub fn timed_out(&mut self) -> NextStep {
-        if std::mem::replace(&mut self.has_tried_withdrawal, true) {
-            self.give_up()
-        } else {
-            NextStep::Withdraw
-        }
+        let has_tried = std::mem::replace(&mut self.has_tried_withdrawal, true);
+        if has_tried { self.give_up() } else { NextStep::Withdraw }
     }
 
     pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> NextStep {
         match withdrawal {
             Withdrawal::Unclaimed if self.expected_state.is_none() => {
-                NextStep::GiveUp(Outcome::Failed(format!(
-                    "{} did not respond within {} s, so the command was withdrawn",
-                    self.board,
-                    CLAIM_TIMEOUT.as_secs()
-                )))
+                let (board, timeout_s) = (&self.board, CLAIM_TIMEOUT.as_secs());
+                let error =
+                    format!("{board} did not respond within {timeout_s} s, so the command was withdrawn");
+                NextStep::GiveUp(Outcome::Failed(error))
             }
             // Version 0.2.0 and older act without claiming.
             Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),

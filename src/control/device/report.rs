@@ -32,7 +32,7 @@ pub struct Report {
     /// one of them.
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
-    /// After 0.2.0: the thresholds and the schedule of an output, by `Part::automation_id`.
+    /// After 0.2.0: the thresholds and the schedule of an output, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, AutomationStatus>,
     pub changes: u64,

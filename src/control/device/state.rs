@@ -56,7 +56,7 @@ pub struct DeviceState {
     pub wires: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// What its thresholds and its schedule are doing, by `Part::automation_id`.
+    /// What its thresholds and its schedule are doing, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub progress: BTreeMap<String, AutomationStatus>,
 }

@@ -74,8 +74,6 @@ fn sun_position(days: f64) -> (f64, f64) {
     let longitude = (mean_longitude + 1.915 * anomaly.sin() + 0.020 * (2.0 * anomaly).sin()).to_radians();
     let obliquity = (23.439 - 0.000_000_4 * days).to_radians();
     let ascension = (obliquity.cos() * longitude.sin()).atan2(longitude.cos()).to_degrees();
-    (
-        (obliquity.sin() * longitude.sin()).asin(),
-        (mean_longitude - ascension + 180.0).rem_euclid(360.0) - 180.0,
-    )
+    let declination = (obliquity.sin() * longitude.sin()).asin();
+    (declination, (mean_longitude - ascension + 180.0).rem_euclid(360.0) - 180.0)
 }

@@ -14,7 +14,7 @@ use smol::channel::Sender;
 use solder_base::logging;
 use solder_base::signal::{Job, finished, sleep_until};
 use solder_base::types::{Bugs, scaled_timeout};
-use solder_control::device::controller::{self, Config, Controller, Effect};
+use solder_control::device::controller::{Config, Controller, Dimming, Effect};
 use solder_control::device::{BoardList, Level};
 use solder_node::member::{Cluster, WatchStream, into_events};
 
@@ -234,9 +234,8 @@ impl DeviceAgent {
         let was_open = self.lines.is_open(&name);
         let result = self.lines.drive(&name, device, level);
         if let Some(has_levels) = self.lines.is_dimmable(&name).filter(|_| !was_open) {
-            let levels =
-                if has_levels { controller::Dimming::Supported } else { controller::Dimming::Unsupported };
-            self.controller.set_dimming(&name, levels);
+            let dimming = if has_levels { Dimming::Supported } else { Dimming::Unsupported };
+            self.controller.set_dimming(&name, dimming);
             self.refresh_line_list();
         }
         self.controller.driven(self.now(), &name, result);
@@ -253,9 +252,8 @@ impl DeviceAgent {
     }
 
     fn simulate_press(&mut self, name: &str, level: Level) -> Result<(), String> {
-        self.lines
-            .hardware
-            .simulate_press(self.devices.get(name).ok_or("this board has no such device")?, level)
+        let device = self.devices.get(name).ok_or("this board has no such device")?;
+        self.lines.hardware.simulate_press(device, level)
     }
 
     pub(super) fn refresh_line_list(&mut self) {
@@ -295,27 +293,19 @@ impl DeviceAgent {
             }
             Poll::Pending
         });
-        let request_event = async {
-            if let Ok(request) = requests.receiver.recv().await { request } else { pending().await }
-        };
+        let request =
+            async { if let Ok(next) = requests.receiver.recv().await { next } else { pending().await } };
         let edge = poll_fn(|context| self.lines.poll(context));
-        let line_event =
-            handle_with(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
+        let line = handle_with(edge, |agent, now, (name, change)| agent.line_changed(now, &name, change));
         let clock_check = self.clock.check_at.filter(|_| self.controller.has_schedules());
         let wakeup = self.controller.next_wakeup().into_iter().chain(clock_check).min();
-        let wakeup = wakeup.and_then(|index| self.started.checked_add(index));
+        let wakeup = wakeup.and_then(|at| self.started.checked_add(at));
+        let timer = handle_with(sleep_until(wakeup), |_, _, ()| ());
         // The quorum is checked first, because it determines whether key changes count as late. Timers are checked
         // after every event.
         let from_cluster = or(quorum, or(synced, changed));
         // Neither a busy line nor a busy cluster may starve the other.
-        or(
-            job,
-            or(
-                race(from_cluster, race(request_event, line_event)),
-                handle_with(sleep_until(wakeup), |_, _, ()| ()),
-            ),
-        )
-        .await
+        or(job, or(race(from_cluster, race(request, line)), timer)).await
     }
 
     pub(super) fn line_changed(&mut self, now: Duration, name: &str, change: std::io::Result<EdgeChange>) {
@@ -348,9 +338,8 @@ impl DeviceAgent {
                 let pressed =
                     self.controller.check_press(name).and_then(|()| self.simulate_press(name, is_on.into()));
                 let state = self.controller.level(name).map(|level| level.to_string()).unwrap_or_default();
-                return drop(reply.try_send(
-                    CommandReply { state, is_replicated: self.has_quorum }.with_outcome(pressed.into()),
-                ));
+                let done = CommandReply { state, is_replicated: self.has_quorum };
+                return drop(reply.try_send(done.with_outcome(pressed.into())));
             }
             LocalCommand::Action(action) => self.controller.command(now, name, Some(action), &by.name, id),
             LocalCommand::Toggle => self.controller.command(now, name, None, &by.name, id),

@@ -24,6 +24,9 @@ const RTC_DIFFERENCE_MAX_S: u64 = 120;
 /// The kernel's error estimate has this value while nothing synchronizes the clock.
 const UNSYNCHRONIZED_ERROR_US: i32 = 16_000_000;
 
+/// Whether the clock can be trusted, and the time zone.
+type ClockCheck = (bool, TimeZone);
+
 pub(super) struct ClockMonitor {
     location: Option<Location>,
     /// Once the clock has been confirmed, it stays trusted until the next boot.
@@ -62,10 +65,7 @@ impl ClockMonitor {
     }
 
     /// Starts a check if one is due. Its result goes to [`ClockMonitor::finish_check`].
-    pub(super) fn start_check(
-        &mut self,
-        now: Duration,
-    ) -> Option<impl Future<Output = (bool, TimeZone)> + use<>> {
+    pub(super) fn start_check(&mut self, now: Duration) -> Option<impl Future<Output = ClockCheck> + use<>> {
         self.check_at.take_if(|at| *at <= now)?;
         let is_trusted = self.is_trusted;
         Some(async move {
@@ -75,12 +75,7 @@ impl ClockMonitor {
         })
     }
 
-    pub(super) fn finish_check(
-        &mut self,
-        now: Duration,
-        (is_trusted, zone): (bool, TimeZone),
-        cluster: &Cluster,
-    ) {
+    pub(super) fn finish_check(&mut self, now: Duration, (is_trusted, zone): ClockCheck, cluster: &Cluster) {
         match zone.iana_name() {
             _ if self.zone.as_ref() == Some(&zone) => {}
             _ if zone.is_unknown() => {
@@ -89,8 +84,8 @@ impl ClockMonitor {
             name => log::info!("schedules use the time zone {}", name.unwrap_or("from TZ or /etc/localtime")),
         }
         (self.is_trusted, self.zone) = (is_trusted, Some(zone));
-        self.check_at =
-            Some(now + scaled_timeout(if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL }));
+        let interval = if self.is_set() { CHECK_INTERVAL } else { UNTRUSTED_INTERVAL };
+        self.check_at = Some(now + scaled_timeout(interval));
         if self.is_set() {
             return cluster.clear(CLOCK_NOT_SET);
         }

@@ -272,13 +272,9 @@ impl View {
         Ok(lease)
     }
 
-    async fn withdraw(
-        &self,
-        outgoing: &OutgoingCommand<'_>,
-        revision: Revision,
-    ) -> Result<Withdrawal, Error> {
-        let (device, key) = (outgoing.device, outgoing.device.key(&KeyPart::Press));
-        if outgoing.delivery == Delivery::Press {
+    async fn withdraw(&self, command: &OutgoingCommand<'_>, revision: Revision) -> Result<Withdrawal, Error> {
+        let (device, key) = (command.device, command.device.key(&KeyPart::Press));
+        if command.delivery == Delivery::Press {
             self.txn_if_unchanged(&key, revision, vec![delete(KeyRange::single(key.clone()))]).await?;
             return Ok(Withdrawal::Unclaimed);
         }
@@ -299,9 +295,8 @@ impl View {
             (None, _) => Some(delete(KeyRange::single(device.key(part)))),
         };
         // `reason` is written too, and first, so that the board does not mistake an executed command for a new one.
-        let operations =
-            [KeyPart::Reason, KeyPart::Asked, KeyPart::Set].iter().filter_map(operation).collect();
-        self.txn_if_unchanged(&device.key(&KeyPart::Set), revision, operations).await
+        let ops = [KeyPart::Reason, KeyPart::Asked, KeyPart::Set].iter().filter_map(operation).collect();
+        self.txn_if_unchanged(&device.key(&KeyPart::Set), revision, ops).await
     }
 
     /// Returns the keys of the last unleased command before this revision. They include `reason` if the board
@@ -328,13 +323,8 @@ impl View {
         Ok(BTreeMap::new())
     }
 
-    async fn txn_if_unchanged(
-        &self,
-        key: &Bytes,
-        revision: Revision,
-        success: Vec<TxnOp>,
-    ) -> Result<bool, Error> {
-        Ok(self.cluster().txn(if_unchanged(key.clone(), revision, success)).await?.succeeded)
+    async fn txn_if_unchanged(&self, key: &Bytes, rev: Revision, ops: Vec<TxnOp>) -> Result<bool, Error> {
+        Ok(self.cluster().txn(if_unchanged(key.clone(), rev, ops)).await?.succeeded)
     }
 }
 

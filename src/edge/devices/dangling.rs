@@ -35,7 +35,7 @@ pub fn wires<'a>(
 /// Returns a message with a suggested fix for each access token whose prefix names a missing board or device. Each
 /// token is given as `(name, key prefix)`.
 pub fn access_tokens<'a>(
-    access_tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
+    tokens: impl IntoIterator<Item = (&'a str, &'a str)>,
     boards: &DevicesByBoard,
 ) -> Vec<String> {
     let message = |(name, prefix): (&str, &str)| {
@@ -45,7 +45,7 @@ pub fn access_tokens<'a>(
              another with `solder access new {name} --prefix {DEVICES}BOARD/`"
         ))
     };
-    access_tokens.into_iter().filter_map(message).collect()
+    tokens.into_iter().filter_map(message).collect()
 }
 
 fn missing(device: &DeviceName, boards: &DevicesByBoard) -> Option<String> {

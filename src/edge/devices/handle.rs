@@ -1,6 +1,6 @@
 //! The interface through which other parts of this process use this board's devices.
 //!
-//! A `AgentHandle` sends requests to the agent, which executes each request immediately.
+//! An `AgentHandle` sends requests to the agent, which executes each request immediately.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -22,7 +22,7 @@ pub(super) type AgentRequest = Box<dyn FnOnce(&mut DeviceAgent, Duration)>;
 /// The sender of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandSender {
-    /// The name that appears in `State::by`.
+    /// The name that appears in `DeviceState::by`.
     pub name: String,
     /// The client runs on this board.
     pub is_local: bool,
@@ -30,7 +30,7 @@ pub struct CommandSender {
 
 /// One step of a command, as this board's agent executes it. A press has two steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LocalCommand {
+pub(super) enum LocalCommand {
     Action(Action),
     Toggle,
     /// Presses (`true`) or releases (`false`) a simulated input.
@@ -71,9 +71,7 @@ pub enum CommandError {
 
 impl CommandError {
     pub(super) fn unknown(reason: &str) -> CommandError {
-        CommandError::Unknown(format!(
-            "the outcome is unknown: {reason}. Check the device with `solder gpio get`"
-        ))
+        Self::Unknown(format!("the outcome is unknown: {reason}. Check the device with `solder gpio get`"))
     }
 }
 
@@ -126,7 +124,7 @@ pub struct ReportStats {
     pub bytes_per_day: u64,
 }
 
-/// The receiving end of a `AgentHandle`.
+/// The receiving end of an `AgentHandle`.
 pub struct AgentInbox {
     pub(super) receiver: Receiver<AgentRequest>,
     pub(super) reported: Rc<Cell<ReportStats>>,
@@ -147,7 +145,7 @@ impl AgentHandle {
 
     /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the
     /// level, and the command would survive a power cut.
-    pub async fn execute(
+    pub(super) async fn execute(
         &self,
         name: &str,
         command: LocalCommand,
@@ -162,9 +160,8 @@ impl AgentHandle {
 
     /// Rejects further commands, and waits until the outputs that need it are at their safe level.
     pub async fn stop(&self) {
-        let stopped = async {
-            _ = self.call_with_channel(1, |agent, _, stopped| agent.stop(stopped)).await.recv().await
-        };
+        let request = self.call_with_channel(1, |agent, _, stopped| agent.stop(stopped));
+        let stopped = async { _ = request.await.recv().await };
         if within(STOP_TIMEOUT, stopped).await.is_none() {
             log::error!("stopping, although some outputs have not confirmed their safe level");
         }

@@ -59,17 +59,8 @@ impl KeyMigration {
     fn plan(&self, cluster: &Cluster, rows: &[RevRecord]) -> RenamePlan {
         let (board, former_name, member) = (cluster.name(), cluster.former_name(), cluster.id());
         let (former_name, devices, revision) = (former_name.as_deref(), &*self.devices, self.revision);
-        plan_renames(
-            &BoardIdentity {
-                board: &board,
-                member,
-                former_name,
-                others: &other_member_names(cluster),
-                devices,
-                revision,
-            },
-            rows,
-        )
+        let others = &other_member_names(cluster);
+        plan_renames(&BoardIdentity { board: &board, member, former_name, others, devices, revision }, rows)
     }
 
     /// Returns once the cluster has all keys under their current names.

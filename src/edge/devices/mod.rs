@@ -36,8 +36,8 @@ pub use self::cleanup::delete_published_keys;
 pub use self::command::{Command, IfOffline};
 pub use self::fail_safe::drive_to_safe_levels;
 pub use self::handle::{
-    AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, LocalCommand, PinCall,
-    PinError, ReportStats,
+    AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, PinCall, PinError,
+    ReportStats,
 };
 pub use self::hardware::{SensorConfig, SensorSource, sensor_names, unit_of_sensor};
 pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};

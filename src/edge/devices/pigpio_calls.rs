@@ -46,9 +46,8 @@ impl DeviceAgent {
         match call {
             PinCall::IsOutput(line) => Ok(self.is_output(line).into()),
             PinCall::MakeInput(line) => {
-                self.configure_line(line, DeviceConfig::is_output, |device| {
-                    device.kind = HardwareKind::Input(Duration::ZERO)
-                })?;
+                let kind = HardwareKind::Input(Duration::ZERO);
+                self.configure_line(line, DeviceConfig::is_output, |device| device.kind = kind)?;
                 Ok(self.is_output(line).into())
             }
             PinCall::MakeOutput(line) => self.make_output(line),
@@ -82,11 +81,8 @@ impl DeviceAgent {
     }
 
     fn make_output(&mut self, line: u32) -> Result<u32, PinError> {
-        self.configure_line(
-            line,
-            |device| !device.is_output(),
-            |device| device.kind = HardwareKind::Output(Drive::default()),
-        )
+        let kind = HardwareKind::Output(Drive::default());
+        self.configure_line(line, |device| !device.is_output(), |device| device.kind = kind)
     }
 
     /// Makes the line an output if the config allows that, and returns the name of its device.

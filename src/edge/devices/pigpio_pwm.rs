@@ -49,21 +49,17 @@ impl DeviceAgent {
         let name = self.device_on_line(line);
         let mut channel = match name.map(|name| &self.devices[&name].kind) {
             Some(HardwareKind::Pwm(pwm)) => pwm.clone(),
-            _ if self.lines.is_simulated() => Pwm {
-                chip: String::new(),
-                channel: line,
-                period: period(DEFAULT_FREQUENCY),
-                servo_range: None,
-            },
+            _ if self.lines.is_simulated() => {
+                let period = period(DEFAULT_FREQUENCY);
+                Pwm { chip: String::new(), channel: line, period, servo_range: None }
+            }
             _ => return None,
         };
-        channel.period = match (config, channel.servo_range) {
-            (PulseConfig { mode: PulseMode::Servo, .. }, None) => SERVO_PERIOD,
-            (PulseConfig { mode: PulseMode::Servo, .. } | PulseConfig { period: None, .. }, _) => {
-                channel.period
-            }
+        channel.period = match (config.mode, config.period, channel.servo_range) {
+            (PulseMode::Servo, _, None) => SERVO_PERIOD,
+            (PulseMode::Servo, ..) | (_, None, _) => channel.period,
             // The longest pulse has to fit.
-            (PulseConfig { period: Some(period), .. }, pulses) => period.max(pulses.unwrap_or_default().1),
+            (_, Some(period), range) => period.max(range.unwrap_or_default().1),
         };
         Some(channel)
     }
@@ -138,13 +134,13 @@ impl DeviceAgent {
     /// Marks a simulated line as dimmable while a client uses PWM or servo pulses on it.
     fn set_simulated_dimming(&mut self, name: &str, is_dimmable: bool) {
         if self.lines.is_dimmable(name) == Some(false) && self.lines.is_simulated() {
-            self.controller
-                .set_dimming(name, if is_dimmable { Dimming::Supported } else { Dimming::Unsupported });
+            let dimming = if is_dimmable { Dimming::Supported } else { Dimming::Unsupported };
+            self.controller.set_dimming(name, dimming);
         }
     }
 
-    /// Returns a line's usage and its current level, which rules or other clients may have changed. Fails unless the
-    /// line sends this kind of pulses.
+    /// Returns a line's pulse config and its current level, which rules or other clients may have changed. Fails unless
+    /// the line sends this kind of pulses.
     fn current_pulses(&self, line: u32, pulses: PulseMode) -> Result<(PulseConfig, Level), PinError> {
         let config = self.pulse_config(line);
         let name =
@@ -168,14 +164,13 @@ impl DeviceAgent {
         self.set_pulse_config(now, line, config)
     }
 
-    /// Records a line's usage. If the period changes, the channel is reopened at its current level.
+    /// Records a line's pulse config. If the period changes, the channel is reopened at its current level.
     fn set_pulse_config(&mut self, now: Duration, line: u32, config: PulseConfig) -> Result<u32, PinError> {
         let before = self.pulse_config(line);
         let channels = (self.pwm_channel(line, before), self.pwm_channel(line, config));
         self.pins.pulse_configs.insert(line, config);
-        let (Some(name), (Some(old), Some(new))) = (self.device_on_line(line), channels) else {
-            return Ok(0);
-        };
+        let Some(name) = self.device_on_line(line) else { return Ok(0) };
+        let (Some(old), Some(new)) = channels else { return Ok(0) };
         let device = self.devices[&name].clone();
         if !matches!(device.kind, HardwareKind::Pwm(_)) || old.period == new.period {
             return Ok(0);

@@ -26,7 +26,7 @@ use solder_control::device::txn::{delete, put};
 use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, ListedDevice, controller::SavedState};
 use solder_core::store::RevRecord;
 
-use super::locations::{DeviceLocation, place, places};
+use super::locations::{DeviceLocation, line_address, locate_all};
 use super::settings::DeviceConfig;
 
 /// Nested transactions may use only the part of `limits::TXN_OPS_MAX` that their parent leaves. With more keys than
@@ -107,11 +107,7 @@ struct NameMapping<'a> {
 type MovedRows<'a> = BTreeMap<Bytes, &'a RevRecord>;
 
 impl<'a> NameMapping<'a> {
-    fn find(
-        identity: &'a BoardIdentity<'a>,
-        rows: &'a [RevRecord],
-        renaming: &mut RenamePlan,
-    ) -> NameMapping<'a> {
+    fn find(identity: &'a BoardIdentity<'a>, rows: &'a [RevRecord], renaming: &mut RenamePlan) -> Self {
         let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
         let lists = rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
         let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
@@ -159,24 +155,23 @@ impl<'a> NameMapping<'a> {
         known: &BTreeSet<String>,
         renaming: &mut RenamePlan,
     ) -> BTreeMap<String, String> {
-        let (before, now) = (places(list, known), self.identity.devices);
+        let (before, now) = (locate_all(list, known), self.identity.devices);
         let locations_now =
-            now.iter().map(|(name, item)| (name.clone(), (place(list, &item.line), item.is_output())));
+            now.iter().map(|(name, new)| (name.clone(), (line_address(list, &new.line), new.is_output())));
         let (old, new) = (by_location(before.clone()), by_location(locations_now));
         let next = old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
         let mut next = BTreeMap::from_iter(next.filter(|(old, (new, _))| old != new));
         let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
-        let chain_starts: Vec<String> =
-            next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
+        let chain_starts: Vec<_> = next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
         for first in chain_starts {
-            let mut row = vec![first.clone()];
-            while let Some((name, _)) = next.get(&row[row.len() - 1]) {
-                row.push(name.clone());
+            let mut chain = vec![first.clone()];
+            while let Some((name, _)) = next.get(&chain[chain.len() - 1]) {
+                chain.push(name.clone());
             }
-            if !now.contains_key(&first) && !before.contains_key(&row[row.len() - 1]) {
+            if !now.contains_key(&first) && !before.contains_key(&chain[chain.len() - 1]) {
                 continue;
             }
-            for old in row {
+            for old in chain {
                 if let Some((new, line)) = next.remove(&old).filter(|_| known.contains(&old)) {
                     renaming.warnings.push(format!(
                         "{line} was {board}/{old} and is {new} now, but one of these names is or was in use for another line: the \
@@ -305,14 +300,12 @@ impl<'a> NameMapping<'a> {
             }
         }
         // Delete all remaining keys under a former board name with one range.
-        let former = Vec::from_iter(
-            self.names.keys().filter(|board| **board != own_board).map(|board| board_range(board)),
-        );
+        let former_boards = self.names.keys().filter(|board| **board != own_board);
+        let former = Vec::from_iter(former_boards.map(|board| board_range(board)));
         deleted.retain(|key| !puts.contains_key(*key) && !former.iter().any(|range| range.contains(key)));
         let deletes = deleted.into_iter().cloned().map(KeyRange::single).chain(former).map(delete);
-        let ops = Vec::from_iter(
-            deletes.chain(puts.into_iter().map(|(key, value)| put(key, value, LeaseId::NONE))),
-        );
+        let puts = puts.into_iter().map(|(key, value)| put(key, value, LeaseId::NONE));
+        let ops = Vec::from_iter(deletes.chain(puts));
         let nested =
             ops.chunks(OPS_MAX).map(|ops| TxnRequest { success: ops.into(), ..TxnRequest::default() });
         let success = nested.map(Box::new).map(TxnOp::Txn).collect();
@@ -347,8 +340,8 @@ fn by_location(
     devices: impl IntoIterator<Item = (String, DeviceLocation)>,
 ) -> BTreeMap<DeviceLocation, String> {
     let devices = Vec::from_iter(devices);
-    let is_unique = |place: &DeviceLocation| devices.iter().filter(|(_, other)| other == place).count() == 1;
-    devices.iter().filter(|(_, place)| is_unique(place)).cloned().map(|(name, place)| (place, name)).collect()
+    let is_unique = |at: &DeviceLocation| devices.iter().filter(|(_, other)| other == at).count() == 1;
+    devices.iter().filter(|(_, at)| is_unique(at)).cloned().map(|(name, at)| (at, name)).collect()
 }
 
 /// The devices of a board that have a command, a label or a wire, as an output or as an input.
@@ -362,9 +355,8 @@ fn known_names(board: &str, rows: &[RevRecord]) -> BTreeSet<String> {
             KeyPart::Wire(input) => Some(input),
             _ => continue,
         };
-        names.extend(
-            [device].into_iter().chain(input).filter(|item| item.board == board).map(|item| item.name),
-        );
+        let devices = [device].into_iter().chain(input);
+        names.extend(devices.filter(|device| device.board == board).map(|device| device.name));
     }
     names
 }

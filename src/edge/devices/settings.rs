@@ -91,11 +91,8 @@ impl DeviceConfig {
 
     /// A free line as an input with this bias, or else as an output.
     pub(super) fn free_line(line: &str, input: Option<Bias>) -> DeviceConfig {
-        let kind = if input.is_some() {
-            HardwareKind::Input(Duration::ZERO)
-        } else {
-            HardwareKind::Output(Drive::default())
-        };
+        let kind =
+            input.map_or(HardwareKind::Output(Drive::default()), |_| HardwareKind::Input(Duration::ZERO));
         DeviceConfig { bias: input.unwrap_or_default(), ..DeviceConfig::new(line, kind) }
     }
 
@@ -116,9 +113,8 @@ impl DeviceConfig {
 
     pub fn unit(&self) -> &str {
         match (&self.kind, &self.counter) {
-            (HardwareKind::Sensor(SensorConfig { unit, .. }), _) | (_, Some(CounterSpec { unit, .. })) => {
-                unit
-            }
+            (HardwareKind::Sensor(sensor), _) => &sensor.unit,
+            (_, Some(counter)) => &counter.unit,
             _ => "",
         }
     }

@@ -59,16 +59,8 @@ impl View {
     /// `agent` is the agent of this board's devices, if the board has any.
     pub fn new(cluster: Cluster, agent: Option<AgentHandle>, history: HistoryRecorder) -> View {
         let (registry, subscribers) = Default::default();
-        let command_lease = Cell::new(None);
-        View(Rc::new(ViewState {
-            cluster,
-            agent,
-            history,
-            registry,
-            subscribers,
-            wake: Signal::new(),
-            command_lease,
-        }))
+        let (wake, command_lease) = (Signal::new(), Cell::new(None));
+        View(Rc::new(ViewState { cluster, agent, history, registry, subscribers, wake, command_lease }))
     }
 
     pub fn cluster(&self) -> &Cluster {
@@ -95,9 +87,9 @@ impl View {
     /// state.
     pub async fn read(&self) -> Result<DeviceRegistry, Error> {
         let cluster = &self.0.cluster;
-        let is_up_to_date =
+        let is_current =
             cluster.is_current() && within(BARRIER_TIMEOUT, cluster.read_barrier()).await == Some(Ok(()));
-        self.read_local(is_up_to_date).await
+        self.read_local(is_current).await
     }
 
     async fn read_local(&self, is_current: bool) -> Result<DeviceRegistry, Error> {

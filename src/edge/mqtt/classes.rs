@@ -70,10 +70,8 @@ pub(super) fn sensor_classes<'a>(
 ) -> (Option<&'a str>, &'static str) {
     let named = ["humidity", "distance"].into_iter().find(|class| line.ends_with(&format!("/{class}")));
     // A volume that is not counted is more likely the content of a tank.
-    let implied = SENSOR_CLASSES[..UNAMBIGUOUS_CLASSES]
-        .iter()
-        .map(|(class, _)| *class)
-        .filter(|class| *class != "water" || is_counter);
+    let implied = SENSOR_CLASSES[..UNAMBIGUOUS_CLASSES].iter().map(|(class, _)| *class);
+    let implied = implied.filter(|class| *class != "water" || is_counter);
     let class = [class].into_iter().chain(named).chain(implied).find(|class| units_of(class).contains(&unit));
     let is_total = is_counter || matches!(class, Some("energy" | "water" | "gas"));
     (class, if is_total { "total_increasing" } else { "measurement" })

@@ -17,7 +17,7 @@ const RUNNING_MAX: usize = 16;
 /// How long a command may wait for its turn. After that it is dropped, because switching so late would surprise people.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The client name that appears in `State::by`.
+/// The client name that appears in `DeviceState::by`.
 const CLIENT_NAME: &str = "MQTT";
 
 pub(super) struct CommandTasks {
@@ -47,9 +47,8 @@ impl CommandTasks {
                 return log::warn!("a command by MQTT for {name} was not carried out: others took too long");
             };
             let client = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
-            if let Err(failure) =
-                view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await
-            {
+            let result = view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await;
+            if let Err(failure) = result {
                 log::warn!("a command by MQTT for {name} did not succeed: {failure}");
             }
         });

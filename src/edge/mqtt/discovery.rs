@@ -42,30 +42,19 @@ pub(super) struct RetainedConfig {
 impl EntitySpec {
     pub(super) fn from_state(state: &DeviceState) -> EntitySpec {
         let Label { name, room, .. } = state.label.clone().unwrap_or_default();
-        let dims = state.dims && state.kind == DeviceKind::Output && !state.momentary;
-        let (class, state_class) = match state.kind {
+        let (kind, is_momentary, is_output) = (state.kind, state.momentary, state.kind == DeviceKind::Output);
+        let dims = state.dims && is_output && !is_momentary;
+        let (class, state_class) = match kind {
             DeviceKind::Sensor => {
                 let (class, state_class) =
                     classes::sensor_classes(&state.class, &state.unit, &state.line, state.counter);
                 (class, Some(state_class))
             }
-            _ if state.momentary => (None, None),
-            kind => (
-                classes::classes(kind == DeviceKind::Output, false).find(|class| *class == state.class),
-                None,
-            ),
+            _ if is_momentary => (None, None),
+            _ => (classes::classes(is_output, false).find(|class| *class == state.class), None),
         };
         let (unit, class) = (state.unit.clone(), class.map(str::to_owned));
-        EntitySpec {
-            kind: state.kind,
-            dims,
-            is_momentary: state.momentary,
-            unit,
-            name,
-            room,
-            class,
-            state_class,
-        }
+        EntitySpec { kind, dims, is_momentary, unit, name, room, class, state_class }
     }
 
     fn platform(&self) -> &'static str {

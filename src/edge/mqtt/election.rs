@@ -42,11 +42,8 @@ pub(super) enum StandbyEnd {
 }
 
 pub(super) fn reply(cluster: &Cluster, topics: &Topics) -> Message {
-    let reply = PublisherReply {
-        board: cluster.name(),
-        member: cluster.id().to_string(),
-        quorum: cluster.is_current(),
-    };
+    let (board, member) = (cluster.name(), cluster.id().to_string());
+    let reply = PublisherReply { board, member, quorum: cluster.is_current() };
     Message { topic: topics.publisher_reply(), payload: serde_json::to_string(&reply).expect("texts") }
 }
 
@@ -58,15 +55,14 @@ pub(super) async fn stand_by(
 ) -> Result<StandbyEnd, String> {
     let mut is_online = false;
     session.subscribe(&[topics.publisher_reply()]).await?;
-    session
-        .read_retained(&[topics.bridge()], |received| is_online |= received.payload == ONLINE.as_bytes())
-        .await?;
+    let on_status = |received: IncomingMessage| is_online |= received.payload == ONLINE.as_bytes();
+    session.read_retained(&[topics.bridge()], on_status).await?;
     let (mut logged_board, mut was_cut_off) = (String::new(), false);
     loop {
         session.send(&Message { topic: topics.publisher_query(), payload: cluster.name() }, false).await?;
         let deadline = Instant::now() + if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
         let parse =
-            |received: IncomingMessage| serde_json::from_slice::<PublisherReply>(&received.payload).ok();
+            |message: IncomingMessage| serde_json::from_slice::<PublisherReply>(&message.payload).ok();
         let mut reply = session.wait_for(deadline, parse).await?;
         if reply.is_none() && is_online {
             // This board's own connection may have stalled. A read waits until the broker has delivered any delayed

@@ -86,9 +86,7 @@ impl MqttPublisher {
     /// Publishes until the connection ends. `Ok` means that the claim has changed, and the caller should reconnect.
     pub(super) async fn serve(&mut self) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
-        let claim = PrefixClaim::load_or_create(&cluster, &self.hardware_id)
-            .await
-            .map_err(|error| error.to_string())?;
+        let claim = self.load_claim().await?;
         let topics = Topics::new(&claim.prefix);
         if *self.reconciler.topics() != topics {
             self.reconciler = Reconciler::new(topics.clone());
@@ -110,11 +108,7 @@ impl MqttPublisher {
         let standby_end = election::stand_by(&mut session, &cluster, &topics).await?;
         session.close().await?;
         // Another board may have changed the claim while this one stood by.
-        if PrefixClaim::load_or_create(&cluster, &self.hardware_id)
-            .await
-            .map_err(|error| error.to_string())?
-            != claim
-        {
+        if self.load_claim().await? != claim {
             return Ok(());
         }
         if let StandbyEnd::ClonedBoard(board) = standby_end {
@@ -128,9 +122,8 @@ impl MqttPublisher {
         let reply = Box::new(move || election::reply(&reply_cluster, &reply_topics));
         session.set_responder(Responder { topic: topics.publisher_query(), reply }).await?;
         log::info!("devices are published at {:?}, below {}/", self.broker, claim.prefix);
-        session
-            .subscribe(&[topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()])
-            .await?;
+        let filters = [topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()];
+        session.subscribe(&filters).await?;
         loop {
             self.read_retained(&mut session, &claim).await?;
             let is_complete = within(QUORUM_TIMEOUT, quorum(&cluster)).await.is_some();
@@ -141,42 +134,43 @@ impl MqttPublisher {
         }
     }
 
+    async fn load_claim(&self) -> Result<PrefixClaim, String> {
+        let claim = PrefixClaim::load_or_create(self.view.cluster(), &self.hardware_id).await;
+        claim.map_err(|error| error.to_string())
+    }
+
     async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<BrokerSession, String> {
         let logins = self.broker.logins();
-        for _ in 0..logins.len().max(1) {
+        let attempts = logins.len().max(1);
+        for _ in 0..attempts {
             let login = logins.get(self.login_index);
             let opening = BrokerSession::open(&self.broker, login, client, will);
             match within(CONNECT_TIMEOUT, opening).await.ok_or("no answer in 10 s")? {
-                Err(error) if error == LOGIN_REFUSED => {
-                    self.login_index = (self.login_index + 1) % logins.len().max(1)
-                }
+                Err(error) if error == LOGIN_REFUSED => self.login_index = (self.login_index + 1) % attempts,
                 opened => return opened,
             }
         }
         Err(LOGIN_REFUSED.to_owned())
     }
 
-    /// Reads all retained messages. Commands that arrive meanwhile are handled afterwards.
+    /// Reads all retained messages. Commands that arrive in the meantime are handled afterwards.
     async fn read_retained(
         &mut self,
         session: &mut BrokerSession,
         claim: &PrefixClaim,
     ) -> Result<(), String> {
         let topics = self.reconciler.topics().clone();
-        let filters: Vec<String> =
-            topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]).collect();
+        let filters = Vec::from_iter(topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]));
         self.reconciler.clear_retained();
         let mut deferred = Vec::new();
-        let on_message = |received: IncomingMessage| match topics.parse(&received.topic) {
-            Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => {
-                deferred.push(received)
-            }
-            None if received.topic == topics.owner() && deferred.len() < COMMANDS_MAX => {
-                deferred.push(received)
+        let on_message = |message: IncomingMessage| match topics.parse(&message.topic) {
+            Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => deferred.push(message),
+            None if message.topic == topics.owner() && deferred.len() < COMMANDS_MAX => {
+                deferred.push(message)
             }
             // Another board has just published to this topic, so its retained value is uncertain.
-            _ if !received.is_retained => self.reconciler.record_retained(&received.topic, b""),
-            _ => self.reconciler.record_retained(&received.topic, &received.payload),
+            _ if !message.is_retained => self.reconciler.record_retained(&message.topic, b""),
+            _ => self.reconciler.record_retained(&message.topic, &message.payload),
         };
         session.read_retained(&filters, on_message).await?;
         // The broker would send back every message of this board.
@@ -230,12 +224,8 @@ impl MqttPublisher {
         }
     }
 
-    fn handle_message(
-        &mut self,
-        claim: &PrefixClaim,
-        received: &IncomingMessage,
-    ) -> Result<FollowUp, String> {
-        let IncomingMessage { topic, payload, is_retained, not_before } = received;
+    fn handle_message(&mut self, claim: &PrefixClaim, message: &IncomingMessage) -> Result<FollowUp, String> {
+        let IncomingMessage { topic, payload, is_retained, not_before } = message;
         let topics = self.reconciler.topics();
         if *topic == topics.owner() && claim.is_other_owner(payload) {
             return Err(format!("another cluster has begun to publish below {}/", claim.prefix));

@@ -34,7 +34,7 @@ const REMOVED_MAX: usize = 32;
 /// MQTT has two bytes for the length of a topic.
 const TOPIC_BYTES_MAX: usize = 65_535;
 
-/// A message to publish. An empty text deletes the topic's retained message.
+/// A message to publish. An empty payload deletes the topic's retained message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) topic: String,
@@ -184,11 +184,8 @@ impl Reconciler {
         // Dimmed lamps are on.
         let text = level.map_or(&*state.state, |level| if level.is_on() { "on" } else { "off" });
         let percent = level.map(|level| (f64::from(level.as_millionths()) / 10_000.0).to_string());
-        let percent = if EntitySpec::from_state(state).dims {
-            percent.unwrap_or(UNKNOWN.to_owned())
-        } else {
-            String::new()
-        };
+        let dims = EntitySpec::from_state(state).dims;
+        let percent = if dims { percent.unwrap_or(UNKNOWN.to_owned()) } else { String::new() };
         let mut parts = [
             (TopicPart::Attributes, attributes(state)),
             (TopicPart::Level, percent),
@@ -246,8 +243,8 @@ impl Reconciler {
             removed.insert(key.clone(), platform.clone());
         }
         self.send_config(board, &components, &changed);
-        self.configs
-            .insert(topic.to_owned(), RetainedConfig { board: board.to_owned(), components: platforms });
+        let config = RetainedConfig { board: board.to_owned(), components: platforms };
+        self.configs.insert(topic.to_owned(), config);
     }
 
     /// Publishes a board's config. If components were removed, a config with their stubs goes first (see `discovery`).
@@ -260,9 +257,8 @@ impl Reconciler {
         let (topic, area) =
             (discovery::topic(&self.ids, board), self.boards.get(board).and_then(discovery::area));
         if !removed.is_empty() {
-            let removed =
-                removed.iter().map(|(key, platform)| (key.clone(), json!({ "platform": platform })));
-            let with_stubs = components.clone().into_iter().chain(removed).collect();
+            let stubs = removed.iter().map(|(key, platform)| (key.clone(), json!({ "platform": platform })));
+            let with_stubs = components.clone().into_iter().chain(stubs).collect();
             self.put(topic.clone(), &discovery::config(&self.ids, board, area.as_deref(), &with_stubs));
         }
         self.put(topic, &discovery::config(&self.ids, board, area.as_deref(), components));
@@ -297,13 +293,11 @@ impl Reconciler {
         let retained_topics: Vec<(String, Topic)> = self.retained.keys().filter_map(parse).collect();
         // Version 0.1 does not publish the availability of a device, and all its clusters share one prefix. So a
         // board without such a topic may belong to another cluster.
-        let ours: BTreeSet<&String> = retained_topics
-            .iter()
-            .filter_map(|(_, topic)| match topic {
-                Topic::Device(name, TopicPart::Availability) => Some(&name.board),
-                _ => None,
-            })
-            .collect();
+        let ours = retained_topics.iter().filter_map(|(_, topic)| match topic {
+            Topic::Device(name, TopicPart::Availability) => Some(&name.board),
+            _ => None,
+        });
+        let ours: BTreeSet<&String> = ours.collect();
         let may_remove = |board: &String| {
             !silent.contains(&**board) && (ours.contains(board) || self.boards.contains_key(board))
         };
@@ -323,8 +317,7 @@ impl Reconciler {
             let (Topic::Board(board) | Topic::Device(DeviceName { board, .. }, _)) = topic;
             may_remove(board) && !is_known(topic)
         };
-        let mut old: Vec<&(String, Topic)> =
-            retained_topics.iter().filter(|(_, topic)| is_stale(topic)).collect();
+        let mut old: Vec<_> = retained_topics.iter().filter(|(_, topic)| is_stale(topic)).collect();
         old.sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
         for topic in old_configs.iter().chain(old.into_iter().map(|(topic, _)| topic)) {
             self.configs.remove(topic);

@@ -131,8 +131,8 @@ impl BrokerSession {
     /// Ends the session without its last will.
     pub(super) async fn close(mut self) -> Result<(), String> {
         let events = self.connection.checked_send(v3_1_1::Disconnect::new());
-        self.handle_events(events.into_iter().filter(|event| !matches!(event, Event::RequestClose)).collect())
-            .await
+        let events = events.into_iter().filter(|event| !matches!(event, Event::RequestClose));
+        self.handle_events(events.collect()).await
     }
 
     pub(super) async fn subscribe(&mut self, filters: &[String]) -> Result<(), String> {
@@ -142,9 +142,8 @@ impl BrokerSession {
             SubEntry::new(&**topic, SubOpts::new().set_qos(Qos::AtMostOnce)).map_err(describe)
         };
         let entries = filters.iter().map(entry).collect::<Result<Vec<_>, _>>()?;
-        let subscribe =
-            v3_1_1::Subscribe::builder().packet_id(id).entries(entries).build().map_err(describe)?;
-        let events = self.connection.checked_send(subscribe);
+        let subscribe = v3_1_1::Subscribe::builder().packet_id(id).entries(entries);
+        let events = self.connection.checked_send(subscribe.build().map_err(describe)?);
         self.handle_events(events).await
     }
 
@@ -327,8 +326,8 @@ impl BrokerSession {
         for event in events {
             match event {
                 Event::RequestSendPacket { packet, .. } => {
-                    self.pings_in_flight
-                        .extend(matches!(packet, Packet::V3_1_1Pingreq(_)).then(Instant::now));
+                    let is_ping = matches!(packet, Packet::V3_1_1Pingreq(_));
+                    self.pings_in_flight.extend(is_ping.then(Instant::now));
                     self.write(&packet.to_continuous_buffer()).await?;
                 }
                 Event::NotifyPacketReceived(packet) => self.handle_packet(&packet)?,

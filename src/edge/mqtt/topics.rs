@@ -82,9 +82,8 @@ impl Topics {
     /// Returns filters that together match all retained topics of boards and devices, but no command topic.
     pub(super) fn retained_filters(&self) -> [String; 4] {
         let prefix = &self.prefix;
-        let device_parts =
-            [TopicPart::Level, TopicPart::Availability, TopicPart::Attributes].map(TopicPart::name);
-        let [level, availability, attributes] = device_parts.map(|part| format!("{prefix}/+/+/{part}"));
+        let parts = [TopicPart::Level, TopicPart::Availability, TopicPart::Attributes].map(TopicPart::name);
+        let [level, availability, attributes] = parts.map(|part| format!("{prefix}/+/+/{part}"));
         [format!("{prefix}/+/+"), level, availability, attributes]
     }
 

@@ -48,10 +48,8 @@ pub(super) enum Reading {
 impl Reading {
     pub(super) fn parse(state: &str) -> Reading {
         let number = || state.parse().ok().filter(|number: &f64| number.is_finite()).map(Reading::Number);
-        Level::parse(state)
-            .map(|level| Reading::Level(level.is_on()))
-            .or_else(number)
-            .unwrap_or(Reading::Unknown)
+        let level = Level::parse(state).map(|level| Reading::Level(level.is_on()));
+        level.or_else(number).unwrap_or(Reading::Unknown)
     }
 }
 
@@ -223,17 +221,13 @@ impl AutomationRunner {
             self.last_level = self.last_level.filter(|_| overdue_s.is_none());
             self.was_known &= overdue_s.is_some_and(|overdue_s| overdue_s <= MAX_EVENT_AGE.as_secs() as i64);
             (self.rule_result, self.next_change_s) = calendar.state_at(windows, now_s);
-            self.progress.until =
-                self.next_change_s.map(|until_s| calendar.format(until_s)).unwrap_or_default();
+            self.progress.until = self.next_change_s.map(|at_s| calendar.format(at_s)).unwrap_or_default();
             self.is_planned = true;
         }
         let wakeup_ms = self.next_change_s.and_then(|until_s| u64::try_from(until_s * 1000 - zero_ms).ok());
         wakeup_ms.inspect(|wakeup_ms| _ = timer.is_due(Duration::from_millis(*wakeup_ms)));
-        Some(if self.rule_result || self.next_change_s.is_some() {
-            Ok(self.rule_result)
-        } else {
-            Err(NOTE_NEVER_OPENS.to_owned())
-        })
+        let ever_opens = self.rule_result || self.next_change_s.is_some();
+        Some(if ever_opens { Ok(self.rule_result) } else { Err(NOTE_NEVER_OPENS.to_owned()) })
     }
 
     /// Discards the plan when the schedule cannot be evaluated. Its next change counts as passed, which ends an
@@ -279,9 +273,8 @@ impl Output {
             }
             let runner = old.and_then(|old| previous.remove(&old)).unwrap_or_else(|| {
                 // An edit keeps the hysteresis, unless it reverses the threshold.
-                let kept = previous
-                    .get(part)
-                    .is_some_and(|old| old.rule_result && is_below(&old.automation) == is_below(automation));
+                let keeps_side = |old: &AutomationRunner| is_below(&old.automation) == is_below(automation);
+                let kept = previous.get(part).is_some_and(|old| old.rule_result && keeps_side(old));
                 let was_saved =
                     saved.is_some_and(|saved| saved.wires.get(&part.automation_id()) == Some(&true));
                 AutomationRunner::new(automation.clone(), kept || was_saved, is_requested)
@@ -310,12 +303,8 @@ impl Output {
         let mut runners = std::mem::take(&mut self.runners);
         for (part, runner) in &mut runners {
             if let Some((is_on, origin)) = runner.poll(part, inputs, &self.driver, timer) {
-                self.apply_change(
-                    timer.now,
-                    Action::Level(is_on.into()),
-                    Cause::Automation(part.clone()),
-                    origin,
-                );
+                let cause = Cause::Automation(part.clone());
+                self.apply_change(timer.now, Action::Level(is_on.into()), cause, origin);
             }
         }
         self.runners = runners;

@@ -174,7 +174,7 @@ impl Device {
         spec: DeviceSpec,
         has_synced: bool,
         bugs: Bugs,
-    ) -> Device {
+    ) -> Self {
         let (mut output, mut sensor, mut counter, mut open_at, mut quiet_until) =
             (None, None, None, None, now);
         match &spec.role {

@@ -45,13 +45,16 @@ impl KeyCache {
 
     /// How urgent a change of an input or a sensor is.
     pub(super) fn urgency_of(&self, input: &str) -> Urgency {
-        let is_awaited =
-            self.consumers.iter().any(|((name, _), consumer)| name == input && consumer.is_remote);
+        let is_awaited = self.consumers_of(input).any(|consumer| consumer.is_remote);
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
     }
 
     pub(super) fn needs_gestures(&self, input: &str) -> bool {
-        self.consumers.iter().any(|((name, _), consumer)| name == input && consumer.needs_gestures)
+        self.consumers_of(input).any(|consumer| consumer.needs_gestures)
+    }
+
+    fn consumers_of(&self, input: &str) -> impl Iterator<Item = &InputConsumer> {
+        self.consumers.iter().filter(move |((name, _), _)| name == input).map(|(_, consumer)| consumer)
     }
 }
 
@@ -124,15 +127,10 @@ impl Controller {
         if let Some(input) = part.input().filter(|input| input.board == *board) {
             let needs_gestures = Wire::parse(&String::from_utf8_lossy(&row.value))
                 .is_ok_and(|wire| wire.gesture.counter_index().is_some());
-            let (endpoints, consumer) = (
-                (input.name.clone(), device.clone()),
-                InputConsumer { is_remote: device.board != *board, needs_gestures },
-            );
-            _ = if row.tombstone {
-                keys.consumers.remove(&endpoints)
-            } else {
-                keys.consumers.insert(endpoints, consumer)
-            };
+            let ends = (input.name.clone(), device.clone());
+            let consumer = InputConsumer { is_remote: device.board != *board, needs_gestures };
+            let consumers = &mut keys.consumers;
+            _ = if row.tombstone { consumers.remove(&ends) } else { consumers.insert(ends, consumer) };
         }
         match &part {
             _ if device.board != *board => return (part == KeyPart::Info).then_some((device, part)),
@@ -259,12 +257,8 @@ impl Controller {
         self.retry_writes();
         for name in self.device_names() {
             self.handle_set_key(now, &name, is_late);
-            if self
-                .keys
-                .device(&name)
-                .text(KeyPart::Press)
-                .is_none_or(|text| parse_level(&text) == Ok(Level::OFF))
-            {
+            let press = self.keys.device(&name).text(KeyPart::Press);
+            if press.is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
                 self.release_press(&name);
             }
             self.check_report(now, &name);

@@ -37,10 +37,9 @@ impl Controller {
         if let Outcome::Failed(error) = &outcome {
             log::warn!("device {name}: command rejected: {error}");
         }
-        duplicates
-            .into_iter()
-            .chain([revision])
-            .for_each(|revision| device.record_outcome(revision, outcome.clone()));
+        for revision in duplicates.into_iter().chain([revision]) {
+            device.record_outcome(revision, outcome.clone());
+        }
     }
 
     /// Ends a claim if `set` has changed. Returns the commands that an identical new command has overwritten.
@@ -51,20 +50,16 @@ impl Controller {
         duplicates.push(revision);
         let is_claimed = keys.saved.as_ref().is_some_and(|saved| saved.claimed == Some(revision.0));
         let is_repeated = keys.has_new_command() && keys.action() == Some(action);
-        if !is_claimed
-            && is_repeated
-            && matches!(action, Action::Level(_))
-            && duplicates.len() <= DUPLICATES_MAX
-        {
+        let is_level = matches!(action, Action::Level(_));
+        if !is_claimed && is_repeated && is_level && duplicates.len() <= DUPLICATES_MAX {
             return Some(duplicates);
         }
         for revision in duplicates {
             let waiter = Some(Waiter::Remote(revision));
+            let is_too_old = is_late || now > received_at + MAX_EVENT_AGE;
             let started = match is_claimed {
                 false => Err(Outcome::Failed(ERROR_REPLACED.to_owned())),
-                true if (is_late || now > received_at + MAX_EVENT_AGE) && action.level().is_on() => {
-                    Err(Outcome::Late)
-                }
+                true if is_too_old && action.level().is_on() => Err(Outcome::Late),
                 true => self.start_command(now, name, action, cause.clone(), waiter).map_err(Outcome::Failed),
             };
             if let Err(outcome) = started {
@@ -103,8 +98,7 @@ impl Controller {
         let is_repeatable =
             matches!(action, Action::Level(level) if !level.is_on() || self.resumes_level(name));
         if is_repeatable && !is_leased || self.config.bugs.has(Bug::ActsWithoutClaim) {
-            let waiters =
-                duplicates.iter().chain([&revision]).map(|revision| Some(Waiter::Remote(*revision)));
+            let waiters = duplicates.iter().chain([&revision]).copied().map(Waiter::Remote).map(Some);
             let mut started =
                 waiters.map(|waiter| self.start_command(now, name, action, cause.clone(), waiter));
             return started.find_map(Result::err).map(Outcome::Failed);
@@ -195,9 +189,8 @@ impl Controller {
         }
         let line = list.lines.iter().find(|line| line.name == name);
         let line = line.ok_or("this board has no such device or line")?;
-        if let Some((owner, _)) =
-            devices.iter().find(|(_, spec)| spec.line == name || spec.line == line.address)
-        {
+        let owner = devices.iter().find(|(_, spec)| spec.line == name || spec.line == line.address);
+        if let Some((owner, _)) = owner {
             return Err(format!("it is the line of the device {owner}: command {board}/{owner}"));
         }
         let role = bias.map_or(Role::Output(OutputRules::default()), Role::Input);

@@ -89,7 +89,7 @@ pub enum Effect {
     OpenInput(String),
     /// Read a sensor: `measured`.
     Measure(String),
-    /// Press or release a simulated input: `played`.
+    /// Press or release a simulated input: `press_simulated`.
     SimulatePress(String, Level),
     /// A free line is now an input with this bias, or else an output.
     Configure(String, Option<Bias>),
@@ -332,9 +332,8 @@ impl Controller {
         let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
         let (name, status) = (device.name.clone(), &device.status);
         let (presses, gestures, epoch) = (status.presses, status.gestures, (0, 0));
-        let observation =
-            status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, epoch });
-        self.observe(now, &name, observation, is_live);
+        let state = status.level.map(|level| Observation { is_on: level.is_on(), presses, gestures, epoch });
+        self.observe(now, &name, state, is_live);
     }
 
     /// Passes the report of another board's device to the automations that read it.
@@ -352,16 +351,9 @@ impl Controller {
     }
 
     /// Passes the state of an input to its wires. `None`: the state is unknown.
-    fn observe(
-        &mut self,
-        now: Duration,
-        input: &DeviceName,
-        observation: Option<Observation>,
-        is_live: bool,
-    ) {
+    fn observe(&mut self, now: Duration, input: &DeviceName, state: Option<Observation>, is_live: bool) {
         for output in self.devices.values_mut().filter_map(|device| device.output.as_mut()) {
-            let change =
-                output.wires.get_mut(input).and_then(|source| source.observe(now, observation, is_live));
+            let change = output.wires.get_mut(input).and_then(|runner| runner.observe(now, state, is_live));
             change.into_iter().for_each(|change| output.apply_wire_change(now, input, change));
         }
     }

@@ -163,7 +163,7 @@ impl Output {
         is_program: bool,
         has_synced: bool,
         bugs: Bugs,
-    ) -> Output {
+    ) -> Self {
         let is_safe = rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
         Output {
             driver: DriverState::new(is_program),
@@ -212,15 +212,10 @@ impl Output {
     /// The intent and the values of the wires. `seen` and `version` are left for the caller.
     pub(super) fn to_saved(&self) -> SavedState {
         let timed = self.has_deadline() && !self.bugs.has(Bug::TimedSavedAsOn);
-        let values =
-            self.wires.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.last_level?)));
+        let wires = self.wires.iter().filter_map(|(input, wire)| Some((input.to_string(), wire.last_level?)));
         let level = if timed { Level::OFF } else { self.intent.action.level() };
-        let mut saved = SavedState {
-            millionths: level.as_millionths(),
-            timed,
-            wires: values.collect(),
-            ..SavedState::default()
-        };
+        let millionths = level.as_millionths();
+        let mut saved = SavedState { millionths, timed, wires: wires.collect(), ..SavedState::default() };
         self.runners.iter().for_each(|(part, runner)| runner.save(part, &mut saved));
         saved
     }
@@ -240,9 +235,8 @@ impl Output {
 
     /// Tells whether the intent is only the "off" at the end of a timer, a hold time or an automation.
     pub(super) fn has_timer_ended(&self) -> bool {
-        let is_hold = |input| {
-            self.wires.get(input).is_some_and(|runner| matches!(runner.wire.trigger, Trigger::Hold(_)))
-        };
+        let trigger = |input| self.wires.get(input).map(|runner| runner.wire.trigger);
+        let is_hold = |input| matches!(trigger(input), Some(Trigger::Hold(_)));
         match &self.intent.cause {
             Cause::Wire(input) => is_hold(input) && !self.intent.action.level().is_on(),
             cause => matches!(cause, Cause::Deadline | Cause::AutomationEnded),
@@ -491,11 +485,8 @@ impl Output {
         // After a program has failed, its previous level is repeated only where safety, a wire or a command depends on
         // it.
         let is_safe = target == self.rules.safe_level();
-        let needs_certainty = is_safe
-            || !target.is_on()
-            || !self.wires.is_empty()
-            || !self.runners.is_empty()
-            || self.has_attempt();
+        let is_automated = !self.wires.is_empty() || !self.runners.is_empty();
+        let needs_certainty = is_safe || !target.is_on() || is_automated || self.has_attempt();
         let is_settled =
             self.driver.confirmed == Some(target) && (self.driver.is_certain || !needs_certainty);
         if is_settled || !self.driver.may_start(target, timer) {
@@ -515,11 +506,8 @@ impl Output {
         self.results.extend(self.pulse_waiters.drain(..).map(unknown));
         let Some(action) = self.attempt.as_ref().map(|attempt| attempt.action) else { return };
         if action.level() == level || action == Action::Pulse || self.is_overdue {
-            self.abort_attempt(if action.level() == level && self.is_safe(action) {
-                &retrying
-            } else {
-                error
-            });
+            let is_retried = action.level() == level && self.is_safe(action);
+            self.abort_attempt(if is_retried { &retrying } else { error });
         }
     }
 

@@ -161,12 +161,8 @@ impl Device {
         let mut report = self.report(now, clock);
         // Watchers must see a short press, even if it ended while the previous report was in transit.
         let is_missed = self.status.presses > self.outbox.published_presses && published == Some(b"off");
-        if is_missed
-            && report.state == "off"
-            && !is_late
-            && !report.throttled
-            && self.outbox.last_sent.is_some()
-        {
+        let is_timely = !is_late && !report.throttled;
+        if is_missed && report.state == "off" && is_timely && self.outbox.last_sent.is_some() {
             report.state = "on".to_owned();
             self.outbox.due = self.outbox.in_flight;
         }
@@ -217,10 +213,8 @@ impl Controller {
         if error == Error::LeaseNotFound {
             publisher.lease_due = publisher.lease_due.map(|_| now);
         }
-        for Device { outbox, .. } in
-            self.devices.values_mut().filter(|entry| names.contains(&entry.name.name))
-        {
-            outbox.due = outbox.due.max(outbox.in_flight.take());
+        for device in self.devices.values_mut().filter(|device| names.contains(&device.name.name)) {
+            device.outbox.due = device.outbox.due.max(device.outbox.in_flight.take());
         }
     }
 
@@ -271,14 +265,11 @@ impl Controller {
     /// Deletes the keys of devices that were removed from the config. Their wires stay, because people may connect them
     /// elsewhere.
     pub(super) fn delete_removed_devices(&mut self) {
+        use KeyPart::{Asked, Info, Press, Reason, Saved, Set, State};
         let list = self.keys.list.as_deref().and_then(BoardList::parse);
         for name in list.and_then(|list| list.devices).unwrap_or_default().into_keys() {
             if !self.devices.contains_key(&name) {
-                self.delete_keys(&name, &[KeyPart::State, KeyPart::Info]);
-                self.delete_keys(
-                    &name,
-                    &[KeyPart::Set, KeyPart::Asked, KeyPart::Reason, KeyPart::Press, KeyPart::Saved],
-                );
+                self.delete_keys(&name, &[State, Info, Set, Asked, Reason, Press, Saved]);
             }
         }
     }
@@ -290,10 +281,8 @@ impl Controller {
 
     pub(super) fn poll_publisher(&mut self, timer: &mut Deadlines) {
         let (publisher, has_devices) = (&mut self.publisher, !self.devices.is_empty());
-        if self.link.has_quorum
-            && has_devices
-            && publisher.lease_due.take_if(|at| timer.is_due(*at)).is_some()
-        {
+        let needs_lease = self.link.has_quorum && has_devices;
+        if needs_lease && publisher.lease_due.take_if(|at| timer.is_due(*at)).is_some() {
             self.effects.push(Effect::Lease(publisher.lease));
         }
         let is_connected = self.link.has_quorum && self.link.sync == SyncState::Done;
@@ -318,12 +307,11 @@ impl Controller {
         let bytes = (ops.iter().map(wal_bytes).sum::<usize>() as u64).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
         let publisher = &mut self.publisher;
         publisher.written_bytes += bytes;
+        let is_shared = self.config.bugs.has(Bug::SharedBudget);
         for (name, urgency) in &due {
             let share = bytes.div_ceil(due.len() as u64);
             match urgency {
-                _ if self.config.bugs.has(Bug::SharedBudget) => {
-                    publisher.report_budget.spend(timer.now, "", share)
-                }
+                _ if is_shared => publisher.report_budget.spend(timer.now, "", share),
                 Urgency::Telemetry => publisher.report_budget.spend(timer.now, name, share),
                 Urgency::Control => publisher.control_budget.spend(timer.now, name, share),
                 Urgency::Immediate => {}
@@ -385,7 +373,7 @@ impl Controller {
         let mut ops = saved(None);
         if device.must_write_command(keys) {
             let cause =
-                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|entry| &entry.intent.cause));
+                claim.map(|claim| &claim.cause).or(device.output.as_ref().map(|output| &output.intent.cause));
             let reason = cause.map_or_else(|| keys.client(), |cause| cause.name());
             let mut success = saved(claim.map(|claim| claim.revision.0));
             success.push(write(KeyPart::Reason, reason.into_bytes(), LeaseId::NONE));

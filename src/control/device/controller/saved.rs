@@ -48,7 +48,7 @@ pub struct SavedState {
     /// The pulses of a counter.
     #[serde(skip_serializing_if = "is_zero")]
     pub count: u64,
-    /// What each automation wanted last, by `Part::automation_id`.
+    /// What each automation wanted last, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub wires: BTreeMap<String, bool>,
 }

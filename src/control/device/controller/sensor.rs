@@ -45,14 +45,7 @@ pub(super) struct SensorState {
 
 impl SensorState {
     pub(super) fn new(now: Duration, spec: SensorSpec) -> SensorState {
-        SensorState {
-            spec,
-            next_read_at: now,
-            reading_since: None,
-            last_success: now,
-            published: None,
-            failures: 0,
-        }
+        Self { spec, next_read_at: now, reading_since: None, last_success: now, published: None, failures: 0 }
     }
 }
 
@@ -116,8 +109,8 @@ impl Controller {
                     }
                 }
                 sensor.published = None;
-                return device
-                    .fail(failed.map_or_else(|error| error, |n| format!("its value {n:e} is too large")));
+                let fault = failed.map_or_else(|error| error, |n| format!("its value {n:e} is too large"));
+                return device.fail(fault);
             }
         };
         (sensor.last_success, sensor.failures) = (now, 0);

@@ -21,9 +21,8 @@ impl Controller {
             let (set, is_new) = (keys.revision(KeyPart::Set).0, keys.has_new_command());
             let mut local = local.remove(&name);
             // A file written by version 0.2.0 counts as newer than the store, unless a later command has arrived.
-            if let Some(local) =
-                local.as_mut().filter(|file| file.version == 0 && (file.seen >= set || !is_new))
-            {
+            let is_newer_0_2_0 = |file: &SavedState| file.version == 0 && (file.seen >= set || !is_new);
+            if let Some(local) = local.as_mut().filter(|file| is_newer_0_2_0(file)) {
                 local.version = self.persistence.next_epoch(stored.version);
             }
             let local = local.filter(|local| local.version > stored.version);
@@ -33,8 +32,7 @@ impl Controller {
             match keys.action().filter(|action| self.devices[&name].interpret(*action).is_ok()) {
                 _ if keys.is_leased() || !is_new || set <= saved.seen => {}
                 Some(Action::Level(level)) if self.resumes_level(&name) => {
-                    saved =
-                        SavedState { millionths: level.as_millionths(), timed: false, seen: set, ..saved };
+                    (saved.millionths, saved.timed, saved.seen) = (level.as_millionths(), false, set);
                 }
                 // Version 0.2.0 or older may have executed it.
                 _ if !is_known => saved.seen = set,
@@ -46,9 +44,8 @@ impl Controller {
     }
 
     fn restore_counters(&mut self, local: &SavedOutputs) {
-        for (name, counter) in
-            self.devices.iter_mut().filter_map(|(name, device)| Some((name, device.counter.as_mut()?)))
-        {
+        for (name, device) in &mut self.devices {
+            let Some(counter) = &mut device.counter else { continue };
             counter.restore(local.get(name));
             counter.restore(self.keys.device(name).saved.as_ref());
         }

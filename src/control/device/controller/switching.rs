@@ -65,13 +65,8 @@ impl Controller {
     /// Sets a level for a pigpio client, which does not wait for the result.
     pub fn write_pin(&mut self, now: Duration, name: &str, level: Level) -> Result<(), String> {
         let action = self.prepare_local(now, name, Action::Level(level), now + BLINK_QUIET)?;
-        self.start_command(
-            now,
-            name,
-            action,
-            Cause::Command("a program, by pigpio's protocol".into(), None),
-            None,
-        )
+        let cause = Cause::Command("a program, by pigpio's protocol".into(), None);
+        self.start_command(now, name, action, cause, None)
     }
 
     /// Interprets a local command, and holds back the device's reports until `until`.
@@ -158,18 +153,13 @@ impl Controller {
             // level.
             let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
             let is_waiting = is_unopened && device.mailbox.claim.is_some();
-            let Some(output) =
-                device.output.as_mut().filter(|output| !is_waiting && !output.awaits_clock(&self.inputs))
-            else {
-                continue;
-            };
+            let is_ready = |output: &&mut Output| !is_waiting && !output.awaits_clock(&self.inputs);
+            let Some(output) = device.output.as_mut().filter(is_ready) else { continue };
             let is_clear =
                 output.rules.interlock.is_none() || interlocked.iter().any(|(_, winner)| winner == name);
             let Some(level) = output.next_drive(timer, is_clear) else { continue };
-            if matches!(
-                output.cause(),
-                Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown
-            ) {
+            if let Cause::LongestOn | Cause::Interlock(_) | Cause::Failsafe | Cause::Shutdown = output.cause()
+            {
                 let why = match output.cause() {
                     Cause::Failsafe if self.is_stopping => Cause::Shutdown.description(),
                     Cause::Failsafe if output.is_starting() => STARTUP_FAILSAFE.to_owned(),
@@ -261,14 +251,8 @@ impl Controller {
                 device.set_error(&outcome);
                 device.mark_changed(Urgency::Immediate);
                 if outcome == Outcome::Done {
-                    let version = device.saved.version;
-                    self.pending_replies.push(PendingReply {
-                        id,
-                        name: name.clone(),
-                        state,
-                        version,
-                        since: timer.now,
-                    });
+                    let (name, version) = (name.clone(), device.saved.version);
+                    self.pending_replies.push(PendingReply { id, name, state, version, since: timer.now });
                 } else {
                     self.effects.push(Effect::Reply { id, outcome, state, is_replicated: false });
                 }

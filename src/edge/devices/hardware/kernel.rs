@@ -31,7 +31,7 @@ pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
     for (index, chip) in all.into_iter().enumerate() {
         lines.extend(chip.infos.into_iter().map(|info| ListedLine {
             name: line_names::name(&names, (index, info.offset)),
-            address: line_names::place(&names, (index, info.offset)),
+            address: line_names::address(&names, (index, info.offset)),
             direction: direction(info.direction == Direction::Output),
             consumer: if info.used { info.consumer } else { String::new() },
         }));
@@ -42,7 +42,7 @@ pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
 /// Returns a line's unique `chip:offset` name. The error is a message for the user.
 pub(super) fn line_address(line: &str) -> Result<String, String> {
     let (_, names) = open_chips()?;
-    line_names::find(&names, line).map(|(found, _)| line_names::place(&names, found))
+    line_names::find(&names, line).map(|(found, _)| line_names::address(&names, found))
 }
 
 /// Opens all chips, and reads their names and the names of their lines.

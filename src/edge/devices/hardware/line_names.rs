@@ -44,7 +44,7 @@ impl ChipNames {
 }
 
 /// Returns the `chip:offset` name that selects exactly this line in a config, such as `pinctrl-bcm2711:17`.
-pub(super) fn place(chips: &[ChipNames], (chip, offset): LinePosition) -> String {
+pub(super) fn address(chips: &[ChipNames], (chip, offset): LinePosition) -> String {
     let is_unique = |name: &&String| {
         chips.iter().filter(|other| other.names.contains(name)).count() == 1 && !name.is_empty()
     };
@@ -56,7 +56,7 @@ pub(super) fn place(chips: &[ChipNames], (chip, offset): LinePosition) -> String
 pub(super) fn name(chips: &[ChipNames], (chip, offset): LinePosition) -> String {
     let name = chips[chip].lines.iter().find(|(other, _)| *other == offset).map(|(_, name)| name);
     let name = name.filter(|name| all(chips, name).is_ok_and(|all| all == [(chip, offset)]));
-    name.cloned().unwrap_or_else(|| place(chips, (chip, offset)))
+    name.cloned().unwrap_or_else(|| address(chips, (chip, offset)))
 }
 
 /// Resolves a line name. Also returns a warning if the name is ambiguous. The error is a message for the user.
@@ -64,7 +64,7 @@ pub(super) fn find(chips: &[ChipNames], line: &str) -> Result<(LinePosition, Opt
     let all = all(chips, line)?;
     // Version 0.1 used the first match, so an ambiguous name is only a warning and existing configs keep working.
     let warning = (all.len() > 1).then(|| {
-        let addresses: Vec<String> = all.iter().map(|position| place(chips, *position)).collect();
+        let addresses: Vec<String> = all.iter().map(|position| address(chips, *position)).collect();
         let (count, choices) = (addresses.len(), addresses.join(" or "));
         format!("there are {count} lines {line:?}: {} is used. Write which one: {choices}", addresses[0])
     });
@@ -73,8 +73,8 @@ pub(super) fn find(chips: &[ChipNames], line: &str) -> Result<(LinePosition, Opt
 
 /// Returns the lines that match this name. The result is never empty.
 fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
-    let place = line.rsplit_once(':').and_then(|(chip, offset)| Some((chip, offset.parse::<u32>().ok()?)));
-    if let Some((chip_name, offset)) = place {
+    let parts = line.rsplit_once(':').and_then(|(chip, offset)| Some((chip, offset.parse::<u32>().ok()?)));
+    if let Some((chip_name, offset)) = parts {
         let all = (0..chips.len()).filter(|chip| chips[*chip].names.iter().any(|name| name == chip_name));
         let all: Vec<LinePosition> = all.map(|chip| (chip, offset)).collect();
         return match &all[..] {
@@ -93,8 +93,7 @@ fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
     let lines_on =
         |chip: usize| chips[chip].offsets_named(line).into_iter().map(move |offset| (chip, offset));
     let all: Vec<LinePosition> = (0..chips.len()).flat_map(lines_on).collect();
-    let header: Vec<LinePosition> =
-        all.iter().copied().filter(|(chip, _)| chips[*chip].is_header()).collect();
+    let header: Vec<_> = all.iter().copied().filter(|(chip, _)| chips[*chip].is_header()).collect();
     match (&all[..], &header[..]) {
         ([], _) => Err(format!("there is no line {line:?}: `solder gpio list` shows all")),
         // An expander may repeat the names of the header.

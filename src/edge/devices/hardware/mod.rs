@@ -91,14 +91,13 @@ impl Hardware {
         device: &DeviceConfig,
         level: Level,
     ) -> Result<Box<dyn OutputLine>, String> {
+        let sys = Path::new(SYSFS_ROOT);
         Ok(match (&device.kind, self) {
             (HardwareKind::Led(_) | HardwareKind::Pwm(_), Hardware::Simulated(_)) => {
                 Box::new(SimulatedDimmer)
             }
-            (HardwareKind::Led(name), _) => Box::new(Led::open(Path::new(SYSFS_ROOT), name, level)?),
-            (HardwareKind::Pwm(pwm), _) => {
-                Box::new(PwmChannel::open(Path::new(SYSFS_ROOT), pwm, device.is_active_low, level)?)
-            }
+            (HardwareKind::Led(name), _) => Box::new(Led::open(sys, name, level)?),
+            (HardwareKind::Pwm(pwm), _) => Box::new(PwmChannel::open(sys, pwm, device.is_active_low, level)?),
             (_, Hardware::Kernel) => Box::new(kernel::output(name, device, level)?),
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })

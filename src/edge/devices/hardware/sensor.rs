@@ -1,8 +1,8 @@
 //! The kinds of sensor, and how to read them: from the kernel's files, from files that programs write, and from the
 //! output of programs.
 //!
-//! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The controller, MQTT and the
-//! web UI see only a number and a unit.
+//! A new kind is a variant of [`SensorSource`] and a row in the config parser's table of kinds. The controller, MQTT
+//! and the web UI see only a number and a unit.
 //!
 //! ```text
 //!   21562                                      a file of /sys, in thousandths of a degree

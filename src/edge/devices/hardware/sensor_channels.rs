@@ -117,10 +117,8 @@ fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorCha
     for (quantity, _, types) in QUANTITIES.iter().filter(|_| chip != "w1_slave_temp") {
         let (kind, factor) = (format!("{prefix}{}", types[subsystem].0), types[subsystem].1);
         for (file, path) in files.iter().filter(|_| types[subsystem] != UNSUPPORTED) {
-            let Some((stem, suffix)) = file.rsplit_once('_').filter(|(stem, _)| is_numbered(stem, &kind))
-            else {
-                continue;
-            };
+            let parts = file.rsplit_once('_').filter(|(stem, _)| is_numbered(stem, &kind));
+            let Some((stem, suffix)) = parts else { continue };
             // Channels of one type may share an attribute.
             let attribute = |name| {
                 [stem, &kind].iter().find_map(|of| text(&dir.join(format!("{of}_{name}"))).parse().ok())

@@ -58,12 +58,7 @@ pub(super) struct PwmChannel {
 }
 
 impl PwmChannel {
-    pub(super) fn open(
-        sys: &Path,
-        pwm: &Pwm,
-        is_active_low: bool,
-        level: Level,
-    ) -> Result<PwmChannel, String> {
+    pub(super) fn open(sys: &Path, pwm: &Pwm, is_active_low: bool, level: Level) -> Result<Self, String> {
         let chip = chip(sys, &pwm.chip)?;
         let dir = chip.join(format!("pwm{}", pwm.channel));
         if !dir.is_dir() {
@@ -121,9 +116,8 @@ impl Pwm {
         let fraction_of_max =
             pulse.saturating_sub(shortest).as_secs_f64() / longest.saturating_sub(shortest).as_secs_f64();
         // Zero is off, so the shortest pulse is one step longer, which is a few nanoseconds.
-        Level::from_millionths(
-            ((fraction_of_max * f64::from(Level::ON.as_millionths())).round() as u32).max(1),
-        )
+        let millionths = (fraction_of_max * f64::from(Level::ON.as_millionths())).round() as u32;
+        Level::from_millionths(millionths.max(1))
     }
 }
 

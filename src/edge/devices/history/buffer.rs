@@ -74,11 +74,8 @@ impl HistoryBuffer {
             self.states.insert(name.clone(), (report.state.clone(), report.changes, report.presses));
             if self.states.get(name) != states.get(name) {
                 let by = if report.state == UNKNOWN { &report.error } else { &report.by };
-                self.add(
-                    now,
-                    name,
-                    HistoryEvent::Change(StateChange { state: report.state.clone(), by: by.clone() }),
-                );
+                let change = StateChange { state: report.state.clone(), by: by.clone() };
+                self.add(now, name, HistoryEvent::Change(change));
             }
         }
     }
