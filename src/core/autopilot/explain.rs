@@ -30,7 +30,7 @@ pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
             }
         }
         MembershipStep::Remove(id) => match find(id).and_then(|member| member.rejoined_as) {
-            Some(new_id) => format!("its board has lost its data and joined again as member {new_id}"),
+            Some(id) => format!("its board has lost its data and joined again as member {id}"),
             None => "its board has lost its data and joined again".to_owned(),
         },
     }
@@ -46,8 +46,8 @@ pub enum Contact {
 }
 
 impl Contact {
-    /// Parses a sentence from `role_reason` or `as_pending`. Followers receive only these sentences, so their prefixes are
-    /// part of the protocol. No other code parses them.
+    /// Parses a sentence from `role_reason` or `as_pending`. Followers receive only these sentences, so their prefixes
+    /// are part of the protocol. No other code parses them.
     pub fn from_reason(reason: &str) -> Contact {
         match state_of(reason) {
             state if state.starts_with(UNREACHABLE) => Contact::Unreachable,
@@ -57,7 +57,7 @@ impl Contact {
     }
 }
 
-/// Rewrites a `UNREACHABLE` sentence for a leader that was only just elected.
+/// Rewrites an `UNREACHABLE` sentence for a leader that was only just elected.
 pub fn as_pending(reason: &str) -> String {
     let role = reason.strip_suffix(state_of(reason)).unwrap_or_default();
     format!("{role}{REACHABILITY_UNKNOWN}: the leader was just elected")
@@ -80,9 +80,7 @@ fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let voters = plan.voters().count();
     let replace_after = span(plan.settings.replace_after);
     match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(new_id)) => {
-            format!("its board has joined again as member {new_id}; this one will be removed")
-        }
+        (_, Some(id)) => format!("its board has joined again as member {id}; this one will be removed"),
         (Some(time), _) if !plan.has_quorum() => {
             format!("{UNREACHABLE} for {}, and no majority of the voters is reached", span(time))
         }
@@ -109,9 +107,7 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let max = plan.voters_max();
     let all_reachable = plan.voters().all(|voter| voter.unreachable_for.is_none());
     match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(new_id)) => {
-            format!("its board has joined again as member {new_id}; this one will be removed")
-        }
+        (_, Some(id)) => format!("its board has joined again as member {id}; this one will be removed"),
         (Some(time), _) => format!("{UNREACHABLE} for {}", span(time)),
         _ if member.is_replica => "a replica, which holds the data and never votes".to_owned(),
         _ if !member.is_caught_up => "catching up".to_owned(),

@@ -66,8 +66,8 @@ pub struct Observation {
     pub is_caught_up: bool,
     /// The member has the CA key, which voters need to admit boards, or there is no member that could give it one.
     pub has_ca_key: bool,
-    /// The member has tested its connections to the voters and to the other learners in `Advice::to_test`, or its version
-    /// cannot report that.
+    /// The member has tested its connections to the voters and to the other learners in `Advice::to_test`, or its
+    /// version cannot report that.
     pub is_tested: bool,
     /// Reachable members to which this one has no connection, according to either of the two.
     pub unreachable_peers: Vec<NodeId>,

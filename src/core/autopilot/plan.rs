@@ -83,8 +83,7 @@ impl<'a> Planner<'a> {
         }
         let replaced = self.longest_dead();
         let voters: Vec<&MemberState> = self.voters().filter(|voter| Some(voter.id) != replaced).collect();
-        let tested: Vec<&MemberState> =
-            self.preferred().into_iter().filter(|member| member.is_tested).collect();
+        let tested: Vec<_> = self.preferred().into_iter().filter(|member| member.is_tested).collect();
         let survives = |more: &[&'a MemberState]| self.survives_leader_loss(&[&voters, more].concat());
         if voters.len().is_multiple_of(2) {
             return tested.iter().find(|one| survives(&[one])).map(|one| vec![*one]).unwrap_or_default();
@@ -136,7 +135,8 @@ impl<'a> Planner<'a> {
         self.voters().filter(|voter| voter.unreachable_for.is_none()).count()
     }
 
-    /// The next change with its reason. `None` if it could not be committed, or if no majority would be reachable after it.
+    /// The next change with its reason. `None` if it could not be committed, or if no majority would be reachable after
+    /// it.
     pub(super) fn step(&self) -> Option<(MembershipStep, String)> {
         let leads = self.voters().any(|voter| voter.id == self.leader);
         let step = if leads && self.has_quorum() { self.next_step() } else { None };
@@ -147,13 +147,9 @@ impl<'a> Planner<'a> {
     /// Returns the step unchanged, unless a deliberate bug is switched on.
     fn inject_bug(&self, step: MembershipStep) -> MembershipStep {
         let is_other = |voter: &&MemberState| voter.id != self.leader && voter.unreachable_for.is_none();
-        match self.voters().find(is_other) {
-            Some(living)
-                if self.settings.bugs.has(Bug::DemoteReachableVoter)
-                    && matches!(step, MembershipStep::Demote(_)) =>
-            {
-                MembershipStep::Demote(living.id)
-            }
+        let has_bug = self.settings.bugs.has(Bug::DemoteReachableVoter);
+        match (step, self.voters().find(is_other)) {
+            (MembershipStep::Demote(_), Some(living)) if has_bug => MembershipStep::Demote(living.id),
             _ => step,
         }
     }

@@ -436,8 +436,8 @@ fn step(world: &mut World) -> Option<MembershipStep> {
     Some(step)
 }
 
-/// Once nothing else changes, the changes end. By then the number of voters is odd and within the limit, and a dead member does
-/// not vote if another can.
+/// Once nothing else changes, the changes end. By then the number of voters is odd and within the limit, and a dead
+/// member does not vote if another can.
 fn rests(world: &mut World) {
     let mut known: BTreeSet<String> = BTreeSet::new();
     for _ in 0..200 {

@@ -53,16 +53,10 @@ impl Autopilot {
     /// `advise` does. `now` is a monotonic time with any origin.
     pub fn record_members(&mut self, now: Duration, members: impl IntoIterator<Item = (NodeId, bool)>) {
         let before = mem::take(&mut self.presence);
-        let presence = members.into_iter().map(|(id, is_reached)| {
-            let presence = before.get(&id).copied();
-            let presence = presence.unwrap_or(Presence { first_seen: now, last_reachable: None });
-            (
-                id,
-                Presence {
-                    last_reachable: is_reached.then_some(now).or(presence.last_reachable),
-                    ..presence
-                },
-            )
+        let presence = members.into_iter().map(|(id, is_reachable)| {
+            let old = before.get(&id).copied().unwrap_or(Presence { first_seen: now, last_reachable: None });
+            let last_reachable = is_reachable.then_some(now).or(old.last_reachable);
+            (id, Presence { last_reachable, ..old })
         });
         self.presence = presence.collect();
     }
@@ -83,11 +77,11 @@ impl Autopilot {
     ) -> Advice {
         self.record_members(now, members.iter().map(|member| (member.id, member.is_reachable)));
         self.leader_view.observe_all(now, settings, members);
-        let timers: Vec<MemberState> =
+        let states: Vec<MemberState> =
             members.iter().map(|observed| self.member_state(now, settings, observed, members)).collect();
         let even_for = self.leader_view.even_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
-        let plan = Planner { settings, leader, members: &timers, even_for };
-        let reasons = timers.iter().map(|member| (member.id, explain::role_reason(&plan, member)));
+        let plan = Planner { settings, leader, members: &states, even_for };
+        let reasons = states.iter().map(|member| (member.id, explain::role_reason(&plan, member)));
         let is_distinct = |member: &&Observation| {
             !member.hardware_id.is_empty() && self.leader_view.timers[&member.id].is_distinct
         };
@@ -114,14 +108,15 @@ impl Autopilot {
             |id: NodeId| self.leader_view.timers.get(&id).and_then(|timers| time(timers.stable_since));
         let is_stable =
             |other: &&Observation| stable_for(other.id).is_some_and(|time| time >= settings.stabilization);
-        let unreached_for = time(timers.unreachable_since).filter(|_| !timers.is_distinct);
-        let is_gone = |other: &&Observation| {
+        let unreachable_for = time(timers.unreachable_since).filter(|_| !timers.is_distinct);
+        let is_replaced_by = |other: &&Observation| {
             // Two boards may have the same hardware ID. A member that joined after this one went offline is the
             // same board. A member that was already there may be a different board.
             let joined_after = self.joined_after(other.id, observed.id, overlap_max(settings));
             let timeout = if joined_after { STABILIZATION_TIME } else { settings.replace_after };
-            unreached_for.is_some_and(|time| time >= timeout.max(settings.stabilization))
+            unreachable_for.is_some_and(|time| time >= timeout.max(settings.stabilization))
         };
+        let successor = same_hardware(observed, members).filter(is_replaced_by).find(is_stable);
         MemberState {
             id: observed.id,
             is_voter: observed.is_voter,
@@ -133,10 +128,7 @@ impl Autopilot {
             unreachable_for: time(timers.unreachable_since),
             stable_for: time(timers.stable_since),
             role_for: now.saturating_sub(timers.role_since),
-            rejoined_as: same_hardware(observed, members)
-                .filter(is_gone)
-                .find(is_stable)
-                .map(|other| other.id),
+            rejoined_as: successor.map(|other| other.id),
         }
     }
 
@@ -197,7 +189,6 @@ fn same_hardware<'a>(
     of: &'a Observation,
     members: &'a [Observation],
 ) -> impl Iterator<Item = &'a Observation> {
-    members.iter().filter(|other| {
-        !of.hardware_id.is_empty() && other.id != of.id && other.hardware_id == of.hardware_id
-    })
+    let is_known = !of.hardware_id.is_empty();
+    members.iter().filter(move |other| is_known && other.id != of.id && other.hardware_id == of.hardware_id)
 }

@@ -49,8 +49,8 @@ pub enum Renewal {
     /// The lease is renewed for this many seconds once this command is applied. The command resets a checkpoint that is
     /// below the full TTL.
     NeedsCheckpoint(i64, Command),
-    /// The lease has expired, but that is final only once its revocation is applied. Wait until it is gone, or this member no
-    /// longer leads.
+    /// The lease has expired, but that is final only once its revocation is applied. Wait until it is revoked, or this
+    /// member no longer leads.
     Expiring,
     /// There is no such lease.
     NotFound,
@@ -77,11 +77,8 @@ impl Lessor {
         self.demote();
         self.leases.clear();
         for (id, ttl_s, checkpointed_s) in leases {
-            let lease = LeaseState {
-                checkpointed_s: checkpointed_s.filter(|&remaining_s| remaining_s < ttl_s),
-                ..LeaseState::new(ttl_s)
-            };
-            self.leases.insert(id, lease);
+            let checkpointed_s = checkpointed_s.filter(|&remaining_s| remaining_s < ttl_s);
+            self.leases.insert(id, LeaseState { checkpointed_s, ..LeaseState::new(ttl_s) });
         }
     }
 
@@ -210,8 +207,7 @@ impl Lessor {
         if self.checkpoint_queue.first().is_none_or(|(due, _)| due > now) {
             return Vec::new();
         }
-        let due_ids: Vec<LeaseId> =
-            self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
+        let due_ids: Vec<_> = self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
         let mut remaining = Vec::with_capacity(due_ids.len());
         for id in due_ids {
             let lease = self.leases.get_mut(&id).expect("a lease that is there");
@@ -219,23 +215,19 @@ impl Lessor {
             lease.pending_checkpoints += 1;
             remaining.push(LeaseRemaining { id, remaining_s: lease.remaining_s_ceil(now) });
         }
-        let batches = remaining.chunks(self.options.checkpoint_leases_max);
-        batches
-            .map(|batch| Command::LeaseCheckpoint { leases: batch.to_vec(), only_in: Some(term) })
-            .collect()
+        let batches = remaining.chunks(self.options.checkpoint_leases_max).map(|batch| batch.to_vec());
+        batches.map(|leases| Command::LeaseCheckpoint { leases, only_in: Some(term) }).collect()
     }
 
-    /// Reports that a command from `take_due` or `keep_alive` was certainly rejected. If it is still needed, it is retried
-    /// at the time `retry_at`.
+    /// Reports that a command from `take_due` or `keep_alive` was certainly rejected. If it is still needed, it is
+    /// retried at the time `retry_at`.
     pub fn on_rejected(&mut self, command: &Command, retry_at: Duration) {
-        if self.leader_term.is_none() {
-            return;
-        }
+        let Some(term) = self.leader_term else { return };
         match command {
-            Command::LeaseRevoke { id, only_in } if *only_in == self.leader_term => {
+            Command::LeaseRevoke { id, only_in } if *only_in == Some(term) => {
                 self.retry_revoke(*id, retry_at)
             }
-            Command::LeaseCheckpoint { leases, only_in } if *only_in == self.leader_term => {
+            Command::LeaseCheckpoint { leases, only_in } if *only_in == Some(term) => {
                 for lease in leases {
                     self.retry_checkpoint(lease, retry_at);
                 }
@@ -296,8 +288,7 @@ impl Lessor {
 
     /// All leases, in order of expiry.
     pub fn ids(&self) -> Vec<LeaseId> {
-        let mut all: Vec<(Duration, LeaseId)> =
-            self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
+        let mut all: Vec<_> = self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
         all.sort_unstable();
         all.into_iter().map(|(_, id)| id).collect()
     }

@@ -37,8 +37,8 @@ pub struct Options {
     pub checkpoint_window: Duration,
     /// The most leases in one checkpoint entry, as in etcd.
     pub checkpoint_leases_max: usize,
-    /// The most revocations proposed per `REVOKE_INTERVAL`. The default matches etcd's 1000 per second. When a site loses power,
-    /// thousands of leases expire at once, and they must not block other clients' writes.
+    /// The most revocations proposed per `REVOKE_INTERVAL`. The default matches etcd's 1000 per second. When a site
+    /// loses power, thousands of leases expire at once, and they must not block other clients' writes.
     pub revoke_rate_max: usize,
 }
 

@@ -26,7 +26,7 @@ impl Node {
             self.become_follower(self.hard_state.term, None);
         }
         self.catching_up = true;
-        self.relay_state.defers_writes = false;
+        self.relay.defers_writes = false;
     }
 
     /// Returns whether a store at index `at` would be ahead of this node. If the node does not know its cluster yet,
@@ -80,8 +80,8 @@ impl Node {
         }
     }
 
-    /// Leader: the transfer to this peer has ended, successfully or not. If the peer still needs one, `Ready::catch_up` names it
-    /// again.
+    /// Leader: the transfer to this peer has ended, successfully or not. If the peer still needs one, `Ready::catch_up`
+    /// names it again.
     pub fn catch_up_ended(&mut self, peer: NodeId) {
         if let Some(peer) = self.state.peer_mut(peer) {
             peer.leave_catch_up(&self.log);

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! A paused member keeps the space that it has reserved for deletes and compactions. If the voters with free space are
-//! not a quorum, the leader sends entries to all voters. It then lists the full ones in [`Node::needed_despite_full`], and the
-//! caller makes the cluster reject puts.
+//! not a quorum, the leader sends entries to all voters. It then lists the full ones in [`Node::needed_despite_full`],
+//! and the caller makes the cluster reject puts.
 //!
 //! The leader keeps its log for a paused voter, up to `lag_bytes_max`. A voter that is further behind needs a copy of
 //! the store, for which it may have no space. If the quorum depends on such a voter, the leader rejects all proposals
@@ -23,7 +23,8 @@
 
 use solder_base::types::{EntryId, Index, NodeId};
 
-use super::{Message, Node, node::RoleState, progress::ProgressState, quorum};
+use super::progress::{Progress, ProgressState};
+use super::{Message, Node, node::RoleState, quorum};
 
 /// A member rejects an Append with this `prev` to report that its disk is nearly full. A real rejection never has this
 /// value, since all logs match at index 0.
@@ -57,10 +58,9 @@ impl Node {
     pub fn needed_despite_full(&self) -> Vec<NodeId> {
         let own_id = self.options.id;
         let RoleState::Leader(leader) = &self.state else {
-            let is_receiving = |full: &DiskFull| {
-                full.appended_ticks.is_some_and(|ticks| ticks < self.options.election_ticks)
-            };
-            return self.disk_full.iter().filter(|full| is_receiving(full)).map(|_| own_id).collect();
+            let is_recent = |ticks: u32| ticks < self.options.election_ticks;
+            let receiving = self.disk_full.iter().filter(|full| full.appended_ticks.is_some_and(is_recent));
+            return receiving.map(|_| own_id).collect();
         };
         let voters = &self.members.latest().voters;
         // A new leader has to hear from the others first.
@@ -79,17 +79,11 @@ impl Node {
     pub fn is_blocked_by_full_disk(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         let voters = &self.members.latest().voters;
-        let is_stuck = |id| {
-            leader
-                .peers
-                .get(&id)
-                .is_some_and(|peer| peer.is_disk_full && peer.stage == ProgressState::CatchUp)
-        };
-        !leader.quorum_has_space
-            && voters.iter().any(|id| is_stuck(*id))
-            && !quorum::has_quorum(voters, |id| {
-                id == self.options.id || self.is_responsive(id) && !is_stuck(id)
-            })
+        let needs_store = |peer: &Progress| peer.is_disk_full && peer.stage == ProgressState::CatchUp;
+        let is_stuck = |id: NodeId| leader.peers.get(&id).is_some_and(needs_store);
+        let can_ack = |id: NodeId| id == self.options.id || self.is_responsive(id) && !is_stuck(id);
+        let has_stuck_voter = voters.iter().any(|id| is_stuck(*id));
+        !leader.quorum_has_space && has_stuck_voter && !quorum::has_quorum(voters, can_ack)
     }
 
     /// Leader: this peer gets no entries, because its disk is nearly full.

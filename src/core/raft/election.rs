@@ -15,9 +15,10 @@
 //!   be elected again in the same term by the same votes, and write a different entry at an index it had already used.
 //! - A node judges a candidate only by comparing logs. It votes even while it is catching up, or if it believes that it
 //!   is a learner or removed, since its membership may be older than the candidate's.
-//! - A learner does not campaign, with one exception. A candidate may count it as a voter because of a promotion that a later leader
-//!   has replaced. If the learner has the later leader's entries, it must reject that candidate, and the candidate's log may in turn
-//!   block all other voters. The learner then campaigns, commits one entry, and hands leadership to a voter.
+//! - A learner does not campaign, with one exception. A candidate may count it as a voter because of a promotion that a
+//!   later leader has replaced. If the learner has the later leader's entries, it must reject that candidate, and the
+//!   candidate's log may in turn block all other voters. The learner then campaigns, commits one entry, and hands
+//!   leadership to a voter.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,8 @@ use solder_base::types::{Bug, EntryId, HardState, NodeId, Payload, Term};
 
 use super::{Envelope, Message, Node, leader::Leader, node::RoleState, quorum};
 
-/// A learner campaigns after it has rejected this many candidates without hearing from a leader. Ordinary elections end sooner.
+/// A learner campaigns after it has rejected this many candidates without hearing from a leader. Ordinary elections end
+/// sooner.
 const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 
 #[derive(Debug)]
@@ -106,16 +108,16 @@ impl Node {
         let own_id = self.options.id;
         let term = self.hard_state.term.next();
         self.leader = None;
-        // A node grants itself the pre-vote at once. Its real vote counts once that is durable.
+        // A node grants itself the pre-vote immediately. Its real vote counts once that is durable.
         let votes = BTreeMap::from([(own_id, true)]);
         self.state = RoleState::Candidate(Candidacy { pre, votes });
         if !pre {
             self.connected_voters = None;
             self.hard_state = HardState { term, vote: Some(own_id) };
-            self.relay_state.begin_term();
+            self.relay.begin_term();
         }
         let message = Message::VoteRequest { pre, last: self.log.last(), transfer };
-        let others: Vec<NodeId> =
+        let others: Vec<_> =
             self.members.latest().voters.iter().copied().filter(|id| *id != own_id).collect();
         for to in others {
             let envelope = Envelope { from: own_id, to, term, message: message.clone() };
@@ -250,9 +252,9 @@ impl Node {
     /// Becomes a follower in this or a later term, of `leader` if that is known.
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.hard_state.term {
-            self.hard_state = HardState { term, vote: self.storage_state.initial_vote() };
+            self.hard_state = HardState { term, vote: self.storage.initial_vote() };
             self.unconfirm_leader();
-            self.relay_state.begin_term();
+            self.relay.begin_term();
         }
         self.leader = leader;
         self.reset_disk_full_timers();

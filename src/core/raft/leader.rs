@@ -54,11 +54,8 @@ impl Node {
         }
         if let Some(reason) = self.reject_reason {
             // If another voter can take over, return a retryable error.
-            return Err(if self.successor_with_space().is_some() {
-                RejectReason::TooManyRequests
-            } else {
-                reason
-            });
+            let has_successor = self.successor_with_space().is_some();
+            return Err(if has_successor { RejectReason::TooManyRequests } else { reason });
         }
         if self.is_blocked_by_full_disk() {
             return Err(RejectReason::NoSpace);
@@ -165,7 +162,8 @@ impl Node {
         heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 
-    /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it learns of the leader at once.
+    /// Leader: a learner that has just connected gets a heartbeat at the next tick, so that it learns of the leader
+    /// immediately.
     pub(super) fn schedule_heartbeat(&mut self, id: NodeId) {
         if let Some(peer) = self.state.peer_mut(id) {
             peer.heartbeat_elapsed = u32::MAX;
@@ -258,7 +256,8 @@ impl Node {
         let matched =
             |id| if id == own_id { durable } else { leader.peers.get(&id).map_or(Index(0), |p| p.matched) };
         let reached = quorum::quorum_value(&self.members.latest().voters, matched).unwrap_or_default();
-        // Thesis 3.6.2: only entries of the leader's own term are committed by counting copies, and with them all earlier ones.
+        // Thesis 3.6.2: only entries of the leader's own term are committed by counting copies, and with them all
+        // earlier ones.
         let is_own_term = reached >= leader.term_start || self.options.bugs.has(Bug::CommitOlderTerm);
         if reached > self.log.commit() && is_own_term {
             self.commit_to(reached);
@@ -271,7 +270,7 @@ impl Node {
     /// a later leader may still commit them.
     pub(super) fn on_step_down(&mut self, old_leader: Leader) {
         for (from, id) in old_leader.reads.into_waiting() {
-            self.reject_request(from, id, RejectReason::LeaderChanged, true);
+            self.reject(from, id, RejectReason::LeaderChanged, true);
         }
         self.trim_log();
     }

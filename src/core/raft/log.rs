@@ -144,8 +144,8 @@ impl RaftLog {
         self.bytes_between(self.commit, self.last().index)
     }
 
-    /// The last entry up to `index` with a term that is not above `term`. If another log has an entry of `term` at `index`, all
-    /// later entries here are certain to differ from it. `None` if that entry is no longer in memory.
+    /// The last entry up to `index` with a term that is not above `term`. If another log has an entry of `term` at
+    /// `index`, all later entries here are certain to differ from it. `None` if that entry is no longer in memory.
     pub(super) fn find_conflict(&self, index: Index, term: Term) -> Option<EntryId> {
         let held = index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
         // Terms never decrease along the log, so the matching slots are a prefix.
@@ -206,7 +206,8 @@ impl RaftLog {
         self.written < self.last().index || self.new_start.is_some()
     }
 
-    /// The entries that the disk does not have yet, and the new start of the log, if it has one. They are written under `ticket`.
+    /// The entries that the disk does not have yet, and the new start of the log, if it has one. They are written under
+    /// `ticket`.
     pub(super) fn take_unwritten(&mut self, ticket: WriteTicket) -> (Option<EntryId>, Vec<Entry>) {
         let last = self.last().index;
         let entries = self.range(self.written.next(), last, self.written, u64::MAX);
@@ -217,8 +218,8 @@ impl RaftLog {
         (self.new_start.take(), entries)
     }
 
-    /// Marks all writes up to `ticket` as durable. `max_index` is the greatest index in those writes, even if its entry has
-    /// since been replaced.
+    /// Marks all writes up to `ticket` as durable. `max_index` is the greatest index in those writes, even if its entry
+    /// has since been replaced.
     pub(super) fn persisted(&mut self, ticket: WriteTicket, max_index: Index, bugs: Bugs) {
         while let Some(write) = pop_front_if(&mut self.writes, |write| write.ticket <= ticket) {
             self.durable = write.last;
@@ -260,8 +261,8 @@ impl RaftLog {
         self.applying = at.index;
     }
 
-    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each pin allows extra bytes for the
-    /// entries after its index.
+    /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each pin allows extra bytes
+    /// for the entries after its index.
     pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: [(Option<Index>, u64); 2]) {
         let floor = self.applied.min(self.durable);
         while self.before.index < floor {

@@ -24,10 +24,7 @@ pub(super) struct MembershipTracker {
 }
 
 impl MembershipTracker {
-    pub(super) fn new<'a>(
-        committed: Membership,
-        entries: impl IntoIterator<Item = &'a Entry>,
-    ) -> MembershipTracker {
+    pub(super) fn new<'a>(committed: Membership, entries: impl IntoIterator<Item = &'a Entry>) -> Self {
         let mut members = MembershipTracker { committed, changes: VecDeque::new() };
         entries.into_iter().for_each(|entry| members.appended(entry));
         members

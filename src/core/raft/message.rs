@@ -90,7 +90,7 @@ pub enum Message {
     },
     /// Tells the receiver to start an election immediately (thesis 3.10).
     TimeoutNow,
-    /// Sent only to members that set `Memory::relays` in their handshake.
+    /// Sent only to members that set `PeerMemory::relays` in their handshake.
     Relay(super::RelayMessage),
 }
 

@@ -46,7 +46,7 @@ pub struct Node {
     /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard from.
     pub(super) rejected_candidates: u32,
     /// Tells whether the disk still holds everything that this board has promised. See `rollback`.
-    pub(super) storage_state: StorageState,
+    pub(super) storage: StorageState,
     pub(super) startup: StartupState,
     /// The highest commit index that a leader has reported. A candidate with a shorter log could only be elected if the
     /// storage of other members was rolled back.
@@ -64,7 +64,7 @@ pub struct Node {
     /// Two samples of the applied index, taken one election timeout apart, and the ticks since the newer one. The older
     /// sample comes first and is between one and two timeouts old.
     applied_samples: (Index, Index, u32),
-    pub(super) relay_state: RelayState,
+    pub(super) relay: RelayState,
     pub(super) writes: PendingWrites,
     /// The output so far for the next `Ready`.
     pub(super) out: Ready,
@@ -127,7 +127,8 @@ pub struct PeerStatus {
 }
 
 impl Node {
-    /// Starts as a follower without a leader. Entries up to `restored.committed` are committed; no others are certain to be.
+    /// Starts as a follower without a leader. Entries up to `restored.committed` are committed; no others are certain
+    /// to be.
     pub fn new(options: Options, restored: InitialState, rng: fastrand::Rng) -> Node {
         let InitialState { mut hard_state, applied, membership, entries, committed, catching_up, starts } =
             restored;
@@ -139,24 +140,24 @@ impl Node {
             options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES < limits::APPEND_ENTRIES_MAX as u64,
             "Appends with more entries than are read: {options:?}"
         );
-        let is_blank = membership.is_unknown();
+        let is_unknown = membership.is_unknown();
         let members = MembershipTracker::new(membership, &entries);
         let log = RaftLog::new(applied, entries);
         let written = hard_state;
         let has_others = rollback::awaited_peers(members.latest(), options.id).next().is_some();
-        let storage_state = StorageState::at_start(hard_state, &starts, has_others, options.election_ticks);
+        let storage = StorageState::new(hard_state, &starts, has_others, options.election_ticks);
         // A store that was filled by a transfer may have a later term than the log on disk.
         if log.last().term > hard_state.term {
-            hard_state = HardState { term: log.last().term, vote: storage_state.initial_vote() };
+            hard_state = HardState { term: log.last().term, vote: storage.initial_vote() };
         }
         let mut node = Node {
             out: Ready::default(),
             writes: PendingWrites::new(written),
-            catching_up: catching_up || is_blank,
+            catching_up: catching_up || is_unknown,
             reject_reason: None,
             disk_full: None,
             applied_samples: Default::default(),
-            relay_state: RelayState::default(),
+            relay: RelayState::default(),
             timeout_ticks: 0,
             elapsed_ticks: 0,
             connected_voters: Some(BTreeSet::new()),
@@ -168,7 +169,7 @@ impl Node {
                 last: log.last(),
                 ..StartupState::default()
             },
-            storage_state,
+            storage,
             repeated_probe: Default::default(),
             leader_commit: Index(0),
             matched: Default::default(),
@@ -241,9 +242,7 @@ impl Node {
                 self.on_append_rejected(from, prev, hint, catching_up);
             }
             Message::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round),
-            Message::HeartbeatAck { round, has_room: has_space } => {
-                self.on_heartbeat_ack(from, round, has_space)
-            }
+            Message::HeartbeatAck { round, has_room } => self.on_heartbeat_ack(from, round, has_room),
             Message::Propose { id, data } => self.on_forwarded(from, term, id, LeaderRequest::Command(data)),
             Message::ChangeMembers { id, change, info } => {
                 self.on_forwarded(from, term, id, LeaderRequest::Change(change, info))
@@ -265,8 +264,8 @@ impl Node {
         }
     }
 
-    /// Proposes a command. If it becomes an entry, this node's `Ready::apply` shows it; if it is refused, `Ready::refused` does.
-    /// If messages are lost or the leader changes, there may be no answer at all.
+    /// Proposes a command. If it becomes an entry, this node's `Ready::apply` shows it; if it is refused,
+    /// `Ready::refused` does. If messages are lost or the leader changes, there may be no answer at all.
     pub fn propose(&mut self, id: ProposalId, data: Bytes) {
         self.submit(self.options.id, id, LeaderRequest::Command(data));
     }
@@ -276,8 +275,8 @@ impl Node {
         self.submit(self.options.id, id, LeaderRequest::Change(change, info));
     }
 
-    /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or `Ready::refused`; there is none if
-    /// messages are lost.
+    /// Asks for the index at which a read is linearizable. The answer is in `Ready::reads` or `Ready::refused`; there
+    /// is none if messages are lost.
     pub fn read_index(&mut self, id: ProposalId) {
         self.submit(self.options.id, id, LeaderRequest::Read);
     }
@@ -294,11 +293,11 @@ impl Node {
 
     fn submit(&mut self, own_id: NodeId, id: ProposalId, request: LeaderRequest) {
         let result = match self.state {
-            RoleState::Leader(_) => self.handle_request(own_id, id, request),
+            RoleState::Leader(_) => self.handle(own_id, id, request),
             RoleState::Follower | RoleState::Candidate(_) => self.forward(id, request),
         };
         if let Err(reason) = result {
-            self.reject_request(own_id, id, reason, true);
+            self.reject(own_id, id, reason, true);
         }
     }
 
@@ -312,27 +311,22 @@ impl Node {
         let is_read = matches!(request, LeaderRequest::Read);
         let own_term = self.hard_state.term;
         let result = match &mut self.state {
-            RoleState::Leader(_) if is_read => self.handle_request(from, id, request),
+            RoleState::Leader(_) if is_read => self.handle(from, id, request),
             RoleState::Leader(leader) if term == own_term => {
                 let members = &self.members;
                 match leader.proposals.insert(id, |origin| members.latest().contains(origin)) {
-                    true => self.handle_request(from, id, request),
+                    true => self.handle(from, id, request),
                     false => return,
                 }
             }
-            _ => return self.reject_request(from, id, RejectReason::NotLeader, is_read),
+            _ => return self.reject(from, id, RejectReason::NotLeader, is_read),
         };
         if let Err(reason) = result {
-            self.reject_request(from, id, reason, true);
+            self.reject(from, id, reason, true);
         }
     }
 
-    fn handle_request(
-        &mut self,
-        from: NodeId,
-        id: ProposalId,
-        request: LeaderRequest,
-    ) -> Result<(), RejectReason> {
+    fn handle(&mut self, from: NodeId, id: ProposalId, request: LeaderRequest) -> Result<(), RejectReason> {
         match request {
             LeaderRequest::Command(data) => self.append_proposal(Payload::Command { id, data }),
             LeaderRequest::Change(change, info) => self.append_change(id, change, info),
@@ -355,13 +349,7 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn reject_request(
-        &mut self,
-        from: NodeId,
-        id: ProposalId,
-        reason: RejectReason,
-        is_certain: bool,
-    ) {
+    pub(super) fn reject(&mut self, from: NodeId, id: ProposalId, reason: RejectReason, is_certain: bool) {
         if from == self.options.id {
             self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
         } else {
@@ -421,10 +409,8 @@ impl Node {
                 // A new leader does not know yet what the voters need.
                 let is_new = leader.age_ticks < election_ticks;
                 let receiving = voters.filter(|peer| is_new || peer.needs_log(&self.log, election_ticks));
-                (
-                    leader.peers.values().filter_map(|peer| peer.pinned).min(),
-                    receiving.map(|peer| peer.matched).min(),
-                )
+                let pinned = leader.peers.values().filter_map(|peer| peer.pinned).min();
+                (pinned, receiving.map(|peer| peer.matched).min())
             }
             // A voter may become the leader at any moment, and then needs recent entries for a slower voter.
             RoleState::Follower | RoleState::Candidate(_) => {
@@ -440,7 +426,8 @@ impl Node {
         self.members.committed_to(self.log.commit());
     }
 
-    /// The most bytes of entries that are not yet applied and durable, so that a slow store or disk does not fill the memory.
+    /// The most bytes of entries that are not yet applied and durable, so that a slow store or disk does not fill the
+    /// memory.
     pub(super) fn pinned_bytes_max(&self) -> u64 {
         self.options.uncommitted_bytes_max.saturating_add(self.options.apply_bytes_max)
     }

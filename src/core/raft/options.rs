@@ -23,8 +23,8 @@ pub struct Options {
     /// force the slowest voter to copy the store, and its clients would fail meanwhile. The other voters keep as many
     /// bytes of recent entries, in case they become leader.
     pub lag_bytes_max: u64,
-    /// The most bytes that were handed out in `Ready::apply` and not reported as applied. A single larger entry is handed out
-    /// alone.
+    /// The most bytes that were handed out in `Ready::apply` and not reported as applied. A single larger entry is
+    /// handed out alone.
     pub apply_bytes_max: u64,
     /// The most reads that wait for a round of heartbeats. Beyond it they are refused with `TooManyRequests`.
     pub reads_max: usize,
@@ -42,10 +42,10 @@ pub struct Options {
 #[derive(Clone, Debug, Default)]
 pub struct InitialState {
     pub hard_state: HardState,
-    /// The last entry that the store holds durably; `0@0` if it is new. While catching up, it is the entry after which the log
-    /// begins, whatever the store holds: votes depend on the log.
+    /// The last entry that the store holds durably; `0@0` if it is new. While catching up, it is the entry after which
+    /// the log begins, whatever the store holds: votes depend on the log.
     pub applied: EntryId,
-    /// The members as of `applied`. Blank if this board does not know its cluster yet and needs a copy of the store.
+    /// The members as of `applied`. Empty if this board does not know its cluster yet and needs a copy of the store.
     pub membership: Membership,
     /// The log after `applied`, without a gap: the first entry has index `applied.index + 1`.
     pub entries: Vec<Entry>,

@@ -22,7 +22,7 @@ impl Node {
     }
 
     fn has_unwritten(&self) -> bool {
-        let may_wait = self.relay_state.defers_writes && self.out.send_after_persist.is_empty();
+        let may_wait = self.relay.defers_writes && self.out.send_after_persist.is_empty();
         self.hard_state != self.writes.issued() || self.log.has_unwritten() && !may_wait
     }
 

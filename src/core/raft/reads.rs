@@ -120,7 +120,7 @@ impl Node {
             return;
         }
         if self.catching_up {
-            self.reject_request(self.options.id, id, RejectReason::NoLeader, true);
+            self.reject(self.options.id, id, RejectReason::NoLeader, true);
         } else {
             self.out.reads.push(ReadReady { id, index });
         }

@@ -10,14 +10,14 @@ use super::Envelope;
 pub struct Ready {
     /// Messages that may be sent immediately, before `persist` is durable.
     pub send: Vec<Envelope>,
-    /// Make this durable, in the order of the tickets, then call `Node::persisted` with its ticket. Reporting a ticket also
-    /// reports all earlier ones.
+    /// Make this durable, in the order of the tickets, then call `Node::persisted` with its ticket. Reporting a ticket
+    /// also reports all earlier ones.
     pub persist: Option<Persist>,
     /// Messages to send only after `persist`, and therefore all earlier writes, are durable: votes, vote requests and
     /// Append acknowledgements. Empty if `persist` is `None`.
     pub send_after_persist: Vec<Envelope>,
-    /// Committed entries in order, each once. Apply them, then call `Node::applied` with the last index. A majority holds them
-    /// durably; this board's own log may not yet.
+    /// Committed entries in order, each once. Apply them, then call `Node::applied` with the last index. A majority
+    /// holds them durably; this board's own log may not yet.
     pub apply: Vec<Entry>,
     /// Answer each read once the store has applied its `index`.
     pub reads: Vec<ReadReady>,
@@ -57,8 +57,8 @@ pub struct Persist {
     pub log_start: Option<EntryId>,
     /// Entries to append. If an index is already in the log, the entry replaces the one there and all after it.
     ///
-    /// If all three fields are empty, this is a barrier: nothing is written, but the ticket is reported once everything before it
-    /// is durable.
+    /// If all three fields are empty, this is a barrier: nothing is written, but the ticket is reported once everything
+    /// before it is durable.
     pub entries: Vec<Entry>,
 }
 
@@ -78,6 +78,7 @@ pub struct ReadReady {
 pub struct Rejection {
     pub id: ProposalId,
     pub error: Error,
-    /// The request did not and will not take effect. Otherwise its outcome is unknown, and only applying it would show it.
+    /// The request did not and will not take effect. Otherwise its outcome is unknown, and only applying it would show
+    /// it.
     pub is_certain: bool,
 }

@@ -55,8 +55,8 @@ impl Node {
     /// The index up to which this log is known to equal the log of the current term's leader.
     pub(super) fn matched_index(&self) -> Index {
         let (term, last) = (self.hard_state.term, self.log.last());
-        // Only this leader creates entries of its term, and equal entries have equal predecessors (thesis 3.5). So a restart within a
-        // term needs no extra message.
+        // Only this leader creates entries of its term, and equal entries have equal predecessors (thesis 3.5). So a
+        // restart within a term needs no extra message.
         if last.term == term {
             return last.index;
         }
@@ -183,8 +183,8 @@ impl Node {
     }
 }
 
-/// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that neither decrease nor exceed the
-/// leader's.
+/// Tells whether a leader of `term` could have sent this: indexes without gaps, and terms that neither decrease nor
+/// exceed the leader's.
 pub(super) fn is_valid_append(prev: EntryId, entries: &[Entry], term: Term) -> bool {
     let mut last = prev;
     prev.index <= INDEX_MAX

@@ -51,14 +51,14 @@
 //! **A leader's own writes.** A leader counts its own disk towards a quorum without sending a message, so no peer
 //! remembers a promise. Suppose that it restarts in the term in which it led, without some of its last entries. The
 //! cause may be an ordinary power cut before a sync, or a rollback that lost committed entries. In both cases a running
-//! voter has those entries. So for [`RESTART_TIMEOUTS`] election timeouts after a start, a member votes only for the longest
-//! log among the voters that have sent a handshake.
+//! voter has those entries. So for [`RESTART_TIMEOUTS`] election timeouts after a start, a member votes only for the
+//! longest log among the voters that have sent a handshake.
 //!
 //! ```text
 //!   the restarted member           a voter with a longer log
-//!      handshakes         <---->   it may still take the other one for its leader, for as long as its own timeout says
-//!      PreVoteRequest      ---->   "no leader asks for votes": it will stand for election
-//!      keeps waiting      <----    PreVoteRequest, immediately
+//!      handshakes         <---->   it may still consider the member its leader, until its own timeout
+//!      pre-vote request    ---->   a leader never requests votes, so the voter campaigns
+//!      keeps waiting      <----    pre-vote request, immediately
 //! ```
 //!
 //! Each request from such a voter restarts the period, and the member keeps prompting the voter until there is a
@@ -72,15 +72,15 @@
 //! vote in that term or an earlier one. Otherwise the term could get a second leader, with different entries under the
 //! same IDs.
 //!
-//! **A `PeerMemory` is not persisted.** If all voters restart, none remembers another, and only the last two rules apply.
-//! Writes can then be lost if one voter has rolled-back storage and the only voter that has them starts after the
-//! period above. The member table could record each member's newest start, but each start would then cost a write on
-//! every SD card. Also, if two of three boards had a RAM overlay, both would stay rolled back after each power cut
+//! **A `PeerMemory` is not persisted.** If all voters restart, none remembers another, and only the last two rules
+//! apply. Writes can then be lost if one voter has rolled-back storage and the only voter that has them starts after
+//! the period above. The member table could record each member's newest start, but each start would then cost a write
+//! on every SD card. Also, if two of three boards had a RAM overlay, both would stay rolled back after each power cut
 //! until an operator stepped in. As it is, the longest log is elected.
 //!
-//! **On disk**, a rolled-back member records a vote for [`ROLLED_BACK`], an ID that no member has, in each of its terms. This
-//! needs no extra record, survives a restart, and is readable by version 0.1. When the member recovers, it records its
-//! vote in that term for the current leader, since it may have voted for that leader before.
+//! **On disk**, a rolled-back member records a vote for [`ROLLED_BACK`], an ID that no member has, in each of its
+//! terms. This needs no extra record, survives a restart, and is readable by version 0.1. When the member recovers, it
+//! records its vote in that term for the current leader, since it may have voted for that leader before.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -252,12 +252,7 @@ pub(super) fn set_member(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bo
 impl StorageState {
     /// Returns the initial state. The check is skipped on the first start, when nothing can have been lost, and if
     /// there are no peers to wait for.
-    pub(super) fn at_start(
-        hard_state: HardState,
-        starts: &StartHistory,
-        has_others: bool,
-        ticks: u32,
-    ) -> StorageState {
+    pub(super) fn new(hard_state: HardState, starts: &StartHistory, has_others: bool, ticks: u32) -> Self {
         if hard_state.vote == Some(ROLLED_BACK) {
             return StorageState::RolledBack(RollbackRecovery::default());
         }
@@ -293,7 +288,7 @@ impl Node {
             self.on_rollback_detected(peer_id, memory.term, memory.index);
         }
         self.vote_again_if_one_of_two(peer_id);
-        if let StorageState::Unchecked(unchecked) = &mut self.storage_state {
+        if let StorageState::Unchecked(unchecked) = &mut self.storage {
             unchecked.handshakes.insert(peer_id);
             if self.members.latest().contains(peer_id) && memory.last_candidacy <= TERM_MAX {
                 unchecked.last_candidacy = unchecked.last_candidacy.max(memory.last_candidacy);
@@ -304,8 +299,8 @@ impl Node {
 
     fn predates(&self, memory: &PeerMemory) -> bool {
         let is_sole_voter = self.members.latest().voters.iter().eq([&self.options.id]);
-        // A learner may have entries that a single voter had sent but not synced when its power failed. So only a longer log
-        // counts.
+        // A learner may have entries that a single voter had sent but not synced when its power failed. So only a
+        // longer log counts.
         self.startup.predates(memory, self.options.bugs)
             && (!is_sole_voter || memory.last > self.startup.last)
     }
@@ -323,8 +318,8 @@ impl Node {
         longest.filter(|_| self.has_just_restarted()).unwrap_or_default()
     }
 
-    /// Restarts the `RESTART_TIMEOUTS` period when a candidate with the longest log requests a vote. This member thus keeps
-    /// waiting for that candidate, however slow the network is.
+    /// Restarts the `RESTART_TIMEOUTS` period when a candidate with the longest log requests a vote. This member thus
+    /// keeps waiting for that candidate, however slow the network is.
     pub(super) fn extend_restart_wait(&mut self, candidate_last: EntryId) {
         let longest = self.longest_log();
         if longest > self.log.last() && candidate_last >= longest {
@@ -353,19 +348,15 @@ impl Node {
         if longest <= self.log.last() {
             return;
         }
-        let log_ends = self
-            .startup
-            .log_ends
-            .iter()
-            .filter(|(id, last)| **last == longest && self.members.is_voter(**id));
-        let voters: Vec<NodeId> = log_ends.map(|(id, _)| *id).collect();
+        let log_ends = self.startup.log_ends.iter().filter(|(id, _)| self.members.is_voter(**id));
+        let voters: Vec<_> = log_ends.filter(|(_, last)| **last == longest).map(|(id, _)| *id).collect();
         voters.into_iter().for_each(|voter| self.send_pre_vote_request(voter));
     }
 
     pub(super) fn tick_storage(&mut self) {
         self.startup.ticks = self.startup.ticks.saturating_add(1);
         self.prompt_longest_logs();
-        match &mut self.storage_state {
+        match &mut self.storage {
             StorageState::Unchecked(unchecked) => {
                 unchecked.remaining_ticks = unchecked.remaining_ticks.saturating_sub(1);
                 self.maybe_finish_check();
@@ -380,16 +371,15 @@ impl Node {
     }
 
     fn maybe_finish_check(&mut self) {
-        let StorageState::Unchecked(unchecked) = &mut self.storage_state else { return };
+        let StorageState::Unchecked(unchecked) = &mut self.storage else { return };
         let has_handshake = |id| unchecked.handshakes.contains(&id);
-        if unchecked.remaining_ticks > 0
-            && !awaited_peers(self.members.latest(), self.options.id).all(has_handshake)
-        {
+        let has_all = awaited_peers(self.members.latest(), self.options.id).all(has_handshake);
+        if unchecked.remaining_ticks > 0 && !has_all {
             return;
         }
         let candidates = std::mem::take(&mut unchecked.candidates);
         let last_candidacy = unchecked.last_candidacy;
-        self.storage_state = StorageState::Trusted;
+        self.storage = StorageState::Trusted;
         self.abstain_through(last_candidacy);
         self.maybe_campaign_early();
         candidates.into_values().for_each(|request| self.step(request));
@@ -397,7 +387,8 @@ impl Node {
 
     /// Gives up the votes of all terms up to `term`, by voting for this member itself.
     fn abstain_through(&mut self, term: Term) {
-        // If the log has an entry of that term, every candidate of the term has a shorter log. This saves a write at most restarts.
+        // If the log has an entry of that term, every candidate of the term has a shorter log. This saves a write at
+        // most restarts.
         if term <= self.log.last().term || term < self.hard_state.term {
             return;
         }
@@ -411,8 +402,8 @@ impl Node {
         if vote == Some(self.options.id) { term } else { Term(term.0.saturating_sub(1)) }
     }
 
-    /// Tells whether this member is one of just two voters. The member with the newest log decides, as this member's log may be
-    /// from before the others were demoted.
+    /// Tells whether this member is one of just two voters. The member with the newest log decides, as this member's
+    /// log may be from before the others were demoted.
     fn is_one_of_two(&self) -> bool {
         let StartupState { log_ends, two_voter_reports, .. } = &self.startup;
         match log_ends.values().max().filter(|newest| **newest > self.log.last()) {
@@ -426,16 +417,16 @@ impl Node {
     /// Leaves the rolled-back state if a later handshake shows that there are only two voters. This member may already
     /// have voted in the current term, so it votes only from the next term on.
     fn vote_again_if_one_of_two(&mut self, peer_id: NodeId) {
-        if matches!(self.storage_state, StorageState::RolledBack(_)) && self.is_one_of_two() {
+        if matches!(self.storage, StorageState::RolledBack(_)) && self.is_one_of_two() {
             self.out.notices.push(Notice::StorageIsOld { by: peer_id, last: self.log.last(), votes: true });
-            self.storage_state = StorageState::Trusted;
+            self.storage = StorageState::Trusted;
             self.hard_state.vote = Some(self.options.id);
         }
     }
 
     /// Handles proof from peer `peer_id` that this member made a promise which is not on its disk.
     fn on_rollback_detected(&mut self, peer_id: NodeId, term: Term, index: Index) {
-        let is_first_proof = !matches!(self.storage_state, StorageState::RolledBack(_));
+        let is_first_proof = !matches!(self.storage, StorageState::RolledBack(_));
         let votes = self.is_one_of_two();
         if is_first_proof {
             self.out.notices.push(Notice::StorageIsOld { by: peer_id, last: self.log.last(), votes });
@@ -444,9 +435,9 @@ impl Node {
             return;
         }
         if is_first_proof {
-            self.storage_state = StorageState::RolledBack(RollbackRecovery::default());
+            self.storage = StorageState::RolledBack(RollbackRecovery::default());
         }
-        let StorageState::RolledBack(recovery) = &mut self.storage_state else { return };
+        let StorageState::RolledBack(recovery) = &mut self.storage else { return };
         if !is_first_proof && (term, index) <= (recovery.term, recovery.index) {
             return;
         }
@@ -459,22 +450,22 @@ impl Node {
 
     /// Marks the leader as unconfirmed, for example because a new term has begun.
     pub(super) fn unconfirm_leader(&mut self) {
-        if let StorageState::RolledBack(recovery) = &mut self.storage_state {
+        if let StorageState::RolledBack(recovery) = &mut self.storage {
             (recovery.read_request, recovery.recovered_at) = (None, None);
         }
     }
 
     pub(super) fn is_unchecked(&self) -> bool {
-        matches!(self.storage_state, StorageState::Unchecked(_))
+        matches!(self.storage, StorageState::Unchecked(_))
     }
 
     pub(super) fn is_storage_trusted(&self) -> bool {
-        matches!(self.storage_state, StorageState::Trusted)
+        matches!(self.storage, StorageState::Trusted)
     }
 
     /// Returns whether this member's storage is rolled back, or would count as such after a restart.
     pub fn is_rolled_back(&self) -> bool {
-        matches!(self.storage_state, StorageState::RolledBack(_))
+        matches!(self.storage, StorageState::RolledBack(_))
             || self.writes.possible_votes().any(|vote| vote == Some(ROLLED_BACK))
     }
 
@@ -490,7 +481,7 @@ impl Node {
 
     /// Returns whether this member may follow its leader. With rolled-back storage, the leader must be confirmed first.
     pub fn is_leader_confirmed(&self) -> bool {
-        match &self.storage_state {
+        match &self.storage {
             StorageState::Unchecked(_) => false,
             StorageState::Trusted => true,
             StorageState::RolledBack(recovery) => recovery.recovered_at.is_some(),
@@ -501,7 +492,7 @@ impl Node {
     /// responses always are.
     pub(super) fn admit_message(&mut self, envelope: &Envelope) -> bool {
         let own_term = self.hard_state.term;
-        match (&mut self.storage_state, &envelope.message) {
+        match (&mut self.storage, &envelope.message) {
             (StorageState::Trusted, _) => true,
             (StorageState::RolledBack(_), message) => !matches!(
                 message,
@@ -534,7 +525,7 @@ impl Node {
         }
         let (own_id, term) = (self.options.id, self.hard_state.term);
         let retry_ticks = self.options.election_ticks;
-        let StorageState::RolledBack(recovery) = &mut self.storage_state else { return false };
+        let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
         if recovery.read_request.is_none_or(|(_, asked, ticks)| asked != term || ticks >= retry_ticks) {
             let id = ProposalId { origin: own_id, number: self.rng.u64(..) };
             recovery.read_request = Some((id, term, 0));
@@ -547,11 +538,9 @@ impl Node {
     /// `index` is the leader's read index, or `None` if the leader rejected the request.
     pub(super) fn on_confirmation(&mut self, id: ProposalId, index: Option<Index>) -> bool {
         let own_term = self.hard_state.term;
-        let StorageState::RolledBack(recovery) = &mut self.storage_state else { return false };
-        let Some((_, term, _)) = recovery.read_request.filter(|(read_request, ..)| *read_request == id)
-        else {
-            return false;
-        };
+        let StorageState::RolledBack(recovery) = &mut self.storage else { return false };
+        let request = recovery.read_request.filter(|(request_id, ..)| *request_id == id);
+        let Some((_, term, _)) = request else { return false };
         if let Some(index) = index
             && term == own_term
             && recovery.recovered_at.is_none()
@@ -562,10 +551,10 @@ impl Node {
         true
     }
 
-    /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so the member rejects an Append
-    /// to correct it.
+    /// Called after a heartbeat. A leader that overestimates this member's log sends no entries, so the member rejects
+    /// an Append to correct it.
     pub(super) fn request_appends(&mut self, leader: NodeId) {
-        let StorageState::RolledBack(recovery) = &mut self.storage_state else { return };
+        let StorageState::RolledBack(recovery) = &mut self.storage else { return };
         if std::mem::take(&mut recovery.has_new_append) {
             return;
         }
@@ -574,22 +563,19 @@ impl Node {
     }
 
     pub(super) fn record_append(&mut self) {
-        if let StorageState::RolledBack(recovery) = &mut self.storage_state {
+        if let StorageState::RolledBack(recovery) = &mut self.storage {
             recovery.has_new_append = true;
         }
     }
 
     /// Leaves the rolled-back state once all lost entries are durable again.
     pub(super) fn maybe_finish_recovery(&mut self) {
-        let StorageState::RolledBack(RollbackRecovery { recovered_at: Some(recovered_at), .. }) =
-            self.storage_state
-        else {
-            return;
-        };
+        let StorageState::RolledBack(recovery) = &self.storage else { return };
+        let Some(recovered_at) = recovery.recovered_at else { return };
         if self.catching_up || self.matched_index() < recovered_at || self.log.durable() < recovered_at {
             return;
         }
-        self.storage_state = StorageState::Trusted;
+        self.storage = StorageState::Trusted;
         self.hard_state.vote = Some(self.leader.unwrap_or(self.options.id));
         // Peers that were offline for long still remember the lost state, so reset the list of starts.
         self.startup.starts.reset();

@@ -33,13 +33,8 @@ struct PendingWrite {
 
 impl PendingWrites {
     pub(super) fn new(durable: HardState) -> PendingWrites {
-        PendingWrites {
-            in_flight: VecDeque::new(),
-            last: WriteTicket(0),
-            issued: durable,
-            durable,
-            max_index: Index(0),
-        }
+        let in_flight = VecDeque::new();
+        PendingWrites { in_flight, last: WriteTicket(0), issued: durable, durable, max_index: Index(0) }
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -18,8 +18,8 @@
 //! ```
 //!
 //! Invariants
-//! - The receiver's cursor is durable before it is sent, and the sender removes nothing beyond the last cursor that it has
-//!   received. So no tombstone can vanish between a put that was sent and the cursor.
+//! - The receiver's cursor is durable before it is sent, and the sender removes nothing beyond the last cursor that it
+//!   has received. So no tombstone can vanish between a put that was sent and the cursor.
 //! - The sender sends only applied state. That state is committed, whichever member is the leader now.
 //! - The receiver's store runs one job at a time, and no other job starts meanwhile.
 //! - Each side holds at most one chunk in memory.
@@ -152,9 +152,7 @@ impl TransferSender {
         node: &mut Node,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(transfer) = self.transfers.get_mut(&from).filter(|known| known.session == session) else {
-            return;
-        };
+        let Some(transfer) = self.current(from, session) else { return };
         match *message {
             TransferMessage::Want { after, committed } => {
                 node.learn_committed(committed);

@@ -81,7 +81,7 @@ pub enum PeerMessage {
         session: TransferSession,
         message: TransferMessage,
     },
-    /// The replica's caller handles `Question`, `Reply` and `Digest`. The requester chooses `number`.
+    /// The replica's caller handles `Request`, `Response` and `Digest`. The requester chooses `number`.
     Request {
         from: NodeId,
         to: NodeId,
@@ -133,7 +133,8 @@ impl PeerMessage {
 /// last message if it gets no response. The receiver ignores duplicates.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum TransferMessage {
-    /// Sender: how far its store has applied entries and removed compacted records. It can bring the receiver there, or further.
+    /// Sender: how far its store has applied entries and removed compacted records. It can bring the receiver there, or
+    /// further.
     Offer { base: TransferBase },
     /// Receiver: everything up to `after` is durable, so send the next chunk. `committed` is known to be committed.
     Want { after: KeyRev, committed: EntryId },
@@ -161,7 +162,7 @@ pub enum TransferDone {
         session: TransferSession,
         base: TransferBase,
     },
-    /// `chunk` is `None` if this store is still behind the receiver's cursor. The sender retries later.
+    /// `piece` is `None` if this store is still behind the receiver's cursor. The sender retries later.
     Read {
         peer: NodeId,
         session: TransferSession,

@@ -34,7 +34,7 @@ pub fn conflicts_with_flush(job: &TransferJob) -> bool {
 }
 
 /// Runs one job of a transfer, with chunks of at most `chunk_bytes`. Returns `None` if there is nothing to report. If
-/// `needs_quiet(&job)` is true, no flush may be in progress.
+/// `conflicts_with_flush(&job)` is true, no flush may be in progress.
 pub fn transfer(
     store: &mut Store,
     job: TransferJob,

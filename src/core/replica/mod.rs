@@ -13,6 +13,8 @@
 //!   make a simulation.
 //! - `core`: passes events to Raft, and turns its `Ready` into effects in the required order.
 //! - `requests`: pending client requests and their deadlines.
+//! - `pending_proposals`, `reads`: proposals that wait for a leader; batches of linearizable reads.
+//! - `peer_request`: requests between members that bypass Raft.
 //! - `catch_up`: sends the leader's store to a member that is too far behind for the log.
 //! - `jobs`: the store operations behind `Effect::Apply` and `Effect::Transfer`.
 //! - `commit_marks`: decides when to write the commit index to the WAL.

@@ -17,7 +17,7 @@ pub enum PeerRequest {
     CaKey,
     /// To the member that issued this token: which user does it belong to? Since level 4.
     Login(String),
-    /// The replication status of each member. Sent only to a leader that set `Memory::relays` in its handshake.
+    /// The replication status of each member. Sent only to a leader that set `PeerMemory::relays` in its handshake.
     Positions,
     /// The member's conditions. `of_all` asks the leader to collect those of all members.
     Conditions {

@@ -20,7 +20,8 @@ pub(super) struct PendingRequests {
     next: u64,
     timeout_ticks: u64,
     requests: BTreeMap<u64, PendingRequest>,
-    /// Reads that Raft has confirmed, by the index that must be applied first. Numbers of requests that have expired are skipped.
+    /// Reads that Raft has confirmed, by the index that must be applied first. Numbers of requests that have expired
+    /// are skipped.
     confirmed: BTreeSet<(Index, u64)>,
 }
 
@@ -143,7 +144,7 @@ impl PendingRequests {
         });
     }
 
-    /// Answers the reads that only waited for `on_applied`.
+    /// Answers the reads whose index is at most `applied`.
     pub(super) fn release_reads(&mut self, applied: Index, effects: &mut Vec<Effect>) {
         while let Some(&(index, number)) = self.confirmed.first()
             && index <= applied

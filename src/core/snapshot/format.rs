@@ -95,7 +95,7 @@ impl From<&TransferTail> for Head {
 pub(super) struct Encoder {
     /// Finished blocks.
     pub(super) out: Vec<u8>,
-    /// The current block. Its header is still blank.
+    /// The current block. Its header is not filled in yet.
     block: Vec<u8>,
     kind: BlockKind,
     crc: u32,

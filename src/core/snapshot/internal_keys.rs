@@ -13,7 +13,7 @@ use crate::store::{Lease, RangeCursor, ReadError, RevRecord, SliceLimits, Store}
 
 const SLICE: SliceLimits = SliceLimits { rows: 1000, bytes: 64 << 10 };
 
-/// The cluster's internal keys: those under the `PRIVATE_PREFIX` prefix.
+/// The cluster's internal keys: those under `PRIVATE_PREFIX`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InternalKeys {
     pub rows: Vec<InternalKey>,

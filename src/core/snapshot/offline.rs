@@ -47,9 +47,8 @@ impl SnapshotFile {
 
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.sha.update(bytes);
-        self.file
-            .write_all(bytes)
-            .map_err(|error| SnapshotError::io(&self.partial, "cannot be written", error))
+        let written = self.file.write_all(bytes);
+        written.map_err(|error| SnapshotError::io(&self.partial, "cannot be written", error))
     }
 
     /// The hash of everything that was appended so far.
@@ -80,13 +79,9 @@ impl Drop for SnapshotFile {
 /// Saves the store of the data directory `dir` to a new file.
 ///
 /// Errors: a server is using the directory; it has no store, a store that is catching up, or a damaged one.
-pub fn save_offline(
-    dir: &Path,
-    out: &Path,
-    content: SnapshotScope,
-) -> Result<SnapshotSummary, SnapshotError> {
+pub fn save_offline(dir: &Path, out: &Path, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {
     let store = open(dir)?;
-    let mut cursor = SnapshotCursor::begin_with(&store, content)?;
+    let mut cursor = SnapshotCursor::begin_with(&store, scope)?;
     let mut file = SnapshotFile::create(out)?;
     while let Some(chunk) = next_chunk(&store, &mut cursor, CHUNK_BYTES)? {
         file.append(&chunk)?;
@@ -125,7 +120,8 @@ pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
     Ok(Some(Store::open(Arc::new(lmdb), options)?).filter(Store::is_initialised))
 }
 
-/// Applies the entries that only the log has, as far as they are known to be committed. Returns false if some were left out.
+/// Applies the entries that only the log has, as far as they are known to be committed. Returns false if some were left
+/// out.
 pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     let disk = WalDirectory::open_read_only(dir);
     let mut disk = disk.map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;

@@ -111,19 +111,13 @@ impl BlockReader {
         self.crc =
             header.check(self.crc, &items).ok_or_else(|| self.corrupt_at(at, "the checksum is wrong"))?;
         self.check_order(at, header.kind)?;
-        match header.kind {
-            BlockKind::Head => Ok(Some(Block::Head(Box::new(self.single_item(at, &items)?)))),
-            BlockKind::Members => {
-                Ok(Some(Block::Members(self.items(at, &items, |counts| &mut counts.members)?)))
-            }
-            BlockKind::Leases => {
-                Ok(Some(Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?)))
-            }
-            BlockKind::Records => {
-                Ok(Some(Block::Records(self.items(at, &items, |counts| &mut counts.records)?)))
-            }
-            BlockKind::End => self.read_trailer(at, &items).map(|()| None),
-        }
+        Ok(Some(match header.kind {
+            BlockKind::Head => Block::Head(Box::new(self.single_item(at, &items)?)),
+            BlockKind::Members => Block::Members(self.items(at, &items, |counts| &mut counts.members)?),
+            BlockKind::Leases => Block::Leases(self.items(at, &items, |counts| &mut counts.leases)?),
+            BlockKind::Records => Block::Records(self.items(at, &items, |counts| &mut counts.records)?),
+            BlockKind::End => return self.read_trailer(at, &items).map(|()| None),
+        }))
     }
 
     /// Checks the order: the head comes first, and only once.

@@ -12,7 +12,8 @@
 //!
 //! ```text
 //!   DIR/restore.partial/..       as above; RESTORING lists the files that are about to move
-//!   DIR/db, wal, ..              moved there one by one, folders first: the file that makes it a data directory comes last
+//!   DIR/db, wal, ..              moved there one by one, folders first; the file that makes it a data directory
+//!                                comes last
 //! ```
 //!
 //! A restore creates a new cluster, which members of the old cluster must not mistake for theirs. It continues the
@@ -62,8 +63,8 @@ pub struct RestoreOptions {
     pub source_cluster: Option<ClusterId>,
     /// The cluster's internal keys, to replace those in the snapshot. `None` keeps the snapshot's keys.
     pub internal_keys: Option<InternalKeys>,
-    /// The `USERS_ROW` row, to replace the one in the snapshot. An empty row means no users. `None` keeps the snapshot's
-    /// row.
+    /// The row of users and roles (`USERS_ROW`), to replace the one in the snapshot. An empty row means no users.
+    /// `None` keeps the snapshot's row.
     pub users: Option<Bytes>,
     pub lmdb: LmdbOptions,
     pub wal_segment_bytes: u32,
@@ -77,8 +78,8 @@ pub struct RestoreReport {
     pub records: u64,
 }
 
-/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`). `add_files` is called with the
-/// new, empty directory to add the caller's files. It must sync those files, but need not sync the directory.
+/// Restores `snapshot` into `dir`, which must be absent or empty (except for `lost+found`). `add_files` is called with
+/// the new, empty directory to add the caller's files. It must sync those files, but need not sync the directory.
 ///
 /// Fails if the snapshot is damaged or the disk is full. No data directory is created in that case.
 pub fn restore(
@@ -159,15 +160,15 @@ fn moved_files(staging: &Path) -> Vec<String> {
     names.lines().map(str::to_owned).collect()
 }
 
-/// Looks for an unfinished restore in a data directory. If the directory is complete (`is_complete`), only the cleanup was missing,
-/// and is done now. Returns false if the restore has to be run again.
+/// Looks for an unfinished restore in a data directory. If the directory is complete (`is_complete`), only the cleanup
+/// was missing, and is done now. Returns false if the restore has to be run again.
 pub fn clean_up_unfinished(dir: &Path, is_complete: bool) -> bool {
     let staging = dir.join(STAGING_DIR);
     if !staging.join(MARKER_FILE).exists() {
         return true;
     }
     if is_complete {
-        // If it cannot be removed, it does no harm.
+        // A leftover staging directory is harmless.
         let _ = fs::remove_dir_all(&staging);
     }
     is_complete
@@ -207,7 +208,8 @@ impl StagingDir {
         self.path.join("made")
     }
 
-    /// Gives the directory its final name. Its content is durable before that, and the name is durable when this returns.
+    /// Gives the directory its final name. Its content is durable before that, and the name is durable when this
+    /// returns.
     fn finish(self, dir: &Path) -> io::Result<()> {
         let staged = self.data_dir();
         sync_directory(&staged.join("db"))?;
@@ -271,9 +273,8 @@ fn fill_store(
             Block::Head(_) => unreachable!("there is one, and it was first"),
             // These are the old cluster's rows, except for the users.
             Block::Members(rows) => {
-                let of_snapshot =
-                    rows.into_iter().filter(|(id, _)| *id == USERS_ROW && options.users.is_none());
-                builder.users.extend(of_snapshot);
+                let users = rows.into_iter().filter(|(id, _)| *id == USERS_ROW && options.users.is_none());
+                builder.users.extend(users);
                 true
             }
             Block::Leases(leases) => {

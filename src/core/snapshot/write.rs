@@ -36,7 +36,7 @@ impl SnapshotCursor {
         SnapshotCursor::begin_with(store, SnapshotScope::Full)
     }
 
-    /// Like `begin`, for the given content.
+    /// Like `begin`, for the given scope.
     pub fn begin_with(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
         let (mut tail, export) = store.export()?;
         if scope == SnapshotScope::ClientVisible {
@@ -85,8 +85,8 @@ pub fn estimate_bytes(store: &Store) -> u64 {
 /// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are compacted. Returns `None`
 /// when the stream is complete. To make a file, the caller must append the sha256.
 ///
-/// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error the cursor cannot be used any
-/// more.
+/// Errors: `Compacted` if the revision was not pinned; `NotReady` while catching up. After an error the cursor cannot
+/// be used any more.
 pub fn next_chunk(
     store: &Store,
     cursor: &mut SnapshotCursor,

@@ -242,8 +242,9 @@ impl<'a> Applier<'a> {
         self.changes += 1;
     }
 
-    /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if `ApplyLimits` says
-    /// so. To guarantee progress, it never pauses before the command has made at least one new change.
+    /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if
+    /// `ApplyLimits` says so. To guarantee progress, it never pauses before the command has made at least one new
+    /// change.
     ///
     /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted so far.
     pub(super) fn maybe_pause(&mut self, current_delete: Option<(&[u8], u32)>) -> Result<(), ApplyError> {

@@ -25,7 +25,7 @@ use super::state::{self, AppliedState};
 use super::versions::VersionWriter;
 use super::{Backend, Job, Store, StoreError, Table, Transaction, Usage};
 
-/// GC may use `1 / REMOVAL_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
+/// GC may use `1 / GC_SHARE` of the page budget if the flush also writes a layer, and otherwise all of it.
 const GC_SHARE: u32 = 8;
 
 /// One flush. It can be sent to the flush thread.

@@ -46,6 +46,7 @@ mod lmdb;
 mod lock;
 mod members;
 mod orphans;
+mod partial_apply;
 mod range;
 mod receive;
 mod record;
@@ -55,7 +56,6 @@ mod state;
 mod transfer;
 mod validate;
 // Compiled here because the unit tests of several crates use it.
-mod partial_apply;
 #[cfg(feature = "testing")]
 #[path = "../../../tests/support/sim_backend.rs"]
 mod sim_backend;

@@ -97,7 +97,7 @@ impl Store {
     }
 }
 
-/// Deletes up to `batch_records` records at or after `from`, together with their versions.
+/// Deletes up to `records` records at or after `from`, together with their versions.
 fn remove(txn: &mut dyn Transaction, from: &[u8], records: usize) -> Result<(), StoreError> {
     let mut rows = Vec::new();
     for row in txn.scan(Table::Revs, from)?.take(records) {

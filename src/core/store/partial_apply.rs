@@ -60,19 +60,13 @@ pub(super) struct DeleteProgress {
 impl PartialApply {
     /// A command that has not begun.
     fn new(entry: EntryId, hash: u32) -> PartialApply {
-        PartialApply {
-            entry,
-            changes: 0,
-            hash,
-            branches: Vec::new(),
-            deletes: Vec::new(),
-            current_delete: None,
-        }
+        let (branches, deletes) = (Vec::new(), Vec::new());
+        PartialApply { entry, changes: 0, hash, branches, deletes, current_delete: None }
     }
 
     /// Its size in memory.
     pub(super) fn weight_bytes(&self) -> u64 {
-        let after = self.current_delete.as_ref().map_or(0, |current_delete| current_delete.after.len());
+        let after = self.current_delete.as_ref().map_or(0, |delete| delete.after.len());
         (size_of::<PartialApply>() + after + self.branches.len() + 4 * self.deletes.len()) as u64
     }
 }
@@ -82,7 +76,7 @@ pub(super) struct Execution {
     progress: PartialApply,
     /// The number of changes made by earlier executions.
     prior_changes: u32,
-    /// The indexes of the next compare result in `so_far.paths` and of the next delete in `so_far.deletes`.
+    /// The indexes of the next compare result in `progress.branches` and of the next delete in `progress.deletes`.
     next_branch: usize,
     next_delete: usize,
 }
@@ -136,13 +130,8 @@ impl Execution {
     }
 
     /// Captures the progress between two changes.
-    pub(super) fn snapshot(
-        &self,
-        changes: u32,
-        hash: u32,
-        current_delete: Option<DeleteProgress>,
-    ) -> PartialApply {
-        PartialApply { changes, hash, current_delete, ..self.progress.clone() }
+    pub(super) fn snapshot(&self, changes: u32, hash: u32, delete: Option<DeleteProgress>) -> PartialApply {
+        PartialApply { changes, hash, current_delete: delete, ..self.progress.clone() }
     }
 }
 

@@ -7,7 +7,7 @@
 //! The receiver keeps and extends its existing records if that is safe. It has everything up to its cursor, c. The
 //! danger is a tombstone that the sender has already removed and therefore does not send:
 //!
-//! - A tombstone at or before c does no harm, because the receiver's own records up to c are complete.
+//! - A tombstone at or before c is harmless, because the receiver's own records up to c are complete.
 //! - A missing tombstone after c would bring a deleted put from before c back to life. The exception is when the
 //!   records up to c came from boards that had already removed everything up to that tombstone, including the put.
 //!

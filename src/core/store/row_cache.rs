@@ -53,7 +53,7 @@ impl CacheBlock {
         &self.end
     }
 
-    /// The rows at or after `starting_at` and before `until`.
+    /// The rows at or after `from` and before `until`.
     pub(super) fn between(&self, from: &[u8], until: &[u8]) -> impl Iterator<Item = RecordRef<'_>> {
         let is_cut = until < self.end();
         let rows = self.rows.iter().skip_while(move |row| &format::key_prefix(row.key)[..] < from);
@@ -87,7 +87,7 @@ impl RowCache {
         }
     }
 
-    /// Adds a block with all existing rows from `start` to `finish`.
+    /// Adds a block with all existing rows from `start` to `end`.
     fn insert(&mut self, start: &[u8], end: &[u8], mut rows: RecordBuffer) {
         rows.shrink_to_fit();
         let block = CacheBlock { end: end.into(), rows };
@@ -146,7 +146,7 @@ impl BlockBuilder {
         }
     }
 
-    /// Finishes the current block. The walk has reached `finish`, and there are no more rows before `finish`.
+    /// Finishes the current block. The walk has reached `end`, and there are no more rows before `end`.
     pub(super) fn finish(&mut self, cache: &mut RowCache, end: &[u8]) {
         // Empty ranges are cached too, so that they are not searched again.
         if self.start.as_slice() < end {
@@ -168,7 +168,7 @@ mod tests {
         format::key_prefix(key.as_bytes())
     }
 
-    /// Walks over these keys, up to `finish`.
+    /// Walks over these keys, up to `end`.
     fn walk(cache: &mut RowCache, from: &str, keys: &[(&str, usize)], end: &str) {
         let mut builder = BlockBuilder::starting_at(&position(from));
         for &(key, value_len) in keys {

@@ -85,13 +85,8 @@ impl SortState {
     pub(super) fn new(request: &RangeRequest, second: Option<KeyRange>) -> SortState {
         let quirk = request.sort_order == SortOrder::None && !request.has_filters();
         let window = request.rows_max().filter(|_| quirk).map_or(u64::MAX, |limit| limit.saturating_add(1));
-        SortState {
-            bounds: Bounds::from_range(&request.range),
-            second,
-            window,
-            first_pass: true,
-            ..SortState::default()
-        }
+        let bounds = Bounds::from_range(&request.range);
+        SortState { bounds, second, window, first_pass: true, ..SortState::default() }
     }
 
     fn push(&mut self, row: SortRow, bytes_max: u64) {

@@ -101,8 +101,9 @@ impl Applier<'_> {
 
     /// Checks the preconditions of a put.
     ///
-    /// `deleted_from` is the lowest start key of the open-ended deletes so far. All keys from there on will be gone, and
-    /// etcd panics if a put then needs the previous value or lease. `check_txn` handles conflicts with other deletes.
+    /// `deleted_from` is the lowest start key of the open-ended deletes so far. All keys from there on will be gone,
+    /// and etcd panics if a put then needs the previous value or lease. `check_txn` handles conflicts with other
+    /// deletes.
     fn check_put<'r>(&self, op: &'r TxnOp, deleted_from: &mut Option<&'r Bytes>) -> Result<(), ApplyError> {
         if let TxnOp::DeleteRange(DeleteRangeRequest { range, .. }) = op
             && range.end() == RangeEnd::Open

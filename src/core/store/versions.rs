@@ -162,12 +162,8 @@ impl VersionWriter {
         let fits = self.row.as_mut().map_or(Ok(false), |row| row.add(&new))?;
         if !fits {
             self.finish(txn)?;
-            self.row = Some(PackedRow {
-                key: key.to_vec(),
-                first: rev,
-                versions: version.to_vec(),
-                is_changed: true,
-            });
+            let (key, versions) = (key.to_vec(), version.to_vec());
+            self.row = Some(PackedRow { key, first: rev, versions, is_changed: true });
         }
         Ok(())
     }
@@ -304,9 +300,9 @@ mod tests {
         }
     }
 
-    fn next_version(rng: &mut Rng, predict_older: Option<&KeyVersion>, rev: KeyRev) -> Version {
-        let predict_older = predict_older.map(|found| found.version).filter(|version| !version.tombstone);
-        match (predict_older, rng.u8(..12)) {
+    fn next_version(rng: &mut Rng, prev: Option<&KeyVersion>, rev: KeyRev) -> Version {
+        let prev = prev.map(|found| found.version).filter(|version| !version.tombstone);
+        match (prev, rng.u8(..12)) {
             (Some(_), 0) => Version::TOMBSTONE,
             (Some(version), 1) => {
                 Version { lease: LeaseId(rng.i64(..)), version: version.version + 1, ..version }
@@ -316,7 +312,7 @@ mod tests {
         }
     }
 
-    fn write(twin: &SimBackend, changes: &[(&'static [u8], KeyVersion)]) {
+    fn write(backend: &SimBackend, changes: &[(&'static [u8], KeyVersion)]) {
         let mut rows: Vec<(Vec<u8>, Vec<u8>)> = changes
             .iter()
             .map(|(key, found)| (format::version_key(key, found.rev), format::encode_version(&found.version)))
@@ -327,12 +323,12 @@ mod tests {
             rows.iter().rev().try_for_each(|(key, version)| writer.add(txn, key, version))?;
             writer.finish(txn)
         };
-        twin.write(&mut |txn| write(txn)).expect("room");
+        backend.write(&mut |txn| write(txn)).expect("room");
     }
 
     /// The versions of a key in the database, from the oldest to the newest.
-    fn versions(twin: &SimBackend, key: &[u8]) -> Vec<KeyVersion> {
-        let (snapshot, prefix) = (twin.read().expect("readable"), format::key_prefix(key));
+    fn versions(backend: &SimBackend, key: &[u8]) -> Vec<KeyVersion> {
+        let (snapshot, prefix) = (backend.read().expect("readable"), format::key_prefix(key));
         let mut found = Vec::new();
         for row in snapshot.scan(Table::Keys, &prefix).expect("readable") {
             let (row, versions) = row.expect("readable");
@@ -346,8 +342,8 @@ mod tests {
         found
     }
 
-    fn newest_at(twin: &SimBackend, key: &[u8], at: KeyRev) -> Option<KeyVersion> {
-        let (snapshot, prefix) = (twin.read().expect("readable"), format::key_prefix(key));
+    fn newest_at(backend: &SimBackend, key: &[u8], at: KeyRev) -> Option<KeyVersion> {
+        let (snapshot, prefix) = (backend.read().expect("readable"), format::key_prefix(key));
         let row = snapshot.seek(Table::Keys, &format::version_key(key, at)).expect("readable");
         let (row, versions) = row.filter(|(row, _)| row.starts_with(&prefix))?;
         let first = format::decode_version_rev(row, prefix.len()).expect("a revision");
@@ -357,26 +353,26 @@ mod tests {
     #[test]
     fn rows_hold_what_was_added_and_not_removed() {
         for seed in 0..300 {
-            let (twin, mut model, mut rng) = (SimBackend::new(), Model::default(), Rng::with_seed(seed));
+            let (backend, mut model, mut rng) = (SimBackend::new(), Model::default(), Rng::with_seed(seed));
             let mut compacted = KeyRev::default();
             for _ in 0..rng.u32(1..30) {
                 let changes = model.change(&mut rng);
-                write(&twin, &changes);
+                write(&backend, &changes);
                 if rng.bool() {
-                    write(&twin, &changes);
+                    write(&backend, &changes);
                 }
                 if rng.u8(..4) == 0 {
                     compacted = KeyRev::end_of(Revision(rng.i64(compacted.main.0..=model.main)));
                     for (key, revs) in model.compact(compacted) {
                         let prefix = format::key_prefix(key);
-                        twin.write(&mut |txn| remove(txn, &prefix, &revs)).expect("room");
+                        backend.write(&mut |txn| remove(txn, &prefix, &revs)).expect("room");
                     }
                 }
                 for (key, expected) in &model.keys {
-                    assert_eq!(&versions(&twin, key), expected, "seed {seed}");
+                    assert_eq!(&versions(&backend, key), expected, "seed {seed}");
                     let at = KeyRev::end_of(Revision(rng.i64(compacted.main.0..=model.main)));
                     let expected = expected.iter().rev().find(|found| found.rev <= at).copied();
-                    assert_eq!(newest_at(&twin, key, at), expected, "seed {seed}, {key:?} at {at}");
+                    assert_eq!(newest_at(&backend, key, at), expected, "seed {seed}, {key:?} at {at}");
                 }
             }
         }
@@ -402,10 +398,10 @@ mod tests {
 
     #[test]
     fn damaged_rows_are_refused_or_read() {
-        let twin = SimBackend::new();
+        let backend = SimBackend::new();
         let (mut model, mut rng) = (Model::default(), Rng::with_seed(5));
-        write(&twin, &model.change(&mut rng));
-        let snapshot = twin.read().expect("readable");
+        write(&backend, &model.change(&mut rng));
+        let snapshot = backend.read().expect("readable");
         for row in snapshot.scan(Table::Keys, &[]).expect("readable") {
             let (key, versions) = row.expect("readable");
             let (_, first) = format::split_version_key(key).expect("whole");

@@ -87,18 +87,8 @@ const KEYS_PER_TRIAL: u32 = 128;
 impl<'a> KeyWalk<'a> {
     pub(super) fn new(view: View<'a>, bounds: &Bounds, at: KeyRev) -> Result<KeyWalk<'a>, StoreError> {
         let stepping = Some(view.scan(Table::Keys, &bounds.from)?);
-        let (from, until) = (Vec::new(), bounds.until.clone());
-        Ok(KeyWalk {
-            view,
-            stepping,
-            from,
-            until,
-            at,
-            last_prefix: Vec::new(),
-            keys: 0,
-            wasted: 0,
-            gap_bytes: 0,
-        })
+        let (from, until, last_prefix) = (Vec::new(), bounds.until.clone(), Vec::new());
+        Ok(KeyWalk { view, stepping, from, until, at, last_prefix, keys: 0, wasted: 0, gap_bytes: 0 })
     }
 
     /// The version of the next existing key. Its prefix is `self.prefix()`.

@@ -1,8 +1,8 @@
 //! The file system operations that the WAL needs.
 //!
 //! A `Disk` holds segments in numbered slots and does not interpret their bytes. All operations are blocking and are
-//! never retried. `WalDirectory` is the real implementation. `SimDisk` in `tests/support` can lose writes, tear them and
-//! fail on demand.
+//! never retried. `WalDirectory` is the real implementation. `SimDisk` in `tests/support` can lose writes, tear them
+//! and fail on demand.
 
 use std::io;
 

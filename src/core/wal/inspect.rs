@@ -67,26 +67,26 @@ pub struct Inspector<'a> {
 }
 
 /// The number of attempts to read a consistent list of segments.
-const SURVEYS_MAX: u32 = 3;
+const LAYOUT_TRIES_MAX: u32 = 3;
 
 impl Inspector<'_> {
     /// Reads the whole WAL. Fails if it is corrupt or the disk is unreadable.
     pub fn inspect<D: Disk>(&mut self, disk: &mut D) -> Result<WalSummary, WalError> {
-        let survey = self.survey(disk)?;
-        let mut summary = WalSummary { spares: survey.spares.len() as u64, ..WalSummary::default() };
-        self.read_chain(disk, &survey.chain, &mut summary)?;
+        let layout = self.load_layout(disk)?;
+        let mut summary = WalSummary { spares: layout.spares.len() as u64, ..WalSummary::default() };
+        self.read_chain(disk, &layout.chain, &mut summary)?;
         Ok(summary)
     }
 
-    fn survey<D: Disk>(&mut self, disk: &mut D) -> Result<SegmentLayout, WalError> {
+    fn load_layout<D: Disk>(&mut self, disk: &mut D) -> Result<SegmentLayout, WalError> {
         let mut tries = 1;
         loop {
             match SegmentLayout::load(disk) {
-                Err(WalError::Damaged { .. } | WalError::Io { .. }) if tries < SURVEYS_MAX => {
+                Err(WalError::Damaged { .. } | WalError::Io { .. }) if tries < LAYOUT_TRIES_MAX => {
                     tries += 1;
                     (self.pause)();
                 }
-                survey => return survey,
+                layout => return layout,
             }
         }
     }
@@ -128,7 +128,7 @@ impl Inspector<'_> {
     /// Returns whether the slot has been reused since it was listed.
     fn is_reused<D: Disk>(&mut self, disk: &mut D, segment: &Segment) -> bool {
         let same = |now: &Segment| now.slot == segment.slot && now.header == segment.header;
-        self.survey(disk).is_ok_and(|survey| !survey.chain.iter().any(same))
+        self.load_layout(disk).is_ok_and(|layout| !layout.chain.iter().any(same))
     }
 
     fn read_segment<D: Disk>(

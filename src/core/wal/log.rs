@@ -89,7 +89,7 @@ pub(super) struct WalTail {
 impl<D: Disk> Wal<D> {
     /// Opens the WAL on the disk, or creates one if there is none.
     ///
-    /// Everything returned is durable: data that an earlier process left unsynced has now been synced or is gone. A
+    /// Everything returned is durable: data that an earlier process left unsynced has now been synced or is lost. A
     /// torn last batch is discarded with a warning. Any other damage is an error and leaves the files unchanged.
     pub fn open(
         disk: D,
@@ -299,12 +299,10 @@ impl<D: Disk> Wal<D> {
             let bytes_max = if is_mark { capacity } else { BATCH_BYTES_MAX.min(capacity) };
             match batches.last_mut().filter(|batch| (batch.payload.len() + bytes.len()) as u64 <= bytes_max) {
                 Some(batch) => batch.add(&bytes, last, hard_state),
-                None => batches.push(PackedBatch {
-                    payload: std::mem::take(&mut bytes),
-                    records: 1,
-                    last,
-                    hard_state,
-                }),
+                None => {
+                    let payload = std::mem::take(&mut bytes);
+                    batches.push(PackedBatch { payload, records: 1, last, hard_state });
+                }
             }
         }
         batches
@@ -387,11 +385,8 @@ impl<D: Disk> Wal<D> {
             return Err(WalError::from_write(&self.disk, slot, copies.len(), &error));
         }
         self.header = header;
-        self.ring.push_live(LiveSegment {
-            slot,
-            preceding: self.last.index,
-            bytes: self.options.segment_bytes.into(),
-        });
+        let bytes = u64::from(self.options.segment_bytes);
+        self.ring.push_live(LiveSegment { slot, preceding: self.last.index, bytes });
         self.end = BATCHES_START;
         self.sync_segment()
     }

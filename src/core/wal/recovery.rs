@@ -30,8 +30,8 @@ pub struct StoreCheckpoint<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     pub hard_state: HardState,
-    /// The entry before `entries`. Normally this is the entry at `StoreCheckpoint::applied`, with the term that it has in the
-    /// WAL. It is earlier if the WAL ends before that index, and later only while catching up.
+    /// The entry before `entries`. Normally this is the entry at `StoreCheckpoint::applied`, with the term that it has
+    /// in the WAL. It is earlier if the WAL ends before that index, and later only while catching up.
     pub start: EntryId,
     /// The entries that the store does not have, without gaps.
     pub entries: Vec<Entry>,
@@ -93,21 +93,21 @@ pub(super) fn recover<D: Disk>(
     rng: fastrand::Rng,
 ) -> Result<(Wal<D>, Recovered), WalError> {
     sync_all_slots(&mut disk)?;
-    let survey = SegmentLayout::load(&mut disk)?;
-    check_owner(&disk, &options, &survey)?;
+    let layout = SegmentLayout::load(&mut disk)?;
+    check_owner(&disk, &options, &layout)?;
     // Treat copy-on-write slots as having size 0, so that they are replaced instead of reused.
     let usable_bytes = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
     let spares =
-        survey.spares.iter().map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes))).collect();
-    let live = survey.chain.iter().map(LiveSegment::from);
+        layout.spares.iter().map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes))).collect();
+    let live = layout.chain.iter().map(LiveSegment::from);
     let live = live.map(|live| LiveSegment { bytes: usable_bytes(live.slot, live.bytes), ..live }).collect();
-    if survey.chain.is_empty() {
+    if layout.chain.is_empty() {
         return create(disk, options, checkpoint, rng, SegmentRing::new(Vec::new(), spares));
     }
-    check_no_gap(&disk, &checkpoint, &survey)?;
-    let (replay, mut tail, warning) = read_chain(&mut disk, &options, checkpoint.applied, &survey.chain)?;
-    let repaired = repair(&mut disk, &survey.chain, &mut tail, warning.is_some())?;
-    if !survey.chain.last().is_some_and(|last| disk.is_overwritten_in_place(last.slot)) {
+    check_no_gap(&disk, &checkpoint, &layout)?;
+    let (replay, mut tail, warning) = read_chain(&mut disk, &options, checkpoint.applied, &layout.chain)?;
+    let repaired = repair(&mut disk, &layout.chain, &mut tail, warning.is_some())?;
+    if !layout.chain.last().is_some_and(|last| disk.is_overwritten_in_place(last.slot)) {
         // The next batch goes into a new segment.
         tail.end = tail.header.segment_bytes.into();
     }
@@ -121,12 +121,12 @@ pub fn peek<D: Disk>(
     disk: &mut D,
     checkpoint: StoreCheckpoint<'_>,
 ) -> Result<Option<(SegmentHeader, Recovered)>, WalError> {
-    let survey = SegmentLayout::load(disk)?;
-    let Some(newest) = survey.chain.last() else { return Ok(None) };
+    let layout = SegmentLayout::load(disk)?;
+    let Some(newest) = layout.chain.last() else { return Ok(None) };
     let SegmentHeader { segment_bytes, cluster, member, .. } = newest.header;
-    check_no_gap(disk, &checkpoint, &survey)?;
+    check_no_gap(disk, &checkpoint, &layout)?;
     let options = Options { segment_bytes, cluster, member, bugs: Bugs::default() };
-    let (replay, tail, warning) = read_chain(disk, &options, checkpoint.applied, &survey.chain)?;
+    let (replay, tail, warning) = read_chain(disk, &options, checkpoint.applied, &layout.chain)?;
     Ok(Some((tail.header, recovered(replay, warning, Vec::new()))))
 }
 
@@ -145,8 +145,8 @@ fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
     Ok(())
 }
 
-fn check_owner<D: Disk>(disk: &D, options: &Options, survey: &SegmentLayout) -> Result<(), WalError> {
-    match survey.owner() {
+fn check_owner<D: Disk>(disk: &D, options: &Options, layout: &SegmentLayout) -> Result<(), WalError> {
+    match layout.owner() {
         Some((cluster, member)) if (cluster, member) != (options.cluster, options.member) => {
             Err(WalError::Foreign { file: disk.directory(), cluster, member })
         }
@@ -160,9 +160,9 @@ fn check_owner<D: Disk>(disk: &D, options: &Options, survey: &SegmentLayout) -> 
 fn check_no_gap<D: Disk>(
     disk: &D,
     checkpoint: &StoreCheckpoint<'_>,
-    survey: &SegmentLayout,
+    layout: &SegmentLayout,
 ) -> Result<(), WalError> {
-    let begins = survey.chain.iter().map(|segment| segment.header.preceding.index);
+    let begins = layout.chain.iter().map(|segment| segment.header.preceding.index);
     match begins.min() {
         Some(begins_after) if begins_after > checkpoint.applied && !checkpoint.catching_up => {
             Err(WalError::Gap { directory: disk.directory(), begins_after, applied: checkpoint.applied })

@@ -69,11 +69,8 @@ impl SalvagePlan {
         let remove: Vec<Slot> =
             headerless.into_iter().chain(later.iter().rev().map(|segment| segment.slot)).collect();
         zeros.retain(|zeros| !remove.contains(&zeros.slot));
-        zeros.push(ZeroRange {
-            slot: chain[at].slot,
-            from: end.1,
-            to: chain[at].header.segment_bytes.into(),
-        });
+        let Segment { slot, header, .. } = &chain[at];
+        zeros.push(ZeroRange { slot: *slot, from: end.1, to: header.segment_bytes.into() });
         Ok(Some(SalvagePlan { damage, kept, zeros, remove }))
     }
 

@@ -18,16 +18,16 @@ use super::index::{GroupSlot, WatcherSlot};
 use super::window::{EventBatch, collect_batch};
 use super::{Hub, HubEvent, HubMessage, HubPayload, KeyInterest, hub::start_of, watcher::WatcherState};
 
-/// A request to the store: read one slice of the changes that `read` covers, starting at `from`. From then on, the store also
-/// passes on newly applied changes that `interest` covers.
+/// A request to the store: read one slice of the changes that `read` covers, starting at `from`. From then on, the
+/// store also passes on newly applied changes that `interest` covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {
     pub from: KeyRev,
     pub read: KeyInterest,
     pub interest: KeyInterest,
     /// The newest compaction that the hub knows of. After a compaction, the store keeps the old history readable until
-    /// a scan acknowledges that compaction here. `pinned_from` starts the pinned history: from that revision on, changes and
-    /// their previous values stay readable although they are compacted.
+    /// a scan acknowledges that compaction here. `pinned_from` starts the pinned history: from that revision on,
+    /// changes and their previous values stay readable although they are compacted.
     pub compacted: Revision,
     pub pinned_from: Option<Revision>,
 }
@@ -67,12 +67,8 @@ struct ActiveSlice<E> {
 
 impl<E> Default for CatchUp<E> {
     fn default() -> CatchUp<E> {
-        CatchUp {
-            waiting_streams: BTreeSet::new(),
-            in_flight: None,
-            slice: None,
-            interest: KeyInterest::default(),
-        }
+        let interest = KeyInterest::default();
+        CatchUp { waiting_streams: BTreeSet::new(), in_flight: None, slice: None, interest }
     }
 }
 
@@ -184,8 +180,8 @@ impl<E: HubEvent> Hub<E> {
             let wants =
                 |event: &&E| event.rev() >= cursor && range.contains(event.key()) && filter.accepts(*event);
             let found = rest.iter().find(wants).map(HubEvent::rev);
-            // A watcher with an incomplete message must end it, with or without another event, before its stream sends anything
-            // else.
+            // A watcher with an incomplete message must end it, with or without another event, before its stream sends
+            // anything else.
             let is_partial = self.streams[watcher.stream].partial_sender == Some(slot);
             let resume_at = if is_partial && next.main > cursor.main { Some(cursor) } else { found };
             match resume_at {
@@ -269,7 +265,8 @@ impl<E: HubEvent> Hub<E> {
         })
     }
 
-    /// The watcher's events in the slice, up to the size of a message. A continued message gets only those of its revision.
+    /// The watcher's events in the slice, up to the size of a message. A continued message gets only those of its
+    /// revision.
     pub(super) fn batch_from_slice(&mut self, slot: WatcherSlot, continues: bool) -> EventBatch<E> {
         let limits = self.message_limits();
         let watcher = &self.watchers[slot];

@@ -205,9 +205,8 @@ impl<E: HubEvent> Hub<E> {
         self.removed_watchers = 0;
         self.interest_shrank = true;
         self.interest = KeyInterest::default();
-        for (_, watcher) in
-            self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted)
-        {
+        let active = self.watchers.iter().filter(|(_, watcher)| watcher.state != WatcherState::Compacted);
+        for (_, watcher) in active {
             self.interest.add(self.index.range(watcher.group), watcher.filter.prev_kv);
         }
     }
@@ -276,7 +275,7 @@ impl<E: HubEvent> Hub<E> {
         let stream_id = watcher.stream;
         let stream = &mut self.streams[stream_id];
         match stream.partial_sender {
-            Some(speaker) if speaker == slot => stream.ready.push_front(slot),
+            Some(sender) if sender == slot => stream.ready.push_front(slot),
             // It has to wait until the other watcher's message is complete.
             Some(_) => return stream.ready.push_back(slot),
             None => stream.ready.push_back(slot),
@@ -298,9 +297,9 @@ impl<E: HubEvent> Hub<E> {
         std::mem::take(&mut self.woken)
     }
 
-    /// Reports that the store has applied everything up to `revision`. `events` are the changes up to `published` that the
-    /// interest covers. `published` is below `revision` if the events were too large. Calls to `publish` and `scanned` must
-    /// be made in the store's order.
+    /// Reports that the store has applied everything up to `revision`. `events` are the changes up to `published` that
+    /// the interest covers. `published` is below `revision` if the events were too large. Calls to `publish` and
+    /// `on_scan_result` must be made in the store's order.
     pub fn publish(&mut self, events: Vec<E>, published: Revision, revision: Revision) {
         assert!(
             self.revision <= revision && published <= revision,
@@ -424,10 +423,8 @@ impl<E: HubEvent> Hub<E> {
     /// As in etcd, a watcher is notified only if it was sent nothing else within the last interval.
     fn request_notification(&mut self, slot: WatcherSlot) {
         let watcher = &mut self.watchers[slot];
-        let (idle, is_compacted) = (
-            watcher.state == WatcherState::Live && !watcher.queued,
-            watcher.state == WatcherState::Compacted,
-        );
+        let idle = watcher.state == WatcherState::Live && !watcher.queued;
+        let is_compacted = watcher.state == WatcherState::Compacted;
         let notify = watcher.notify.as_mut().expect("who has a timer wants to be notified");
         let quiet = !std::mem::take(&mut notify.has_sent);
         notify.due = self.now + notify.interval;

@@ -1,7 +1,7 @@
 //! Finds the watchers of a key.
 //!
-//! Watchers of the same range form one group, so that the range is stored and searched once. Groups of a single key are found by
-//! that key, those of a range in `RangeTree`.
+//! Watchers of the same range form one group, so that the range is stored and searched once. Groups of a single key are
+//! found by that key, those of a range in `RangeTree`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,8 +7,8 @@ use super::window::{EventBatch, collect_batch};
 use super::{Hub, HubEvent, HubMessage, HubPayload, StreamId, WatchId, hub::start_of, index::WatcherSlot};
 
 impl<E: HubEvent> Hub<E> {
-    /// Returns whether `next_message` may have a message. If not, the stream is marked as waiting until `rest` is called. A
-    /// waiting stream takes part in history scans, and `woken` returns it once it has a message.
+    /// Returns whether `next_message` may have a message. If not, the stream is marked as waiting until `stop_waiting`
+    /// is called. A waiting stream takes part in history scans, and `woken` returns it once it has a message.
     pub fn is_ready(&mut self, stream: StreamId) -> bool {
         if self.next_sender(stream.0).is_some() || self.progress_due(stream).is_some() {
             return true;
@@ -67,12 +67,8 @@ impl<E: HubEvent> Hub<E> {
     fn batch_from_window(&self, watcher: &Watcher) -> EventBatch<E> {
         let (range, filter) = (self.index.range(watcher.group), watcher.filter);
         let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
-        collect_batch(
-            self.window.iter_from(watcher.first_pending),
-            wants,
-            watcher.pending_events as usize,
-            self.message_limits(),
-        )
+        let events = self.window.iter_from(watcher.first_pending);
+        collect_batch(events, wants, watcher.pending_events as usize, self.message_limits())
     }
 
     fn build_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {

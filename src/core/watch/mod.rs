@@ -6,9 +6,9 @@
 //!   store history ------+-- slice ---> watchers that are behind
 //! ```
 //!
-//! A watcher is a cursor (its next revision), never a queue. It is *live* (its events are in the window, from its cursor on,
-//! until its stream takes them) or *behind* (it needs history from its cursor on). It becomes live only where history has reached
-//! the hub's revision, so no event is lost or repeated.
+//! A watcher is a cursor (its next revision), never a queue. It is *live* (its events are in the window, from its
+//! cursor on, until its stream takes them) or *behind* (it needs history from its cursor on). It becomes live only
+//! where history has reached the hub's revision, so no event is lost or repeated.
 //!
 //! - The window holds pending events once for all watchers, and its size is bounded. Watchers that are too slow for it
 //!   fall behind. So ten thousand clients that do not read cost no more than ten thousand cursors.
@@ -19,8 +19,8 @@
 //! - Live watchers do not lose events to compactions. When such a watcher falls behind, the events it has yet to send
 //!   become *pinned* history. So does the rest of a partly sent message. After a compaction the store keeps the old
 //!   history until the hub has learned of the compaction and reports the first revision that it still needs.
-//! - The store publishes only changes to watched keys (the `KeyInterest`). A watcher becomes live only after the store has
-//!   answered a scan with an interest that covers it.
+//! - The store publishes only changes to watched keys (the `KeyInterest`). A watcher becomes live only after the store
+//!   has answered a scan with an interest that covers it.
 //!
 //! This module does no I/O. The caller owns the sockets, LMDB, threads and clocks.
 
@@ -82,7 +82,8 @@ pub struct HubMessage<E> {
 /// The payload of a watch message.
 #[derive(Debug)]
 pub enum HubPayload<E> {
-    /// Filtered events in order, up to the end of their last revision. Empty only if they end a message that was sent in parts.
+    /// Filtered events in order, up to the end of their last revision. Empty only if they end a message that was sent
+    /// in parts.
     Events(Vec<E>),
     /// Like `Events`, but the last revision may have more events. The message continues before the stream sends
     /// anything else. `HubMessage::revision` is that last revision.

@@ -38,7 +38,7 @@ impl<E: HubEvent> Hub<E> {
             let pinned = self.watchers.iter().filter(|(_, watcher)| watcher.is_pinned);
             pinned.map(|(_, watcher)| watcher.cursor.main).chain(in_window).min()
         };
-        first.filter(|is_pinned| *is_pinned <= self.compacted)
+        first.filter(|first| *first <= self.compacted)
     }
 
     /// Handles the loss of all history before `compacted`, including pinned history.

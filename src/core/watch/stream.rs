@@ -55,7 +55,7 @@ impl Stream {
         self.watches.iter().map(|&(_, watcher)| watcher).collect()
     }
 
-    /// Removes a watcher that has caught up or is gone.
+    /// Removes a watcher that has caught up or was cancelled.
     pub(super) fn remove_lagging(&mut self, cursor: KeyRev, watcher: WatcherSlot) {
         self.behind.remove(&(cursor, watcher));
         if self.behind.is_empty() {

@@ -76,7 +76,7 @@ pub(super) struct RelayState {
     /// The peers whose version supports relaying.
     capable: BTreeSet<NodeId>,
     subscribers: BTreeMap<NodeId, Subscriber>,
-    pace: RelayThrottle,
+    throttle: RelayThrottle,
     subscription: Subscription,
     is_corrupt: bool,
     /// Relayed entries are written in one batch at the next tick. No member waits for this, since a quorum has them.
@@ -98,16 +98,16 @@ impl Node {
 
     /// Records whether this member's data differs from the majority's. A corrupt member does not relay.
     pub fn set_corrupt(&mut self, is_corrupt: bool) {
-        self.relay_state.is_corrupt = is_corrupt;
+        self.relay.is_corrupt = is_corrupt;
     }
 
     /// Returns whether this peer's version supports relaying and position reports.
     pub fn supports_relay(&self, peer: NodeId) -> bool {
-        self.relay_state.capable.contains(&peer)
+        self.relay.capable.contains(&peer)
     }
 
     pub(super) fn relay_on_handshake(&mut self, peer: NodeId, is_capable: bool) {
-        let capable = &mut self.relay_state.capable;
+        let capable = &mut self.relay.capable;
         // A peer may connect before it is known as a member, so drop non-members only when the set grows large.
         if capable.len() > 2 * limits::LEARNERS_MAX as usize {
             capable.retain(|id| self.members.latest().contains(*id));
@@ -118,7 +118,7 @@ impl Node {
 
     /// This peer's process has ended.
     pub(super) fn relay_on_peer_lost(&mut self, id: NodeId) {
-        self.relay_state.subscribers.remove(&id);
+        self.relay.subscribers.remove(&id);
         self.recall_with_subscribers(id);
         if self.leader == Some(id) || self.subscribed_to() == Some(id) {
             self.return_to_leader();
@@ -126,7 +126,7 @@ impl Node {
     }
 
     pub(super) fn tick_relay(&mut self) {
-        self.relay_state.defers_writes = false;
+        self.relay.defers_writes = false;
         self.tick_subscription();
         self.tick_throttle();
         self.tick_subscribers();
@@ -161,11 +161,8 @@ impl Node {
     /// leader.
     fn may_relay(&self) -> bool {
         let follows = self.leader.is_some_and(|leader| leader != self.options.id);
-        follows
-            && self.is_storage_trusted()
-            && !self.catching_up
-            && self.disk_full.is_none()
-            && !self.relay_state.is_corrupt
+        let is_healthy = self.is_storage_trusted() && self.disk_full.is_none() && !self.relay.is_corrupt;
+        follows && is_healthy && !self.catching_up
     }
 
     /// The time between two heartbeats of an idle learner.

@@ -41,35 +41,30 @@ impl Subscriber {
 impl Node {
     pub(super) fn on_want(&mut self, from: NodeId, request: RelayRequest, after: Index) {
         // The leader enforces the fanout. Allow more here, because learners that it has moved may still be listed.
-        let has_capacity = self.relay_state.subscribers.len() < 2 * self.options.relay_fanout;
+        let has_capacity = self.relay.subscribers.len() < 2 * self.options.relay_fanout;
         let may_subscribe = has_capacity && self.may_feed() && self.members.latest().contains(from);
-        match self.relay_state.subscribers.get_mut(&from) {
+        let subscriber =
+            Subscriber { request, after: Some(after), sent: after, quiet_ticks: 0, heartbeat_due: true };
+        match self.relay.subscribers.get_mut(&from) {
             Some(existing) if request <= existing.request => {}
             Some(existing) if request.0 == existing.request.0 => {
                 (existing.request, existing.after) = (request, Some(after))
             }
             _ if may_subscribe => {
-                let subscriber = Subscriber {
-                    request,
-                    after: Some(after),
-                    sent: after,
-                    quiet_ticks: 0,
-                    heartbeat_due: true,
-                };
-                self.relay_state.subscribers.insert(from, subscriber);
+                self.relay.subscribers.insert(from, subscriber);
             }
             _ => self.send_relay(from, RelayMessage::End { number: request.0 }),
         }
     }
 
     pub(super) fn on_subscriber_end(&mut self, from: NodeId, number: u64) {
-        self.relay_state.subscribers.retain(|id, existing| (*id, existing.request.0) != (from, number));
+        self.relay.subscribers.retain(|id, existing| (*id, existing.request.0) != (from, number));
     }
 
     /// The lowest index sent to any subscriber. Entries after it may use another `tail_bytes_max` of memory. Otherwise
     /// a few large values would be evicted within one round trip, and healthy learners would need a copy of the store.
     pub(in crate::raft) fn oldest_relayed(&self) -> Option<Index> {
-        self.relay_state.subscribers.values().map(|sub| sub.sent).min()
+        self.relay.subscribers.values().map(|sub| sub.sent).min()
     }
 
     fn may_feed(&self) -> bool {
@@ -79,21 +74,20 @@ impl Node {
     /// Forwards a heartbeat from the leader to the subscribers. A voter receives one at every tick, so it forwards only
     /// as many as learners need.
     pub(in crate::raft) fn forward_heartbeat(&mut self) {
-        if self.relay_state.subscribers.is_empty() {
+        if self.relay.subscribers.is_empty() {
             return;
         }
         let every_ticks =
             if self.members.is_voter(self.options.id) { self.learner_heartbeat_ticks() } else { 1 };
-        self.relay_state
-            .subscribers
-            .values_mut()
-            .for_each(|sub| sub.heartbeat_due |= sub.quiet_ticks >= every_ticks);
+        for sub in self.relay.subscribers.values_mut() {
+            sub.heartbeat_due |= sub.quiet_ticks >= every_ticks;
+        }
     }
 
     pub(super) fn tick_subscribers(&mut self) {
         let (may_feed, timeout_ticks) = (self.may_feed(), self.options.election_ticks);
         let mut ended = Vec::new();
-        self.relay_state.subscribers.retain(|id, sub| {
+        self.relay.subscribers.retain(|id, sub| {
             sub.quiet_ticks = sub.quiet_ticks.saturating_add(1);
             let is_silent = sub.after.is_none() && sub.quiet_ticks > timeout_ticks;
             ended.extend((is_silent || !may_feed).then_some((*id, sub.request.0, is_silent)));
@@ -108,12 +102,12 @@ impl Node {
     }
 
     pub(super) fn tick_throttle(&mut self) {
-        let (commit, pace) = (self.log.commit(), &self.relay_state.pace);
-        let is_busy = commit.0.saturating_sub(pace.commit.0) >= self.options.relay_busy_entries
+        let (commit, throttle) = (self.log.commit(), &self.relay.throttle);
+        let is_busy = commit.0.saturating_sub(throttle.commit.0) >= self.options.relay_busy_entries
             && self.members.latest().learners.len() > 2 * self.options.relay_fanout
             && self.subscribed_to().is_none();
-        self.relay_state.pace =
-            RelayThrottle { commit, busy_ticks: if is_busy { pace.busy_ticks.saturating_add(1) } else { 0 } };
+        let busy_ticks = if is_busy { throttle.busy_ticks.saturating_add(1) } else { 0 };
+        self.relay.throttle = RelayThrottle { commit, busy_ticks };
     }
 
     /// The last entry that may be relayed now.
@@ -121,23 +115,23 @@ impl Node {
         if self.options.bugs.has(Bug::RelayUncommitted) {
             return self.log.last().index;
         }
-        let (RelayThrottle { commit: paced, busy_ticks }, commit) =
-            (self.relay_state.pace, self.log.commit());
+        let RelayThrottle { commit: throttled, busy_ticks } = self.relay.throttle;
+        let commit = self.log.commit();
         // Delayed entries must stay well within the in-memory log.
         let may_wait = busy_ticks >= SUSTAINED_TICKS
-            && paced >= self.log.before().index
-            && self.log.bytes_between(paced, commit) < self.options.tail_bytes_max / 8;
-        if may_wait { paced } else { commit }
+            && throttled >= self.log.before().index
+            && self.log.bytes_between(throttled, commit) < self.options.tail_bytes_max / 8;
+        if may_wait { throttled } else { commit }
     }
 
     pub(in crate::raft) fn has_relay_work(&self) -> bool {
-        self.relay_state.subscribers.values().any(|sub| sub.needs_response(self.last_to_relay()))
+        self.relay.subscribers.values().any(|sub| sub.needs_response(self.last_to_relay()))
     }
 
     pub(in crate::raft) fn feed_subscribers(&mut self) {
         let last = self.last_to_relay();
         while let Some((&id, sub)) =
-            self.relay_state.subscribers.iter_mut().find(|(_, sub)| sub.needs_response(last))
+            self.relay.subscribers.iter_mut().find(|(_, sub)| sub.needs_response(last))
         {
             // The learner may be ahead, since the leader has fed it until now.
             let (request, index) = (sub.request, sub.after.take().unwrap_or(last).min(last));
@@ -146,17 +140,12 @@ impl Node {
                 (Some(leader), Some(term)) if self.may_feed() => {
                     let entries = self.log.slice_to(index.next(), last, self.options.append_bytes_max);
                     let sent = entries.last().map_or(index, |entry| entry.id.index);
-                    self.relay_state.subscribers.entry(id).and_modify(|sub| sub.sent = sent);
-                    RelayMessage::Entries {
-                        request,
-                        leader,
-                        silent_ticks: self.elapsed_ticks,
-                        prev: EntryId { term, index },
-                        entries,
-                    }
+                    self.relay.subscribers.entry(id).and_modify(|sub| sub.sent = sent);
+                    let (prev, silent_ticks) = (EntryId { term, index }, self.elapsed_ticks);
+                    RelayMessage::Entries { request, leader, silent_ticks, prev, entries }
                 }
                 _ => {
-                    self.relay_state.subscribers.remove(&id);
+                    self.relay.subscribers.remove(&id);
                     RelayMessage::End { number: request.0 }
                 }
             };

@@ -4,6 +4,7 @@ use std::iter::once;
 
 use solder_base::types::{Entry, EntryId, NodeId};
 
+use self::SubscriptionState::{Direct, Returning, Subscribed};
 use super::{Node, RelayMessage, RelayRequest};
 use crate::raft::{Notice, replication::is_valid_append};
 
@@ -36,34 +37,29 @@ enum SubscriptionState {
 
 impl Node {
     pub(super) fn subscribed_to(&self) -> Option<NodeId> {
-        let SubscriptionState::Subscribed { source, .. } = self.relay_state.subscription.stage else {
-            return None;
-        };
+        let Subscribed { source, .. } = self.relay.subscription.stage else { return None };
         Some(source)
     }
 
     /// The member that sends entries to this one. `None` if this member is the leader or has no leader.
     pub fn source(&self) -> Option<NodeId> {
-        match self.relay_state.subscription.stage {
-            SubscriptionState::Subscribed { source, responses: 1.. } => Some(source),
+        match self.relay.subscription.stage {
+            Subscribed { source, responses: 1.. } => Some(source),
             _ => self.leader.filter(|leader| *leader != self.options.id),
         }
     }
 
     pub(super) fn on_assign(&mut self, leader: NodeId, number: u64, source: Option<NodeId>) {
-        if number < self.relay_state.subscription.number || !self.accept_leader(leader) {
+        if number < self.relay.subscription.number || !self.accept_leader(leader) {
             return;
         }
-        if number == self.relay_state.subscription.number {
-            self.relay_state.subscription.assign_age_ticks = 0;
+        if number == self.relay.subscription.number {
+            self.relay.subscription.assign_age_ticks = 0;
             return self.report_position();
         }
         self.unsubscribe();
-        let stage = source.map_or(SubscriptionState::Direct, |source| SubscriptionState::Subscribed {
-            source,
-            responses: 0,
-        });
-        self.relay_state.subscription = Subscription { number, leader, stage, ..Subscription::default() };
+        let stage = source.map_or(Direct, |source| Subscribed { source, responses: 0 });
+        self.relay.subscription = Subscription { number, leader, stage, ..Subscription::default() };
         self.request_entries();
     }
 
@@ -73,54 +69,49 @@ impl Node {
     }
 
     fn request_entries(&mut self) {
-        let Subscription { number, stage: SubscriptionState::Subscribed { source, responses }, .. } =
-            self.relay_state.subscription
-        else {
-            return;
-        };
+        let Subscription { number, stage, .. } = self.relay.subscription;
+        let Subscribed { source, responses } = stage else { return };
         if !self.may_subscribe(source) {
             return self.return_to_leader();
         }
-        self.relay_state.subscription.waited_ticks = 0;
-        self.send_relay(
-            source,
-            RelayMessage::Want { request: (number, responses), after: self.log.commit() },
-        );
+        self.relay.subscription.waited_ticks = 0;
+        let want = RelayMessage::Want { request: (number, responses), after: self.log.commit() };
+        self.send_relay(source, want);
     }
 
     fn report_position(&mut self) {
-        let Subscription { number, leader, stage, .. } = self.relay_state.subscription;
+        let Subscription { number, leader, stage, .. } = self.relay.subscription;
         let is_fed = match stage {
-            SubscriptionState::Direct | SubscriptionState::Subscribed { responses: 0, .. } => return,
-            SubscriptionState::Subscribed { .. } => true,
-            SubscriptionState::Returning => false,
+            Direct | Subscribed { responses: 0, .. } => return,
+            Subscribed { .. } => true,
+            Returning => false,
         };
         self.send_relay(leader, RelayMessage::Position { number, is_fed, commit: self.log.commit() });
     }
 
     /// Ends the subscription. Returns false if there was none.
     fn unsubscribe(&mut self) -> bool {
-        let end = RelayMessage::End { number: self.relay_state.subscription.number };
+        let end = RelayMessage::End { number: self.relay.subscription.number };
         self.subscribed_to().map(|source| self.send_relay(source, end)).is_some()
     }
 
     pub(super) fn return_to_leader(&mut self) {
         if self.unsubscribe() {
-            let subscription = &mut self.relay_state.subscription;
-            (subscription.stage, subscription.waited_ticks) = (SubscriptionState::Returning, 0);
+            let subscription = &mut self.relay.subscription;
+            (subscription.stage, subscription.waited_ticks) = (Returning, 0);
             self.report_position();
         }
     }
 
     pub(super) fn on_source_end(&mut self, from: NodeId, number: u64) {
-        if self.subscribed_to() == Some(from) && number == self.relay_state.subscription.number {
+        if self.subscribed_to() == Some(from) && number == self.relay.subscription.number {
             self.return_to_leader();
         }
     }
 
     pub(super) fn is_current_request(&self, from: NodeId, request: RelayRequest) -> bool {
-        let Subscription { number, stage, .. } = self.relay_state.subscription;
-        matches!(stage, SubscriptionState::Subscribed { source, responses } if (source, (number, responses)) == (from, request))
+        let Subscription { number, stage, .. } = self.relay.subscription;
+        matches!(stage, Subscribed { source, responses } if (source, (number, responses)) == (from, request))
     }
 
     pub(super) fn on_entries(
@@ -136,7 +127,7 @@ impl Node {
         }
         self.elapsed_ticks = self.elapsed_ticks.min(silent_ticks);
         self.forward_heartbeat();
-        if let SubscriptionState::Subscribed { responses, .. } = &mut self.relay_state.subscription.stage {
+        if let Subscribed { responses, .. } = &mut self.relay.subscription.stage {
             *responses += 1;
             if *responses == 1 {
                 self.report_position();
@@ -151,9 +142,8 @@ impl Node {
         if !is_valid_append(prev, &entries, term) {
             return false;
         }
-        let mut known = once(prev)
-            .chain(entries.iter().map(|entry| entry.id))
-            .take_while(|id| id.index <= self.log.commit());
+        let ids = once(prev).chain(entries.iter().map(|entry| entry.id));
+        let mut known = ids.take_while(|id| id.index <= self.log.commit());
         if let Some(entry) = known.find(|id| self.log.term_at(id.index).is_some_and(|term| term != id.term)) {
             self.out.notices.push(Notice::SourceDiffers { source, entry });
             return false;
@@ -166,19 +156,19 @@ impl Node {
         let matched = self.append_entries(prev, entries, last);
         self.leader_commit = self.leader_commit.max(matched);
         self.commit_to(matched);
-        self.relay_state.defers_writes =
+        self.relay.defers_writes =
             self.log.unwritten_bytes() < self.options.append_bytes_max.min(self.pinned_bytes_max() / 2);
         matched == last
     }
 
     pub(super) fn tick_subscription(&mut self) {
-        let subscription = &mut self.relay_state.subscription;
+        let subscription = &mut self.relay.subscription;
         subscription.waited_ticks = subscription.waited_ticks.saturating_add(1);
         subscription.assign_age_ticks = subscription.assign_age_ticks.saturating_add(1);
         let (Subscription { waited_ticks, assign_age_ticks, stage, .. }, election_ticks) =
             (*subscription, self.options.election_ticks);
         match stage {
-            SubscriptionState::Subscribed { source, responses } => {
+            Subscribed { source, responses } => {
                 let long_ticks = election_ticks.saturating_mul(FIRST_RESPONSE_TIMEOUTS);
                 // Longer than the heartbeat interval, but short enough for the leader to take over within an
                 // election timeout.
@@ -191,10 +181,10 @@ impl Node {
                     self.return_to_leader();
                 }
             }
-            SubscriptionState::Returning if waited_ticks.is_multiple_of(self.learner_heartbeat_ticks()) => {
+            Returning if waited_ticks.is_multiple_of(self.learner_heartbeat_ticks()) => {
                 self.report_position()
             }
-            SubscriptionState::Returning | SubscriptionState::Direct => {}
+            Returning | Direct => {}
         }
     }
 }

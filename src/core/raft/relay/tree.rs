@@ -7,8 +7,8 @@
 //!   Direct --up to date--> Offered --the source delivers--> Relayed --any problem, or a promotion--> Direct
 //! ```
 //!
-//! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A learner
-//! that falls back to the leader keeps its own subscribers, and takes them along to its next source.
+//! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A
+//! learner that falls back to the leader keeps its own subscribers, and takes them along to its next source.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -353,11 +353,8 @@ impl Node {
     /// learner that the leader feeds is never offered one of its own subscribers.
     fn candidates(&self, tree: &RelayTree, healthy: &BTreeSet<NodeId>) -> Vec<SourceCandidate> {
         let subscribers = tree.subscribers();
-        let candidate = |id: &NodeId, depth| SourceCandidate {
-            depth,
-            subscribers: subscribers.get(id).map_or(0, Vec::len),
-            id: *id,
-        };
+        let count = |id: &NodeId| subscribers.get(id).map_or(0, Vec::len);
+        let candidate = |id: &NodeId, depth| SourceCandidate { depth, subscribers: count(id), id: *id };
         let mut candidates: Vec<SourceCandidate> =
             healthy.iter().filter(|id| self.members.is_voter(**id)).map(|id| candidate(id, 0)).collect();
         if candidates.is_empty() {

@@ -146,7 +146,7 @@ impl Lmdb {
         [dir, &data_path(dir)].into_iter().for_each(restrict_to_owner);
         let map_bytes_max = options.map_bytes_max.min(MAP_BYTES_MAX);
         let options = LmdbOptions { map_bytes_max, ..options.clone() };
-        let lmdb = Lmdb::from_env(dir, OpenEnv::new(dir, &options)?, options, false, Some(lock));
+        let lmdb = Lmdb::new(dir, OpenEnv::new(dir, &options)?, options, false, Some(lock));
         if is_copy_on_write(&data_path(dir)) {
             lmdb.rewrite_without_cow()?;
         }
@@ -177,18 +177,12 @@ impl Lmdb {
         }
         let open = OpenEnv::read_only(dir, file.len())?;
         let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
-        Ok(open.map(|open| Lmdb::from_env(dir, open, options, true, lock)))
+        Ok(open.map(|open| Lmdb::new(dir, open, options, true, lock)))
     }
 
-    fn from_env(
-        dir: &Path,
-        open: OpenEnv,
-        options: LmdbOptions,
-        is_read_only: bool,
-        lock: Option<FileLock>,
-    ) -> Lmdb {
+    fn new(dir: &Path, open: OpenEnv, options: LmdbOptions, read_only: bool, lock: Option<FileLock>) -> Self {
         let (open, txn_gate) = (RwLock::new(Some(open)), TxnGate::default());
-        Lmdb { open, txn_gate, options, is_read_only, dir: dir.to_path_buf(), _lock: lock }
+        Lmdb { open, txn_gate, options, is_read_only: read_only, dir: dir.to_path_buf(), _lock: lock }
     }
 
     fn lock_shared(&self) -> EnvGuard<'_> {
@@ -382,8 +376,8 @@ fn data_path(dir: &Path) -> PathBuf {
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, StoreError> {
     let mut env = EnvOpenOptions::new().read_txn_without_tls();
     env.map_size(map_size(map_bytes, 64 << 10)?).max_dbs(Table::ALL.len() as u32);
-    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnGate` does what NO_LOCK leaves to the caller. That is
-    // not needed while the tables are opened, or for a copy: then only this thread uses the environment.
+    // SAFETY: NO_READ_AHEAD only changes how pages are read in. `TxnGate` does what NO_LOCK leaves to the caller. That
+    // is not needed while the tables are opened, or for a copy: then only this thread uses the environment.
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };
     // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this
     // process either, and Solder itself changes the file through LMDB only. It is on a local disk (README).
@@ -535,9 +529,8 @@ macro_rules! snapshot {
             }
 
             fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'_>>, StoreError> {
-                self.tables[table as usize]
-                    .get_lower_than(&self.txn, key)
-                    .map_err(|error| db_error(self.dir, error))
+                let row = self.tables[table as usize].get_lower_than(&self.txn, key);
+                row.map_err(|error| db_error(self.dir, error))
             }
 
             fn pages(&self, table: Table) -> Result<u64, StoreError> {
@@ -550,9 +543,8 @@ macro_rules! snapshot {
                 // LMDB has no empty keys.
                 let from = if key.is_empty() { Bound::Unbounded } else { Bound::Included(key) };
                 let bounds = (from, Bound::Unbounded);
-                let rows = self.tables[table as usize]
-                    .range(&self.txn, &bounds)
-                    .map_err(|error| db_error(self.dir, error))?;
+                let rows = self.tables[table as usize].range(&self.txn, &bounds);
+                let rows = rows.map_err(|error| db_error(self.dir, error))?;
                 Ok(Box::new(rows.map(move |row| row.map_err(|error| db_error(self.dir, error)))))
             }
         }
