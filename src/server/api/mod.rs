@@ -14,6 +14,7 @@
 //!   http --Stream--> grpc --> auth, calls: the same RPCs for gRPC clients
 //!
 //!   codec: request decoding and response encoding, shared by all of the above
+//!   peers: requests to the other boards' APIs
 //!   key_rules: the permissions and rewriting for keys with a special meaning
 //! ```
 //!
@@ -45,6 +46,7 @@ mod no_page;
 mod overview;
 #[cfg(feature = "page")]
 mod page;
+mod peers;
 mod rest;
 mod routes;
 

@@ -4,7 +4,7 @@ use serde_json::Value;
 use solder_control::device::ChangeSet;
 
 use super::codec::HandlerResult;
-use super::monitoring::metrics::MetricsWriter;
+use super::codec::prometheus::MetricsWriter;
 use super::{Api, ApiResult, Caller, Closed, Exchange, text};
 
 pub(super) enum View {}

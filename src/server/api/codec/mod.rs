@@ -4,6 +4,7 @@ mod deadline;
 mod errors;
 #[cfg(feature = "grpc")]
 mod grpc;
+pub(crate) mod prometheus;
 pub(crate) mod query;
 mod responder;
 mod streaming;

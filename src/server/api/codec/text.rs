@@ -1,13 +1,36 @@
-//! Plain-text and JSON responses for the endpoints outside etcd's RPCs.
+//! Plain-text and JSON requests and responses for the endpoints outside etcd's RPCs.
 
-use std::fmt::Display;
+use std::{borrow::Cow, fmt::Display};
+
+use serde_json::Value;
 
 use crate::api::Api;
-use crate::api::codec::{HandlerError, HandlerResult, send_error_with, status};
+use crate::api::codec::{ApiError, Code, HandlerError, HandlerResult, send_error_with, status};
 use crate::http::{Closed, Exchange, ResponseHead};
 
 pub(crate) const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
 pub(crate) const NO_STORE: (&str, &str) = ("Cache-Control", "no-store");
+
+/// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
+pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum size of a request body: the longest editable value, escaped as JSON.
+const BODY_BYTES_MAX: usize = 6 * TEXT_BYTES_MAX + 4096;
+
+/// Returns an `InvalidArgument` error.
+pub(crate) fn bad_request(reason: impl Into<Cow<'static, str>>) -> ApiError {
+    ApiError::new(Code::InvalidArgument, reason)
+}
+
+/// Reads the request body, which must be one JSON object.
+pub(crate) async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
+    let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
+        crate::http::BodyError::Closed => HandlerError::Closed,
+        error => bad_request(error.to_string()).into(),
+    })?;
+    let object = serde_json::from_slice(&body).ok().filter(Value::is_object);
+    object.ok_or_else(|| bad_request("the body is no JSON object").into())
+}
 
 /// The head of a successful JSON response outside of etcd's calls.
 pub(crate) const fn json_head<'a>(headers: &'a [(&'a str, &'a str)]) -> ResponseHead<'a> {

@@ -13,7 +13,7 @@ use solder_node::auth::Need;
 
 use super::{Api, ApiError, Caller, Code, Exchange, HandlerResult, bad_request, view};
 use crate::api::codec::{query, text::send_json};
-use crate::api::overview;
+use crate::api::peers;
 
 /// Longer than any board keeps its history.
 const HOURS_MAX: u32 = 24 * 8;
@@ -38,7 +38,7 @@ pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Ex
     } else {
         let name: String = name.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let path = format!("/page/past?device={name}&hours={hours}&here=true");
-        let history = overview::get_from_board(&api.member, &device.board, &path).await;
+        let history = peers::get_from_board(&api.member, &device.board, &path).await;
         history.map_err(|reason| ApiError::new(Code::Unavailable, reason))?
     };
     send_json(exchange, history).await

@@ -4,7 +4,7 @@ use solder_base::types::KeyRange;
 use solder_control::device::{Level, Report, UNKNOWN};
 
 use super::{Api, Caller, Need, View};
-use crate::api::monitoring::metrics::{MetricsWriter, escape, metrics};
+use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
 
 /// Writes the report budget, and the states of the devices that the client may read.
 pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut MetricsWriter) {

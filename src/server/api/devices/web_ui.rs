@@ -9,7 +9,7 @@ use super::{
     device_json, overview, parse_command, send_command, view, withdraw,
 };
 use crate::api::codec::text::{self, send_json};
-use crate::api::page::body;
+use crate::api::codec::text::read_json;
 
 /// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;
@@ -32,7 +32,7 @@ pub(crate) async fn handle_page_post(
 /// `"when":"back"`, an offline board executes the command when it is back online.
 /// The response is sent when the command has been executed or has failed.
 async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let request = body(exchange).await?;
+    let request = read_json(exchange).await?;
     let [board, name, value] =
         ["board", "name", "value"].map(|part| request[part].as_str().unwrap_or_default());
     let device = parse_device(&format!("{board}/{name}"))?;
@@ -58,7 +58,7 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
 /// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its
 /// normal form.
 async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let request = body(exchange).await?;
+    let request = read_json(exchange).await?;
     let [output, source, value] =
         ["output", "source", "value"].map(|part| request[part].as_str().unwrap_or_default());
     let output = parse_device(output)?;

@@ -17,7 +17,8 @@ use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::Contact;
 use solder_node::member::{MemberInfo, MemberRole, Status};
 
-use super::{Api, peers::PollError, summary::conditions_of};
+use crate::api::peers::PollError;
+use super::{Api, summary::conditions_of};
 use crate::api::monitoring::{Wear, units};
 
 /// The timeout for fetching roles from the leader, which may have just failed. After it, the local view is shown.

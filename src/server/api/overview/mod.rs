@@ -13,7 +13,6 @@
 
 mod alerts;
 pub(super) mod boards;
-mod peers;
 pub(super) mod services;
 mod summary;
 
@@ -21,12 +20,10 @@ use std::{rc::Rc, time::Duration};
 
 use serde_json::{Value, json};
 
-use self::peers::BoardPoller;
-pub(super) use self::peers::{get_from_board, post_to_all};
 pub use self::{alerts::send_alerts, summary::summarize};
 use super::codec::text::{self, send_json};
 use super::codec::{ApiError, ApiResult, Code, HandlerResult};
-use super::{Api, auth::Caller, devices};
+use super::{Api, auth::Caller, devices, peers::BoardPoller};
 use crate::http::Exchange;
 use solder_base::signal::{Job, within};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};

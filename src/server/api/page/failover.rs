@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 use solder_node::auth::{Credential, Secret};
 use solder_node::member::random_secret;
 
-use super::{Api, Caller, Exchange, HandlerResult, bad_request, body, forbidden, send_json};
+use crate::api::peers;
+use super::{Api, Caller, Exchange, HandlerResult, bad_request, read_json, forbidden, send_json};
 use crate::api::overview;
 
 const CODE_TTL: Duration = Duration::from_secs(86_400);
@@ -61,7 +62,7 @@ pub(super) async fn issue_code(api: &Api, caller: &Caller, exchange: &mut Exchan
     if !matches!(caller, Caller::Access(grant) if grant.credential.is_board()) {
         return Err(forbidden("only another board may ask for this").into());
     }
-    let request = body(exchange).await?;
+    let request = read_json(exchange).await?;
     let token = request["token"].as_str().unwrap_or_default();
     let credential = Credential::from_header(format!("Bearer {token}").as_bytes());
     let credential = credential.ok_or_else(|| bad_request("there is no credential"))?;
@@ -81,7 +82,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let mut pages = Vec::new();
     if let Some(token) = cookie {
         let request = json!({ "token": token }).to_string();
-        for (board, url, response) in overview::post_to_all(&api.member, "/page/keep", &request).await {
+        for (board, url, response) in peers::post_to_all(&api.member, "/page/keep", &request).await {
             let code = response.as_ref().ok().and_then(|response: &Value| response["code"].as_str());
             pages.extend(code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })));
         }

@@ -7,13 +7,11 @@ use solder_control::device::txn;
 use solder_core::store::{RecordRef, RevRecord};
 
 use super::tree::text;
+use crate::api::codec::text::TEXT_BYTES_MAX;
 use super::{
-    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request, body, decode_hex_key,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request, read_json, decode_hex_key,
     key_param, query, send_json, units,
 };
-
-/// The longest value that the web UI can edit. Longer values are available in full at `/kv/`.
-pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum number of versions in one response. Each version takes a separate read.
 const VERSIONS_MAX: usize = 10;
@@ -113,7 +111,7 @@ fn parse_key_revision(request: &Value) -> ApiResult<(Bytes, Revision)> {
 }
 
 pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let request = body(exchange).await?;
+    let request = read_json(exchange).await?;
     let (key, shown) = parse_key_revision(&request)?;
     let value = request["value"].as_str().ok_or_else(|| bad_request("there is no value"))?;
     api.authorize_put(caller, &key, value.as_bytes()).await?;
@@ -124,7 +122,7 @@ pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'
 }
 
 pub(super) async fn delete(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let (key, shown) = parse_key_revision(&body(exchange).await?)?;
+    let (key, shown) = parse_key_revision(&read_json(exchange).await?)?;
     let range = KeyRange::single(key.clone());
     api.require(caller, Need::Delete(range.clone())).await?;
     write_if_unchanged(api, key, shown, txn::delete(range), exchange).await

@@ -8,7 +8,7 @@ use solder_node::auth::Credential;
 use solder_node::member::{InviteError, Login};
 
 use super::{
-    Api, ApiError, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, body, files, text,
+    Api, ApiError, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, read_json, files, text,
 };
 use crate::api::auth::{ACCESS_COOKIE, USER_COOKIE};
 
@@ -21,7 +21,7 @@ pub(crate) fn is_public(path: &str) -> bool {
 }
 
 pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult {
-    let request = body(exchange).await?;
+    let request = read_json(exchange).await?;
     if let Some(user) = request["user"].as_str() {
         let password = request["password"].as_str().unwrap_or_default().to_owned();
         let auth_revision = api.check_password(user, password).await?;

@@ -37,19 +37,16 @@ use serde_json::Value;
 pub(super) use self::{files::is_requested, login::is_public};
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::query::{self, Query};
-use crate::api::codec::text::{self, NO_SNIFF, NO_STORE, send_json};
+use crate::api::codec::text::{self, NO_SNIFF, NO_STORE, bad_request, read_json, send_json};
 use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, status};
 use crate::api::overview::{self, narrow_prefix};
-use crate::api::{Api, calls, devices, monitoring::units, rest::bad_request};
+use crate::api::{Api, calls, devices, monitoring::units};
 use crate::http::{Closed, Exchange, ResponseHead};
 use solder_base::types::{Bytes, Error, KeyRange, hex};
 use solder_node::{auth::Need, member::random_secret};
 
 /// The request header that carries the CSRF token.
 const CSRF_HEADER: &str = "solder-token";
-
-/// The maximum size of a request body: the longest editable value, escaped as JSON.
-const BODY_BYTES_MAX: usize = 6 * key::TEXT_BYTES_MAX + 4096;
 
 /// State shared by all browsers that use this server's web UI.
 pub(super) struct WebUiState {
@@ -125,16 +122,6 @@ fn forbidden(reason: &'static str) -> ApiError {
 
 fn has_csrf_token(api: &Api, exchange: &Exchange<'_>) -> bool {
     exchange.header(CSRF_HEADER) == Some(api.page.csrf_token.as_bytes())
-}
-
-/// Reads the request body, which must be one JSON object.
-pub(super) async fn body(exchange: &mut Exchange<'_>) -> HandlerResult<Value> {
-    let body = exchange.body(BODY_BYTES_MAX).await.map_err(|error| match error {
-        crate::http::BodyError::Closed => HandlerError::Closed,
-        error => bad_request(error.to_string()).into(),
-    })?;
-    let object = serde_json::from_slice(&body).ok().filter(Value::is_object);
-    object.ok_or_else(|| bad_request("the body is no JSON object").into())
 }
 
 fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {

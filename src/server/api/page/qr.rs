@@ -3,11 +3,11 @@
 use qrcode::{Color, EcLevel, QrCode};
 use serde_json::json;
 
-use super::{Exchange, HandlerResult, bad_request, body, send_json};
+use super::{Exchange, HandlerResult, bad_request, read_json, send_json};
 
 /// `{"text":".."}` becomes `{"rows":["1110..",..]}`.
 pub(super) async fn encode(exchange: &mut Exchange<'_>) -> HandlerResult {
-    let request = body(exchange).await?;
+    let request = read_json(exchange).await?;
     let text = request["text"].as_str().unwrap_or_default();
     let code = QrCode::with_error_correction_level(text, EcLevel::L)
         .map_err(|_| bad_request("the text is too long for a code"))?;

@@ -36,7 +36,7 @@ use solder_node::auth::Need;
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::text::{self, NO_SNIFF, text_head};
 use crate::api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
-use crate::api::rest::{bad_request, events, ndjson};
+use crate::api::{codec::text::bad_request, rest::{events, ndjson}};
 use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
 use crate::http::{Closed, Exchange, ResponseHead, decode_path};
 

@@ -6,12 +6,3 @@ pub(super) mod keys;
 mod ndjson;
 pub(super) mod self_info;
 pub(super) mod services;
-
-use std::borrow::Cow;
-
-use crate::api::codec::{ApiError, Code};
-
-/// Returns an `InvalidArgument` error.
-pub(super) fn bad_request(reason: impl Into<Cow<'static, str>>) -> ApiError {
-    ApiError::new(Code::InvalidArgument, reason)
-}

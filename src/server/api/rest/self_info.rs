@@ -20,7 +20,7 @@ use solder_node::member::{WatchId, addresses, changes_after, into_events};
 
 use crate::api::codec::text::{self, text_head};
 use crate::api::codec::{ApiError, HandlerError, HandlerResult, query, status};
-use crate::api::{Api, auth::Caller, calls::next_while_connected, rest::bad_request};
+use crate::api::{Api, auth::Caller, calls::next_while_connected, codec::text::bad_request};
 use crate::http::{Closed, Exchange, decode_path};
 
 const SETTINGS: &str = "settings/";

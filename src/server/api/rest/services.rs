@@ -15,7 +15,7 @@ use solder_node::auth::Need;
 
 use crate::api::codec::text::{self, text_head};
 use crate::api::codec::{HandlerResult, query, status};
-use crate::api::{Api, auth::Caller, rest::bad_request};
+use crate::api::{Api, auth::Caller, codec::text::bad_request};
 use crate::http::{Closed, Exchange, decode_query};
 
 const ALLOW: &str = "GET, HEAD, PUT, POST, DELETE";
