@@ -13,7 +13,8 @@ const PER_USER: RateLimit = RateLimit { burst: 5, interval: Duration::from_secs(
 /// The limit for one address across all users.
 const PER_ADDRESS: RateLimit = RateLimit { burst: 20, interval: Duration::from_secs(3) };
 
-/// The maximum number of entries, at about 100 bytes each. If the table is full, all further clients share one entry.
+/// The maximum number of entries, at about 100 bytes each. If the table is full, the entries that expire
+/// first are evicted. Those have the fewest recent failures. A shared overflow entry would let others lock a user out.
 const ENTRIES_MAX: usize = 1024;
 
 #[derive(Clone, Copy)]
@@ -45,13 +46,14 @@ impl LoginLimiter {
     }
 
     pub fn record_failure(&mut self, client: IpAddr, user: &str, now: Instant) {
-        for (mut key, limit) in [(limit_key(client, user), PER_USER), (limit_key(client, ""), PER_ADDRESS)] {
-            if self.expiries.len() >= ENTRIES_MAX && !self.expiries.contains_key(&key) {
-                self.expiries.retain(|_, expiry| *expiry > now);
-                if self.expiries.len() >= ENTRIES_MAX {
-                    key = (IpAddr::from([0, 0, 0, 0]), String::new());
-                }
-            }
+        let limits = [(limit_key(client, user), PER_USER), (limit_key(client, ""), PER_ADDRESS)];
+        // Evict first, so that the second entry cannot displace the first.
+        while self.expiries.len() + limits.len() > ENTRIES_MAX {
+            let others = self.expiries.iter().filter(|(key, _)| limits.iter().all(|(own, _)| own != *key));
+            let Some((first, _)) = others.min_by_key(|(_, expiry)| **expiry) else { break };
+            self.expiries.remove(&first.clone());
+        }
+        for (key, limit) in limits {
             let expiry = self.expiries.entry(key).or_insert(now);
             *expiry = (*expiry).max(now) + limit.interval;
         }
@@ -105,7 +107,25 @@ mod tests {
         for host in 0..5000_u32 {
             limiter.record_failure(IpAddr::from(host.to_be_bytes()), "a", now);
         }
-        assert!(limiter.expiries.len() <= ENTRIES_MAX + 1, "{}", limiter.expiries.len());
+        assert!(limiter.expiries.len() <= ENTRIES_MAX, "{}", limiter.expiries.len());
+    }
+
+    #[test]
+    fn a_full_table_still_limits_a_new_address() {
+        let (mut limiter, now) = (LoginLimiter::default(), Instant::now());
+        for host in 1..5000_u32 {
+            limiter.record_failure(IpAddr::from(host.to_be_bytes()), "a", now);
+        }
+        let [guesser, bystander] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
+        for _ in 0..5 {
+            limiter.record_failure(guesser, "a", now);
+        }
+        assert!(limiter.retry_after(guesser, "a", now).is_some());
+        for user in 0..20 {
+            limiter.record_failure(guesser, &user.to_string(), now + Duration::from_secs(1));
+        }
+        assert!(limiter.retry_after(guesser, "unseen", now + Duration::from_secs(1)).is_some());
+        assert_eq!(limiter.retry_after(bystander, "a", now), None);
     }
 
     #[test]
