@@ -34,11 +34,21 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
         "server/api",
         &[
             // What all handlers share.
-            &["Api", "routes", "CLUSTER_VERSION", "SERVER_VERSION", "LARGE_VALUE_BYTES"],
+            &[
+                "Api",
+                "routes",
+                "key_rules",
+                "peers",
+                "CLUSTER_VERSION",
+                "SERVER_VERSION",
+                "LARGE_VALUE_BYTES",
+            ],
             &["codec"],
             &["auth"],
             &["calls"],
-            &["rest", "discovery", "monitoring"],
+            &["rest", "discovery"],
+            &["devices"],
+            &["monitoring"],
             &["overview"],
             &["page"],
         ],

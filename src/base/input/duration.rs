@@ -102,9 +102,40 @@ pub fn write_duration(value: Duration) -> String {
     if text.is_empty() { "0s".into() } else { text }
 }
 
+/// How `format_duration` treats the part that is smaller than its unit.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Rounding {
+    Down,
+    Nearest,
+    /// Uses a smaller unit, so that nothing is rounded.
+    Exact,
+}
+
+/// Formats seconds for people, in one unit: `90 s`, `5 min`, `24 h`, `3 days`. A rounded number is at least 2.
+pub fn format_duration(seconds: u64, rounding: Rounding) -> String {
+    let fits = |&(scale, _): &(u64, &str)| match rounding {
+        Rounding::Exact => {
+            seconds.is_multiple_of(scale) && seconds >= scale && (seconds, scale) != (86_400, 86_400)
+        }
+        Rounding::Down | Rounding::Nearest => seconds >= 2 * scale,
+    };
+    let (scale, unit) =
+        [(86_400, "days"), (3600, "h"), (60, "min")].into_iter().find(fits).unwrap_or((1, "s"));
+    let half = if rounding == Rounding::Nearest { scale / 2 } else { 0 };
+    format!("{} {unit}", seconds.saturating_add(half) / scale)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_for_people() {
+        let format = |rounding| [0, 119, 3600, 9000, 86_399, 259_200].map(|s| format_duration(s, rounding));
+        assert_eq!(format(Rounding::Down), ["0 s", "119 s", "60 min", "2 h", "23 h", "3 days"]);
+        assert_eq!(format(Rounding::Nearest), ["0 s", "119 s", "60 min", "3 h", "24 h", "3 days"]);
+        assert_eq!(format(Rounding::Exact), ["0 s", "119 s", "1 h", "150 min", "86399 s", "3 days"]);
+    }
 
     #[test]
     fn as_people_go_and_systemd_write_them() {

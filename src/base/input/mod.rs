@@ -21,7 +21,9 @@ pub mod percent;
 mod url;
 
 pub use cleanup::{clean_url, split_commas, split_words, straighten_quotes, typographic_flag, unquote};
-pub use duration::{HOUR, MILLISECOND, SECOND, ceil_seconds, parse_duration, write_duration};
+pub use duration::{
+    HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration, parse_duration, write_duration,
+};
 pub use lines::{Line, LineReader, decode_text};
 pub use number::{parse_bool, parse_integer, parse_size, strip_hex_prefix};
 pub use path::{expand_home, home};

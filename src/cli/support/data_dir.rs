@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use solder_base::{logging::format_utc, system::sync_directory};
-use solder_edge::services::KEPT_FILE;
+use solder_edge::services::SERVICES_FILE;
 use solder_node::member;
 
 use crate::{CliError, CliResult};
@@ -118,8 +118,8 @@ pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
 }
 
 pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
-    let copied = fs::copy(previous.join(KEPT_FILE), new.join(KEPT_FILE)).map(drop);
-    member::ignore_not_found(copied).map_err(|error| CliError::file(&new.join(KEPT_FILE), &error))
+    let copied = fs::copy(previous.join(SERVICES_FILE), new.join(SERVICES_FILE)).map(drop);
+    member::ignore_not_found(copied).map_err(|error| CliError::file(&new.join(SERVICES_FILE), &error))
 }
 
 /// Whether a file counts as data. An unused directory may contain files from a failed start or from the file system.
@@ -196,7 +196,7 @@ mod tests {
         let owner = (found.uid(), found.gid());
         fs::create_dir(&dir).expect("room");
         fs::write(dir.join("member.toml"), "old").expect("room");
-        fs::write(dir.join(KEPT_FILE), "format = 1").expect("room");
+        fs::write(dir.join(SERVICES_FILE), "format = 1").expect("room");
 
         let refused = replace(&dir, owner, |new| {
             fs::create_dir(new).expect("room");
@@ -207,12 +207,12 @@ mod tests {
 
         let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours");
         let old = replacement.backup.clone().expect("there was data");
-        assert_eq!(names(&dir), [KEPT_FILE]);
-        assert_eq!(names(&old), ["member.toml", KEPT_FILE]);
+        assert_eq!(names(&dir), [SERVICES_FILE]);
+        assert_eq!(names(&old), ["member.toml", SERVICES_FILE]);
         assert!(old.display().to_string().contains("/solder.old-"), "{}", old.display());
         replacement.undo().expect("it is ours");
         assert_eq!(names(scratch.path()), ["solder"]);
-        assert_eq!(names(&dir), ["member.toml", KEPT_FILE]);
+        assert_eq!(names(&dir), ["member.toml", SERVICES_FILE]);
 
         let twice =
             [(); 2].map(|()| replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours").backup);

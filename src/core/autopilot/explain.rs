@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use solder_base::input::{Rounding, format_duration};
 use solder_base::types::notes::{REACHABILITY_UNKNOWN, UNREACHABLE};
 
 use super::{MemberState, MembershipStep, plan::Planner};
@@ -129,11 +130,5 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
 
 /// A duration as text, in whole units that suit its size.
 pub fn span(time: Duration) -> String {
-    let seconds = time.as_secs();
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
+    format_duration(time.as_secs(), Rounding::Down)
 }

@@ -36,7 +36,7 @@
 //! - The cluster's internal keys, such as invitations, are useless without the CA. They are included only if the CA is
 //!   saved as well (see `SnapshotScope`).
 //! - A snapshot contains no secret keys, except those that clients put in the store. On request, the cluster's CA is
-//!   saved to a separate file next to it (`peer::AuthorityCopy`). Older versions ignore that file.
+//!   saved to a separate file next to it (`peer::CaBackup`). Older versions ignore that file.
 //!
 //! The caller handles sockets, threads, access control, and all files in a data directory except the WAL and database.
 

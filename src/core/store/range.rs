@@ -428,7 +428,7 @@ impl SliceReader<'_> {
     /// Counts one more key, and returns whether it belongs in the response.
     fn count_and_filter(&mut self, found: &KeyVersion, returned: &mut u64) -> bool {
         self.totals.count += 1;
-        if self.totals.more || !passes_filters(&self.request, found) {
+        if self.totals.more || !passes_filters(self.request, found) {
             return false;
         }
         self.totals.more = self.request.rows_max().is_some_and(|max| *returned == max);

@@ -157,7 +157,7 @@ impl SliceReader<'_> {
             sorted.bounds.start_after(walk.prefix());
             sorted.seen += 1;
             self.totals.count += u64::from(sorted.first_pass);
-            if in_window && super::range::passes_filters(&self.request, &found) {
+            if in_window && super::range::passes_filters(self.request, &found) {
                 sorted.matching += u64::from(sorted.first_pass);
                 let row = self.sort_row(walk.prefix(), found)?;
                 if sorted.last.as_ref().is_none_or(|last| row > *last) {

@@ -30,4 +30,4 @@ pub use self::catalogue::{BoardInstance, Catalogue, ServiceListing};
 pub use self::handle::{ServiceError, ServiceRequest, ServiceRequests, ServicesHandle};
 pub use self::names::{SERVICES_PREFIX, TASK_ERRORS_PREFIX, dns_label, key, parse_key, validate_name};
 pub use self::settings::{DefinitionError, HealthCheck, KEYS, Service, ServiceSettings};
-pub use self::{agent::run, instance::Instance, saved::FILE as KEPT_FILE};
+pub use self::{agent::run, instance::Instance, saved::FILE as SERVICES_FILE};

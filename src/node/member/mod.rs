@@ -48,7 +48,7 @@ pub use solder_core::snapshot::SnapshotScope;
 pub use self::access::tokens::{AccessTokenInfo, AccessUrl, NewAccessToken};
 pub use self::board::addresses::*;
 pub use self::board::data_dir::{
-    DataDir as Claim, cluster, has_data, ignore_not_found, is_in_use, lock_data_dir, member_name, tls_dir,
+    DataDir, cluster, has_data, ignore_not_found, is_in_use, lock_data_dir, member_name, tls_dir,
 };
 pub use self::board::file;
 pub use self::board::hardware::Hardware;

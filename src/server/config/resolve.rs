@@ -71,7 +71,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
             ));
         }
     }
-    let reach = peer_tls.is_none().then(|| reach(&listen_peer, &advertise_peer_urls, discovery.as_ref()));
+    let network = peer_tls.is_none().then(|| network(&listen_peer, &advertise_peer_urls, discovery.as_ref()));
     warn_about_patterns(reader);
     let (heartbeat_interval, election_timeout) = intervals(reader)?;
     let resources = resources(reader)?;
@@ -99,7 +99,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         joins_existing,
         discovery,
         replaces,
-        reach,
+        network,
         autopilot,
         is_default_name,
         force_new_cluster,
@@ -221,7 +221,7 @@ fn discovery_file(reader: &SettingsReader<'_>, name: &str) -> Result<Option<Stri
 /// Computes how peers reach this board once it has invited others. It then always uses TLS, and listens on all
 /// addresses unless the user set specific ones. A value equal to the default counts as unset, so that a config file
 /// that lists every default behaves the same as an empty one.
-fn reach(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUrl>) -> PeerNetwork {
+fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUrl>) -> PeerNetwork {
     let to_https = |url: &Url| Url { is_tls: true, ..url.clone() };
     let listen = if url_strings(listen_peer) == [DEFAULT_LISTEN_PEER] {
         vec![Url { is_tls: true, host: "::".into(), port: 2380 }]

@@ -35,7 +35,7 @@ pub struct Settings {
     /// The name of the member that this board replaces when it joins.
     pub replaces: Option<String>,
     /// How other boards reach this one once they are invited.
-    pub reach: Option<PeerNetwork>,
+    pub network: Option<PeerNetwork>,
     /// Autopilot's settings for a cluster that this board founds, once boards join it.
     pub autopilot: AutopilotOptions,
     /// Autopilot is on from the founding of the cluster.

@@ -8,7 +8,7 @@
 
 use solder_client::rpc::{Condition, conditions::DISCOVERY_IGNORED};
 use solder_node::member::join::{JoinUrl, KeyOrigin};
-use solder_node::member::{Claim, StoreUse, find_store_use};
+use solder_node::member::{DataDir, StoreUse, find_store_use};
 use solder_node::peer::TlsIdentity;
 
 use crate::config::Settings;
@@ -23,7 +23,7 @@ pub(super) enum DataDecision {
 }
 
 /// Makes the decision. If the result is `DataDecision::Join`, the store has already been deleted.
-pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &Claim) -> Result<DataDecision, String> {
+pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> Result<DataDecision, String> {
     let tls_dir = &dir_lock.tls_dir();
     let tls = TlsIdentity::open(tls_dir)?;
     let token = KeyOrigin::token(tls_dir);

@@ -288,7 +288,7 @@ async fn until_ready(member: &Member) {
 /// Announces this member by mDNS, if the discovery URL asks for it.
 async fn advertise_mdns(member: Member, settings: Settings, is_first_start: bool) {
     let Some(url) = settings.discovery.as_ref().filter(|url| JoinUrl::uses_mdns(url)) else { return };
-    let port = settings.reach.as_ref().map_or(0, PeerNetwork::port);
+    let port = settings.network.as_ref().map_or(0, PeerNetwork::port);
     let service = mdns::MdnsService::new(&member.name(), &member.id().to_string(), port);
     let announcement = mdns::announce(&service);
     if is_first_start && url.discovery == Discovery::AnnounceOnly {

@@ -59,7 +59,7 @@ pub fn member_options(settings: &Settings) -> member::Options {
         },
         slow_request: settings.slow_request,
         // The peer addresses and autopilot settings that take effect once boards join by URL.
-        peer_network: settings.reach.clone(),
+        peer_network: settings.network.clone(),
         join_autopilot: settings.autopilot,
         // Once the member has generated TLS keys, record which board they belong to, to detect a copied SD card.
         on_keys_created: Some(|folder, hardware| drop(KeyOrigin::check_member_data(folder, hardware))),

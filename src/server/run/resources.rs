@@ -43,7 +43,7 @@ pub(super) fn raise_open_file_limit(connections_max: usize) {
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
         log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
     } else if raised < needed {
-        let connections = raised - EXTRA_DESCRIPTORS;
+        let connections = raised.saturating_sub(EXTRA_DESCRIPTORS);
         log::warn!("{raised} open files are allowed: at most about {connections} connections");
     }
 }

@@ -7,7 +7,7 @@ use solder_client::rpc::Condition;
 use solder_node::member::join::{
     self, Discovery, FounderState, JoinOptions, JoinOutcome, JoinUrl, KeyOrigin,
 };
-use solder_node::member::{self, Bootstrap, Claim, PeerNetwork, primary_address};
+use solder_node::member::{self, Bootstrap, DataDir, PeerNetwork, primary_address};
 use solder_node::peer::{PeerUrl, Tls, TlsIdentity};
 
 use super::foreign_data::{self, DataDecision};
@@ -16,7 +16,7 @@ use crate::config::Settings;
 
 /// Everything that the member needs to run.
 pub(super) struct StartupPlan {
-    pub(super) dir_lock: Claim,
+    pub(super) dir_lock: DataDir,
     pub(super) options: member::Options,
     /// This board's own keys, if it has joined by a URL or admits others.
     pub(super) trust: Option<TlsIdentity>,
@@ -32,8 +32,8 @@ pub(super) struct StartupPlan {
 /// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that includes the fix.
 pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Result<StartupPlan, ServeError> {
     let options = options::member_options(settings);
-    match &settings.reach {
-        Some(reach) => prepare_dynamic(settings, options, reach, waiting),
+    match &settings.network {
+        Some(network) => prepare_dynamic(settings, options, network, waiting),
         None => prepare_static(settings, options, waiting),
     }
 }
@@ -56,7 +56,7 @@ fn prepare_static(
 fn prepare_dynamic(
     settings: &Settings,
     mut options: member::Options,
-    reach: &PeerNetwork,
+    network: &PeerNetwork,
     waiting: &WaitingServer<'_>,
 ) -> Result<StartupPlan, ServeError> {
     let tls_dir = member::tls_dir(&settings.data_dir);
@@ -80,24 +80,27 @@ fn prepare_dynamic(
         true => Vec::new(),
         false => KeyOrigin::discard_if_cloned(&tls_dir, &options.hardware).map(|()| Vec::new())?,
     };
-    options.peer_network.iter_mut().for_each(|reach| reach.hints.extend(known_peers.iter().cloned()));
+    options.peer_network.iter_mut().for_each(|network| network.hints.extend(known_peers.iter().cloned()));
     if has_data {
         dir_lock.force_new_cluster(&options).map_err(|error| error.to_string())?;
         options.force_new_cluster = false;
     }
     let mut trust = TlsIdentity::open(&tls_dir)?;
     let read_founding = |tls: &Option<TlsIdentity>| match tls {
-        Some(tls) => FounderState::read(&tls_dir, tls, &options.hardware, reach.port()),
+        Some(tls) => FounderState::read(&tls_dir, tls, &options.hardware, network.port()),
         None => Ok(None),
     };
     let mut founding = read_founding(&trust)?;
     if let Some(url) = url.filter(|_| !has_data && founding.is_none()) {
         let mut tls = TlsIdentity::open_or_create(&tls_dir)?;
-        let joined = join_by_url((settings, waiting), url, reach, &options, &tls_dir, &mut tls)
+        let joined = join_by_url((settings, waiting), url, network, &options, &tls_dir, &mut tls)
             .map_err(ServeError::needs_operator)?;
         options.replaces.clone_from(&settings.replaces);
         (options.name, options.peer_urls, options.start) = (joined.name, joined.peer_urls, joined.start);
-        options.peer_network.iter_mut().for_each(|reach| reach.hints.extend(joined.hints.iter().cloned()));
+        options
+            .peer_network
+            .iter_mut()
+            .for_each(|network| network.hints.extend(joined.hints.iter().cloned()));
         trust = Some(tls);
         founding = read_founding(&trust)?;
     }
@@ -105,21 +108,21 @@ fn prepare_dynamic(
         // A crash may have interrupted the founding before this step.
         tls.found_cluster()?;
         options.start = Bootstrap::Discovery(founding.formation.clone());
-        options.peer_urls = reach.urls(primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        options.peer_urls = network.urls(primary_address().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
     }
     if !trust.as_ref().is_some_and(TlsIdentity::has_certificate) {
         drop(dir_lock);
         return Ok(StartupPlan { ignored_url, ..prepare_static(settings, options, waiting)? });
     }
     options.uses_board_keys = true;
-    let (tls, listen) = (Some(Tls::Board(tls_dir)), reach.listen.clone());
+    let (tls, listen) = (Some(Tls::Board(tls_dir)), network.listen.clone());
     Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
 }
 
 fn join_by_url(
     (settings, waiting): (&Settings, &WaitingServer<'_>),
     url: &JoinUrl,
-    reach: &PeerNetwork,
+    network: &PeerNetwork,
     options: &member::Options,
     tls_dir: &Path,
     tls: &mut TlsIdentity,
@@ -145,7 +148,7 @@ fn join_by_url(
         url,
         name,
         is_default_name,
-        reach,
+        network,
         client_urls: &settings.advertise_client_urls,
         hardware: &options.hardware,
         key_dir: tls_dir,

@@ -152,7 +152,7 @@ fn an_edited_value_keeps_its_lease() {
     assert!(
         before["lease"]
             .as_str()
-            .is_some_and(|lease| lease.contains("ends in 9 minutes") || lease.contains("ends in 10")),
+            .is_some_and(|lease| lease.contains("ends in 9 min") || lease.contains("ends in 10")),
         "{before}"
     );
     let body = json!({"key": digits("a"), "revision": before["revision"], "value": "2"});

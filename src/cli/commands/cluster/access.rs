@@ -7,7 +7,7 @@ use clap::Subcommand;
 use solder_base::input;
 use solder_client::rpc::{AccessEndRequest, AccessEndResponse, AccessNewRequest, AccessStatus, WireEnds};
 
-use super::invite::about;
+use super::invite::time_left;
 use crate::output::{print::Row, qr};
 use crate::{CliError, CliResult, Response, Session, values};
 
@@ -111,6 +111,6 @@ pub(crate) fn row(access: &AccessStatus) -> Row {
         ("Name", access.name.clone()),
         ("Rights", if access.read_only { "read" } else { "read and write" }.into()),
         ("Keys", if prefix.is_empty() { "all keys".into() } else { prefix.into() }),
-        ("Left", if access.ttl < 0 { "until revoked".to_owned() } else { about(access.ttl) }),
+        ("Left", time_left(access.ttl, "until revoked")),
     ]
 }

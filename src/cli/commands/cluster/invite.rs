@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use solder_base::input;
+use solder_base::input::{Rounding, format_duration};
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
 use crate::{CliResult, Response, Session, output::print::Row, print_line, values};
@@ -62,7 +63,7 @@ fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
     };
     let time = match response.ttl {
         0 => "for ever".to_owned(),
-        ttl => format!("for {}", in_words(ttl)),
+        ttl => format!("for {}", format_duration(ttl.unsigned_abs(), Rounding::Exact)),
     };
     errln!(
         "this URL admits {boards} {time}: on each, run `sudo solder join` and paste it; where Solder does not run as a service, run
@@ -96,23 +97,9 @@ fn parse_id(text: &str) -> String {
     path.rsplit('/').next().unwrap_or_default().to_ascii_lowercase()
 }
 
-fn in_words(seconds: i64) -> String {
-    match seconds {
-        s if s % 86_400 == 0 && s > 86_400 => format!("{} days", s / 86_400),
-        s if s % 3600 == 0 => format!("{} h", s / 3600),
-        s if s % 60 == 0 => format!("{} min", s / 60),
-        s => format!("{s} s"),
-    }
-}
-
-/// The remaining time, rounded to one unit.
-pub(crate) fn about(seconds: i64) -> String {
-    match seconds {
-        ..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", (seconds + 30) / 60),
-        7_200..172_800 => format!("{} h", (seconds + 1_800) / 3_600),
-        _ => format!("{} days", (seconds + 43_200) / 86_400),
-    }
+/// Formats a remaining TTL. A negative TTL means `unlimited`.
+pub(super) fn time_left(ttl_s: i64, unlimited: &str) -> String {
+    u64::try_from(ttl_s).map_or(unlimited.to_owned(), |ttl_s| format_duration(ttl_s, Rounding::Nearest))
 }
 
 /// Formats an invitation as a row of `solder invite --list`.
@@ -125,7 +112,7 @@ pub(crate) fn row(invite: &InviteStatus) -> Row {
         ("ID", invite.id.clone()),
         ("Role", if invite.replica { "replica" } else { "auto" }.into()),
         ("Used", uses),
-        ("Left", if invite.ttl < 0 { "for ever".to_owned() } else { about(invite.ttl) }),
+        ("Left", time_left(invite.ttl, "for ever")),
     ]
 }
 
@@ -143,7 +130,7 @@ mod tests {
 
     #[test]
     fn what_people_read() {
-        let message = [7, 119, 150, 86_399, 604_790].map(about);
+        let message = [7, 119, 150, 86_399, 604_790].map(|ttl_s| time_left(ttl_s, "for ever"));
         assert_eq!(message, ["7 s", "119 s", "3 min", "24 h", "7 days"]);
     }
 }

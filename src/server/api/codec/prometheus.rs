@@ -81,7 +81,12 @@ impl MetricsWriter {
         self.samples(name, values);
     }
 
-    pub(crate) fn counters(&mut self, name: &str, help: &str, values: impl IntoIterator<Item = (String, u64)>) {
+    pub(crate) fn counters(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (String, u64)>,
+    ) {
         self.describe(name, "counter", help);
         self.samples(name, values);
     }
@@ -96,4 +101,3 @@ pub(crate) fn seconds(time: Duration) -> f64 {
     // One rounding, not two: 1.6384 and not 1.6383999999999999.
     time.as_nanos() as f64 / 1e9
 }
-

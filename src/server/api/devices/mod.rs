@@ -29,7 +29,7 @@ use solder_node::auth::Need;
 pub(super) use self::web_ui::{DeviceFeed, handle_page_post};
 pub(super) use self::{history::handle_history, metrics::write_metrics, rest::handle};
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
-use super::{Api, auth::Caller, key_rules::client_name, codec::text::bad_request};
+use super::{Api, auth::Caller, codec::text::bad_request, key_rules::client_name};
 use crate::http::Exchange;
 
 /// The maximum number of notes about dangling references.

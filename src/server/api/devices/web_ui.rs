@@ -8,8 +8,8 @@ use super::{
     Api, ApiError, ApiResult, Caller, Exchange, HandlerError, HandlerResult, ReadScope, bad_request, client,
     device_json, overview, parse_command, send_command, view, withdraw,
 };
-use crate::api::codec::text::{self, send_json};
 use crate::api::codec::text::read_json;
+use crate::api::codec::text::{self, send_json};
 
 /// The maximum number of devices in one event.
 const DEVICES_MAX: usize = 200;

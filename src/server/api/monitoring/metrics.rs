@@ -1,13 +1,13 @@
 //! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning, so that dashboards
 //! for etcd work.
 
-use std::fmt::{Display, Write};
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
+use std::fmt::Display;
 
-use solder_base::types::{Histogram, KeyRange, NodeId};
+use solder_base::types::{KeyRange, NodeId};
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
-use crate::api::codec::prometheus::{MetricsWriter, escape, metrics, seconds};
+use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
 use crate::api::monitoring::{Wear, process::ProcessStats};
 use crate::api::{Api, SERVER_VERSION, auth::Caller, calls::CallCounters, codec::status, devices};
 use crate::http::{Closed, Exchange, ResponseHead, Traffic};

@@ -2,10 +2,9 @@
 
 use std::rc::Rc;
 
-use crate::http::{Closed, Exchange, Handler};
-
 use crate::api::routes::{self, Route};
 use crate::api::{Api, codec::text};
+use crate::http::{Closed, Exchange, Handler};
 
 pub struct MetricsHandler(pub Rc<Api>);
 

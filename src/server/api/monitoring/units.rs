@@ -17,17 +17,6 @@ pub(crate) fn format_size(bytes: u64) -> String {
     }
 }
 
-/// `5 minutes`, rounded down.
-pub(crate) fn format_duration(seconds: u64) -> String {
-    let (number, unit) = match seconds {
-        0..60 => (seconds, "second"),
-        60..3600 => (seconds / 60, "minute"),
-        3600..86_400 => (seconds / 3600, "hour"),
-        _ => (seconds / 86_400, "day"),
-    };
-    format!("{number} {unit}{}", if number == 1 { "" } else { "s" })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -37,9 +26,5 @@ mod tests {
         let sizes = [0, 999, 1000, 9_949, 9_950, 999_499, 999_500, 31_900_000_000].map(format_size);
         assert_eq!(sizes, ["0 bytes", "999 bytes", "1.0 kB", "9.9 kB", "10 kB", "999 kB", "1.0 MB", "32 GB"]);
         assert!(format_size(u64::MAX).ends_with("PB"));
-        assert_eq!(
-            [1, 59, 60, 7200, 200_000].map(format_duration),
-            ["1 second", "59 seconds", "1 minute", "2 hours", "2 days"]
-        );
     }
 }

@@ -2,11 +2,10 @@
 
 use std::cell::RefCell;
 
-use crate::http::{Closed, Exchange, Handler};
-
 use crate::api::codec::{ApiError, Code, send_error, status, text::text_head};
 use crate::api::monitoring::health;
 use crate::api::routes::{self, Probe, Route};
+use crate::http::{Closed, Exchange, Handler};
 
 /// Answers every request with the reason for waiting.
 pub struct WaitingHandler {

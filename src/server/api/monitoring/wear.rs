@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use std::{collections::VecDeque, fs, path::PathBuf, rc::Rc};
 
 use async_io::Timer;
+use solder_base::input::{Rounding, format_duration};
 use solder_client::rpc::{self, conditions::CARD_WEAR};
 
 use crate::api::{Api, monitoring::units};
@@ -160,7 +161,7 @@ impl Wear {
     /// `210 MB a day (mean of 3 days)`
     pub(crate) fn describe_rate(&self) -> String {
         // Avoid showing seconds, so that the web UI does not get an update every second.
-        let time = units::format_duration(self.period.as_secs());
+        let time = format_duration(self.period.as_secs(), Rounding::Down);
         match self.bytes_per_day() {
             Some(bytes) => format!("{} a day (mean of {time})", units::format_size(bytes)),
             None if self.period < Duration::from_secs(60) => {
@@ -184,7 +185,7 @@ impl Wear {
     }
 
     /// Returns the `wear` field of the status response, or `None` if there is no rate yet.
-    pub(crate) fn to_rpc(&self) -> Option<rpc::Wear> {
+    pub(crate) fn to_rpc(self) -> Option<rpc::Wear> {
         let (bytes_per_day, card) = (self.bytes_per_day()?, self.describe_lifetime()?);
         let text = format!("written to the card: {}; {card}", self.describe_rate());
         Some(rpc::Wear { bytes_per_day: i64::try_from(bytes_per_day).unwrap_or(i64::MAX), text })
@@ -255,7 +256,7 @@ mod tests {
     fn sentences() {
         let minutes = Duration::from_secs(300);
         assert_eq!(wear(3_400_000, Duration::ZERO, None).describe_rate(), "3.4 MB since its start");
-        assert_eq!(wear(3_400_000, minutes, None).describe_rate(), "3.4 MB since its start 5 minutes ago");
+        assert_eq!(wear(3_400_000, minutes, None).describe_rate(), "3.4 MB since its start 5 min ago");
         assert!(wear(GB, minutes, Some(TB)).to_rpc().is_none());
         let status = |wear: Wear| wear.to_rpc().map(|status| status.text).unwrap_or_default();
         assert_eq!(
@@ -264,7 +265,7 @@ mod tests {
         );
         assert!(
             status(wear(GB, 3 * HOUR, Some(TB)))
-                .ends_with("8.0 GB a day (mean of 3 hours); how long a card lasts is known after a day")
+                .ends_with("8.0 GB a day (mean of 3 h); how long a card lasts is known after a day")
         );
         assert!(status(wear(GB, DAY, None)).contains("; set `--card-endurance`"));
     }

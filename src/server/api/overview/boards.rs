@@ -17,9 +17,9 @@ use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::Contact;
 use solder_node::member::{MemberInfo, MemberRole, Status};
 
-use crate::api::peers::PollError;
 use super::{Api, summary::conditions_of};
 use crate::api::monitoring::{Wear, units};
+use crate::api::peers::PollError;
 
 /// The timeout for fetching roles from the leader, which may have just failed. After it, the local view is shown.
 const ROLES_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,9 +16,8 @@ use serde_json::{Value, json};
 use solder_node::auth::{Credential, Secret};
 use solder_node::member::random_secret;
 
+use super::{Api, Caller, Exchange, HandlerResult, bad_request, forbidden, read_json, send_json};
 use crate::api::peers;
-use super::{Api, Caller, Exchange, HandlerResult, bad_request, read_json, forbidden, send_json};
-use crate::api::overview;
 
 const CODE_TTL: Duration = Duration::from_secs(86_400);
 

@@ -2,16 +2,17 @@
 //! the revision that the web UI displays.
 
 use serde_json::{Value, json};
+use solder_base::input::{Rounding, format_duration};
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, PutRequest, RangeRequest, Revision, TxnOp, hex};
 use solder_control::device::txn;
 use solder_core::store::{RecordRef, RevRecord};
 
 use super::tree::text;
-use crate::api::codec::text::TEXT_BYTES_MAX;
 use super::{
-    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request, read_json, decode_hex_key,
-    key_param, query, send_json, units,
+    Api, ApiError, ApiResult, Caller, Code, Exchange, HandlerResult, Need, bad_request, decode_hex_key,
+    key_param, query, read_json, send_json, units,
 };
+use crate::api::codec::text::TEXT_BYTES_MAX;
 
 /// The maximum number of versions in one response. Each version takes a separate read.
 const VERSIONS_MAX: usize = 10;
@@ -65,7 +66,7 @@ async fn describe_lease(api: &Api, id: LeaseId) -> String {
     match api.member.leases().time_to_live(id, false).await {
         Ok(Some(remaining)) => {
             let [remaining, full] = [remaining.ttl_s, remaining.granted_ttl_s]
-                .map(|seconds| units::format_duration(seconds.max(0).unsigned_abs()));
+                .map(|seconds| format_duration(seconds.max(0).unsigned_abs(), Rounding::Down));
             format!("{name}: ends in {remaining} unless it is renewed, for {full} each time")
         }
         Ok(None) => format!("{name}: has just ended"),

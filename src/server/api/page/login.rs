@@ -8,7 +8,7 @@ use solder_node::auth::Credential;
 use solder_node::member::{InviteError, Login};
 
 use super::{
-    Api, ApiError, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, read_json, files, text,
+    Api, ApiError, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files, read_json, text,
 };
 use crate::api::auth::{ACCESS_COOKIE, USER_COOKIE};
 

@@ -32,8 +32,6 @@ mod login;
 mod qr;
 mod tree;
 
-use serde_json::Value;
-
 pub(super) use self::{files::is_requested, login::is_public};
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::query::{self, Query};

@@ -36,8 +36,11 @@ use solder_node::auth::Need;
 use crate::api::auth::{Caller, Needs};
 use crate::api::codec::text::{self, NO_SNIFF, text_head};
 use crate::api::codec::{ApiError, ApiResult, HandlerError, HandlerResult, query, status};
-use crate::api::{codec::text::bad_request, rest::{events, ndjson}};
 use crate::api::{Api, LARGE_VALUE_BYTES, key_rules};
+use crate::api::{
+    codec::text::bad_request,
+    rest::{events, ndjson},
+};
 use crate::http::{Closed, Exchange, ResponseHead, decode_path};
 
 const SLICE_BYTES: usize = 64 << 10;

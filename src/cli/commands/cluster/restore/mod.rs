@@ -24,7 +24,7 @@ use rustix::fs::{Access, access};
 use solder_base::types::{KeyRange, is_private};
 use solder_client::client::{Client, ClientError};
 use solder_core::snapshot::{self, SnapshotExtract};
-use solder_edge::services::{KEPT_FILE, SERVICES_PREFIX};
+use solder_edge::services::{SERVICES_FILE, SERVICES_PREFIX};
 use solder_node::member::{self, CaBackup, InheritedTokens, Predecessor, RestoreConfig};
 use solder_server::{config::Settings, run::member_options};
 
@@ -122,8 +122,11 @@ impl RestoreAttempt<'_> {
         let previous = Predecessor::read(dir).ok().flatten().filter(|old| old.matches_cluster(cluster));
         let own_ca = previous.as_ref().and_then(|previous| previous.ca(dir, cluster).ok());
         let is_alone = self.settings.initial_cluster.len() <= 1;
-        let ca =
-            self.saved_ca.as_ref().or(own_ca.as_ref()).filter(|_| is_alone && self.settings.reach.is_some());
+        let ca = self
+            .saved_ca
+            .as_ref()
+            .or(own_ca.as_ref())
+            .filter(|_| is_alone && self.settings.network.is_some());
         let mut inherited = match &previous {
             Some(previous) => previous.inherited.clone(),
             None => InheritedTokens::from_snapshot(self.contents),
@@ -145,7 +148,7 @@ impl RestoreAttempt<'_> {
             options.name = name;
         }
         let (name, mut keys) = (options.name.clone(), 0);
-        let has_services = dir.join(KEPT_FILE).exists();
+        let has_services = dir.join(SERVICES_FILE).exists();
         let backup = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
             member::restore(self.file, &options, config).map_err(CliError::other)?;

@@ -35,8 +35,8 @@ impl Prober {
     pub(super) fn new(settings: &Settings) -> Result<Prober, String> {
         let tls_dir = member::tls_dir(&settings.data_dir);
         let keys = TlsIdentity::open(&tls_dir)?.filter(|keys| keys.has_certificate());
-        let (tls, mut own_urls) = match settings.reach.as_ref().filter(|_| keys.is_some()) {
-            Some(reach) => (Some(Tls::Board(tls_dir)), reach.listen.clone()),
+        let (tls, mut own_urls) = match settings.network.as_ref().filter(|_| keys.is_some()) {
+            Some(network) => (Some(Tls::Board(tls_dir)), network.listen.clone()),
             None => (
                 settings.peer_tls.clone().map(Tls::Files),
                 [parse_urls(&settings.advertise_peer_urls), settings.listen_peer.clone()].concat(),

@@ -202,7 +202,7 @@ impl JoinState<'_> {
     /// Returns this board's URLs as the service's host would see them. If the service runs on this machine, the outward
     /// address replaces loopback.
     async fn urls_for_service(&self) -> Option<Vec<String>> {
-        let network = self.options.reach;
+        let network = self.options.network;
         for host in self.service().hosts {
             let addresses = host.resolve().await.unwrap_or_default();
             let local_ip = addresses.iter().find_map(|address| source_address_for(address.ip()));
@@ -225,7 +225,7 @@ impl JoinState<'_> {
             token: options.url.token.clone(),
             size,
             key: identity.key_hash(),
-            hardware_id: options.hardware.fingerprint(options.reach.port()),
+            hardware_id: options.hardware.fingerprint(options.network.port()),
         };
         FounderState { formation: formation.clone(), secret: options.url.secret }.save(options.key_dir)?;
         identity.found_cluster()?;

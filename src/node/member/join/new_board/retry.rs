@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::logging::Reminder;
+use solder_core::autopilot::span;
 
 use super::search::{Candidate, SearchErrors};
 use super::{callers::CallerListener, discovery_client::DiscoveryClient};
@@ -25,7 +26,7 @@ pub struct JoinOptions<'a> {
     pub name: &'a str,
     /// The name is a default, so the cluster may change it.
     pub is_default_name: bool,
-    pub reach: &'a PeerNetwork,
+    pub network: &'a PeerNetwork,
     pub client_urls: &'a [String],
     pub hardware: &'a Hardware,
     /// The directory that holds the board's keys.
@@ -56,7 +57,7 @@ pub async fn join_cluster(
     };
     let origin = KeyOrigin::open(options.key_dir, options.hardware)?;
     let callers = match options.url.discovery {
-        Discovery::Members { .. } => CallerListener::bind(options.reach),
+        Discovery::Members { .. } => CallerListener::bind(options.network),
         _ => CallerListener::default(),
     };
     let mut state = JoinState { service, client: JoinClient::new()?, options: &options, origin, callers };
@@ -78,11 +79,7 @@ pub async fn join_cluster(
 
 /// Formats the time waited for a log message. Returns an empty string during the first minute.
 fn format_waited(waited: Duration) -> String {
-    match waited.as_secs() / 60 {
-        0 => String::new(),
-        minutes @ 1..120 => format!(", for {minutes} min now"),
-        minutes => format!(", for {} h now", minutes / 60),
-    }
+    if waited.as_secs() < 60 { String::new() } else { format!(", for {} now", span(waited)) }
 }
 
 /// The state that is kept between join attempts.

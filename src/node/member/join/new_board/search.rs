@@ -192,15 +192,15 @@ impl Search<'_> {
         let options = self.options;
         let local_ip = connection.local_ip().filter(|ip| !ip.is_loopback() && is_advertisable(ip));
         let local_ip = local_ip.or_else(primary_address);
-        let loopback = options.reach.has_fixed_urls().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let loopback = options.network.has_fixed_urls().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
         Some(JoinRequest {
             name: options.name.into(),
             is_default_name: options.is_default_name,
             suffix: options.hardware.name_suffix(),
             public_key: self.identity.public_key(),
-            peer_urls: options.reach.urls(local_ip.or(loopback)?),
+            peer_urls: options.network.urls(local_ip.or(loopback)?),
             client_urls: options.client_urls.to_vec(),
-            board: options.hardware.fingerprint(options.reach.port()),
+            board: options.hardware.fingerprint(options.network.port()),
             level: Command::supported_level(),
         })
     }
