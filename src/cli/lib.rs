@@ -136,6 +136,7 @@ fn parse_and_run() -> CliResult {
         parse::<EtcdctlCli>(command, args, Status::Error)
             .and_then(|parsed| client::run(parsed.command, parsed.globals, true))
     } else {
+        // `BadConnection` is used only for its value, exit status 2.
         parse::<Cli>(command, args, Status::BadConnection).and_then(run)
     }
 }

@@ -141,6 +141,7 @@ impl GlobalArgs {
         Security::new(trust, identity.transpose()?, None)
     }
 
+    /// Which servers the TLS flags trust. `--insecure-skip-tls-verify` wins over `--cacert`. `None`: neither is given.
     pub(crate) fn trust(&self) -> CliResult<Option<Trust>> {
         match &self.cacert {
             _ if self.insecure_skip_tls_verify => Ok(Some(Trust::Any)),
@@ -163,6 +164,9 @@ pub(crate) struct Session {
 
 impl Session {
     /// Chooses the endpoints and creates the client. If `needs_server`, fails when it is unclear which server to use.
+    ///
+    /// The endpoints come from `--endpoints`, or else from the saved login, or else from the server on this board. A
+    /// command that needs no server ignores the login and never prompts for a password.
     pub(crate) fn new(globals: GlobalArgs, needs_server: bool, as_etcdctl: bool) -> CliResult<Session> {
         let format = Format::from_str(input::unquote(&globals.write_out), true).map_err(|_| {
             let what = "unsupported output format: write simple, json, table or fields";
@@ -236,6 +240,7 @@ impl Session {
     }
 
     /// Reads a range. Without a leader, falls back to a serializable read and prints a warning.
+    /// `what` names the keys in that warning, for example "services".
     pub(crate) async fn range(&self, range: KeyRange, what: &str) -> CliResult<RangeResponse> {
         let request = store::range_at(range, 0);
         match self.client.range(&request).await {
@@ -293,6 +298,9 @@ impl Session {
 }
 
 /// Finds the server on this board, which may listen on a non-default address or port.
+///
+/// The default address wins if it accepts a connection, or if no server has announced an address. Otherwise there must
+/// be exactly one announced address.
 fn local_server() -> CliResult<Endpoint> {
     const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
     // Any user of this machine can announce an address, so only addresses of this machine count.

@@ -107,6 +107,8 @@ impl<'a> RangeCursor<'a> {
         self.next_if(|_| true).await
     }
 
+    /// Returns the next key only if `is_wanted` accepts it, and otherwise leaves it for a later call. A page that is
+    /// too large or times out is read again with a single key.
     pub(crate) async fn next_if(
         &mut self,
         is_wanted: impl FnOnce(&Bytes) -> bool,
@@ -150,6 +152,7 @@ pub(crate) struct ChangeStream {
 }
 
 impl ChangeStream {
+    /// Watches `ranges` for the changes after `revision`. The stream ends if the member loses its leader.
     pub(crate) async fn after(
         client: &Client,
         ranges: &[KeyRange],

@@ -112,6 +112,7 @@ pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliRe
     let response = match command {
         ClusterCommand::Get => session.client.cluster_settings().await?,
         ClusterCommand::Set(settings) => {
+            // In the request, 0 leaves a setting unchanged. So `--voters 0` (operators choose) is sent as -1.
             let request = ClusterSetRequest {
                 heartbeat_interval: settings.heartbeat_interval.unwrap_or(0),
                 election_timeout: settings.election_timeout.unwrap_or(0),

@@ -114,6 +114,8 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
     }
 }
 
+/// An endpoint is healthy if the expected member completes a linearizable read, no alarm is active, and the cluster no
+/// longer waits for its founding boards.
 async fn check_health(client: Client, target: &Target) -> EndpointHealth {
     let started = Instant::now();
     // A member without a leader is unhealthy now, even if it gets one soon.

@@ -90,6 +90,9 @@ impl Login {
         }
     }
 
+    /// Updates the addresses and the trusted keys from the member list. The published keys replace the saved keys if at
+    /// least one is published, and either all HTTPS boards have published a key or keys are already saved. Otherwise
+    /// the saved keys stay, so a new login does not lock out a board that runs version 0.1.
     fn with_members(self, list: &KnownMembersResponse) -> Login {
         let has_https =
             |member: &&KnownMember| member.client_urls.iter().any(|url| Url::https_host(url).is_some());
@@ -173,6 +176,7 @@ fn forget_boards(globals: &GlobalArgs) -> CliResult {
     print_line(format!("the boards are known anew: {}", login.boards.join(", ")))
 }
 
+/// Reads an access URL, checks the cluster's CA against the fingerprint (the "pin") in the URL, and saves the login.
 pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
     if args.forget_boards {
         return forget_boards(globals);

@@ -128,6 +128,7 @@ fn removed_id(member: &[String]) -> Option<u64> {
 /// Tells the user what someone could still do with the removed board's SD card.
 fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
+    // `is_shut_out`: the server has acted on `stolen`. `accesses` lists the access tokens that depend on the old CA.
     match (stolen, response.is_shut_out) {
         // Version 0.1 does not know `stolen`.
         (true, false) => errln!(
@@ -165,6 +166,8 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
     // Scripts expect WHY to be the last column, so by default they get no position columns after it.
     let is_for_script =
         session.style.format == Format::Simple && !std::io::IsTerminal::is_terminal(&std::io::stdout());
+    // A position tells how far a member's log is behind, and which member sends it entries. Positions are shown with
+    // `--positions`, and by default if the cluster chooses its own voters (only then are there roles).
     let positions = match wants_positions || !roles.roles.is_empty() && !is_for_script {
         true => session.client.call(&ClusterPositionsRequest {}).await.unwrap_or_default().positions,
         false => Vec::new(),

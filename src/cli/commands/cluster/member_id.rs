@@ -34,6 +34,7 @@ fn parse_id(text: &str) -> Option<u64> {
 }
 
 /// Finds the one member that `text` names. An exact name wins over a name that differs only in case.
+/// `text` is tried both as a name and as a hexadecimal ID. It is an error if that matches several members.
 fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
     // A member that has never served has no name.
     let filter_by = |is_match: &dyn Fn(&str) -> bool| {

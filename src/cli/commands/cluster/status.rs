@@ -27,6 +27,7 @@ struct BoardStatus {
     name: String,
     role: String,
     state: String,
+    /// The estimated lifetime of the board's SD card. If it is missing, the write rate in `written` is shown instead.
     card: Option<String>,
     written: Option<String>,
 }
@@ -52,6 +53,7 @@ impl StatusOverview {
     fn print(mut self, hint: &str) {
         let mut output = Output::new();
         output.single_line(&self.summary);
+        // Boards that are offline ("away") or need attention come first.
         self.boards.sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
         output.columns(&self.boards.iter().map(BoardStatus::row).collect::<Vec<_>>());
 

@@ -98,6 +98,9 @@ impl Target {
     }
 
     /// Explains why the endpoint does not lead to its member, if it does not. `responder` is the ID of the responder.
+    ///
+    /// That is the case if another member responded, or if a loopback URL is unreachable and its member runs on another
+    /// machine. An endpoint from `--endpoints` has no expected member, so it is never misrouted.
     fn misrouting(&self, responder: Option<u64>, is_unreachable: bool) -> Option<String> {
         let member = self.member.as_ref()?;
         let (name, url) = (name_and_id(member), &self.endpoint);

@@ -113,6 +113,7 @@ pub(crate) struct KeyRangeArgs {
 }
 
 impl KeyRangeArgs {
+    /// Builds etcd's key range. A range end of `\0` means "no upper limit", and the key `\0` is the first possible key.
     fn range(&self) -> CliResult<KeyRange> {
         let key = self.key.as_bytes();
         let first = if key.is_empty() { b"\0" } else { key };
@@ -161,6 +162,7 @@ const ADVICE: [(AuthError, &str); 8] = [
     (AuthError::InvalidChange, "the user root and its role are needed while authentication is enabled"),
 ];
 
+/// Appends the matching entry of `ADVICE`, if there is one.
 pub(crate) fn with_advice(failure: CliError) -> CliError {
     let line = failure.message.as_deref().unwrap_or_default();
     match ADVICE.iter().find(|(error, _)| line.ends_with(&error.to_string())) {
@@ -193,6 +195,7 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
 
 /// Changes a password without a login, which root on a board may do (see `prove_console`). Returns `None` if this
 /// user cannot write to the server's data directory.
+/// Write access to that directory is the proof.
 async fn change_via_console(
     request: &AuthUserChangePasswordRequest,
     client: &Client,
@@ -209,6 +212,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
     let client = &session.client;
     match command {
         UserCommand::Add { name, new_user_password, no_password, input } => {
+            // `NAME:PASSWORD` is split only if no flag decides the password. Otherwise the colon is part of the name.
             let (name, password) = match name.split_once(':') {
                 Some((name, password)) if new_user_password.is_none() && !no_password => {
                     (name.to_owned(), Some(password.to_owned()))
@@ -254,6 +258,7 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
         UserCommand::Passwd { name, input } => {
             let password = prompt::new_password(&name, input.interactive)?;
             let request = AuthUserChangePasswordRequest { name, password };
+            // If the server requires a login and none was given, retry as the board's administrator.
             let is_anonymous = client.options().authorization.is_none();
             let response = match client.user_change_password(&request).await {
                 Err(error) if !session.as_etcdctl && is_anonymous && needs_login(&error) => {

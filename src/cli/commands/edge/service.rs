@@ -1,4 +1,8 @@
 //! `solder service`: registers services on this board, and lists, watches or resolves the services of all boards.
+//!
+//! A service is a name, such as `web`. Each board that serves it has one instance, stored in a key under
+//! `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local board, which runs the health
+//! checks and writes that key. `list`, `resolve` and `watch` can use any board.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -175,6 +179,7 @@ impl LocalBoard<'_> {
     }
 
     /// Sends a request about a service. Returns the body of a successful response.
+    /// `suffix` is appended to the path `/services/NAME`. `suffix` and `body` may be empty.
     async fn request(&self, method: &str, service: &str, suffix: &str, body: &str) -> CliResult<String> {
         let name = validate_name(service).map_err(CliError::usage)?;
         self.send(method, &format!("/services/{name}{suffix}"), body).await
@@ -187,6 +192,7 @@ impl LocalBoard<'_> {
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
         match response.status {
             200 => Ok(text),
+            // The generic response for an unknown path, as opposed to an error about this service.
             404 if text.starts_with("404") => {
                 Err(CliError::other(format!("{}: its version of Solder has no services", self.endpoint)))
             }
@@ -257,9 +263,12 @@ fn summary(instance: &Instance) -> String {
 
 /// Gets the listing from the server instead of from the keys. The server also knows the services of offline boards, and
 /// probes services itself if its data is stale.
+///
+/// The keys are read first. They are the fallback if the server responds with 404.
 async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<ServiceListing> {
     let request = store::range_at(range(service)?, 0);
     let path = format!("/{}", String::from_utf8_lossy(&request.key).trim_end_matches('/'));
+    // For one service, the server returns only its instances. The name is then taken from the end of `path`.
     let parse = |text: &str| match service {
         Some(_) => serde_json::from_str(text).map(|instances| {
             ServiceListing::from([(path[SERVICES_PREFIX.len() + 1..].to_owned(), instances)])
@@ -367,6 +376,7 @@ async fn run_command(args: ServiceRunArgs, session: &Session) -> CliResult {
     let extra = [("temporary", "true"), ("check", "heartbeat"), ("interval", &*interval), ("failures", "3")];
     let pairs = description.pairs(&extra);
     validate_name(&description.service).map_err(CliError::usage)?;
+    // `false`: the description is not from the board's config file, so it may not name a check program.
     Service::parse(&pairs, false).map_err(CliError::usage)?;
     let (board, body) = (LocalBoard::find(session).await?, body(&pairs));
     // On a stop signal, wait for the command to exit, so that the service can be removed immediately afterwards.

@@ -1,4 +1,7 @@
 //! `lock NAME [COMMAND]`: holds a lock until it is stopped, or while a command runs.
+//!
+//! Clients wait in line. A `Turn` is one client's place in that line: a key on a lease that this process renews. The
+//! lock is lost if the lease cannot be renewed. `solder elect` shares `with_lock` and `hold`.
 
 use std::ffi::{OsStr, OsString};
 use std::process::{Command, ExitStatus};

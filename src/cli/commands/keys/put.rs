@@ -176,6 +176,7 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult {
 
 /// Creates `key` unless it or a later one exists. Revisions have twenty digits, so they sort as numbers do.
 fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest {
+    // The padded names all start with "0", so they sort before "1".
     let range_end = [directory, b"1"].concat().into();
     let absent = equal(&key, CompareTarget::Create, CompareOperand::CreateRevision(0));
     let none_later = Compare { range_end, ..absent };

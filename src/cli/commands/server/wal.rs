@@ -110,6 +110,8 @@ fn verify(paths: &WalPaths) -> Result<(), String> {
     Ok(())
 }
 
+/// Prints what would be discarded, from the damage to the end of the WAL, and what would be kept. Only with `give_up`
+/// does it back up the affected segments and discard those records.
 fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
     let _lock = paths.lock()?;
     let mut output = Output::new();

@@ -101,6 +101,8 @@ fn member(member: &Member, roles: &ClusterRolesResponse) -> Row {
     row
 }
 
+/// The cells that show which member sends this member its log entries (the source), and how many entries it is behind.
+/// A negative `behind` means unknown, and `age` is the age of the report in seconds. Empty if no positions are known.
 fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Row {
     let (source, behind) = match positions.iter().find(|position| position.id == member.id) {
         _ if positions.is_empty() => return Row::new(),

@@ -9,6 +9,7 @@ use solder_client::rpc::{
 use super::{Response, Style, line, rows};
 use crate::go;
 
+/// Appends the response to `out`. Returns false if it cannot be printed in this format.
 pub(super) fn print(printable: &Response<'_>, style: &Style, out: &mut Vec<u8>) -> bool {
     match printable {
         Response::Get(response) => response.kvs.iter().for_each(|kv| key_value(kv, style, out)),
@@ -122,6 +123,7 @@ fn key_value(kv: &KeyValue, style: &Style, out: &mut Vec<u8>) {
 
 fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {
     line!(out, "Role {name}");
+    // Exclude only the opposite type, so that a read-write permission appears in both lists.
     for (title, other) in [("Read", PermissionType::Write), ("Write", PermissionType::Read)] {
         line!(out, "KV {title}:");
         let shown = permissions.iter().filter(|permission| permission.perm_type != other);

@@ -117,6 +117,8 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
     SERVER_DOWN.with(details, fix)
 }
 
+/// Maps systemd's properties to a state. While the invocation ID is still `old_invocation`, they describe the old
+/// process.
 fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> UnitState {
     let property = |name: &str| properties.get(name).map(String::as_str).unwrap_or_default();
     let status_text = || property("StatusText").to_owned();

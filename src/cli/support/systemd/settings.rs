@@ -45,6 +45,8 @@ impl Unit {
         config::resolve(&Flags::default(), &self.config_context(file)?)
     }
 
+    /// Rebuilds the service's environment. Later sources win: `Environment=`, the environment file, then the variables
+    /// for directories, the config file and `HOME`.
     fn config_context(&self, file: Option<&Path>) -> Result<HostInfo, String> {
         let mut environment = parse_environment(&self.environment);
         let env_file = match fs::read(ENVIRONMENT_FILE) {
@@ -103,6 +105,7 @@ fn lookup_id(database: &str, name: &str) -> Option<u32> {
 }
 
 /// A field of the line that begins with this name.
+/// Fields count from 0. Field 2 is the ID. In `/etc/passwd`, field 3 is the group ID and field 5 the home directory.
 fn lookup_field(database: &str, name: &str, field: usize) -> Option<String> {
     let mut lines = database.lines().map(|line| line.split(':'));
     lines

@@ -90,6 +90,8 @@ struct JoinAttempt<'a> {
 }
 
 impl JoinAttempt<'_> {
+    /// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup. Otherwise, if
+    /// the data is the obstacle, offers to do that and tries once more.
     fn run(&mut self, is_fresh: bool) -> Result<Joined, JoinError> {
         if is_fresh {
             self.back_up_data()?;

@@ -58,6 +58,10 @@ impl From<String> for JoinError {
     }
 }
 
+/// Asks the local server how far the join has got. The server reports its problems as `conditions`.
+///
+/// The join has failed if the board's data belongs to another cluster. It is done if the board has founded a cluster
+/// that waits for more boards, or if a leader confirms the member list. Otherwise it is pending.
 async fn poll_status(
     client: &Client,
     settings: &Settings,
@@ -120,6 +124,8 @@ async fn check_same_cluster(client: &Client, settings: &Settings) -> Result<Opti
     }))
 }
 
+/// Builds the result for a board that is a member. `replaces` is the name from `--replace`. The replacement has
+/// succeeded if this board now has that name. `not_replaced` is the server's explanation, if it has any.
 fn join_result(
     list: &MemberListResponse,
     own_id: u64,

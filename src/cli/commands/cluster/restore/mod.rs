@@ -115,12 +115,16 @@ struct RestoreAttempt<'a> {
 }
 
 impl RestoreAttempt<'_> {
+    /// Stops the service, builds and swaps in the new data directory, and waits for the server. Sets `self.backup` as
+    /// soon as there is something to roll back.
     fn run(&mut self, choice: &TokenChoice, client: &Client) -> CliResult<RestoreOutcome> {
         self.unit.stop()?;
         let (dir, cluster) = (&self.settings.data_dir, self.contents.head.cluster);
         // Ignore errors: a damaged store is a common reason to restore.
         let previous = Predecessor::read(dir).ok().flatten().filter(|old| old.matches_cluster(cluster));
         let own_ca = previous.as_ref().and_then(|previous| previous.ca(dir, cluster).ok());
+        // Keep a CA only if this board starts the cluster alone and has peer networking. The CA from `FILE.authority`
+        // wins over the CA in the current data.
         let is_alone = self.settings.initial_cluster.len() <= 1;
         let ca = self
             .saved_ca

@@ -71,8 +71,9 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     let _signals = child::stop_signals();
     let mut backup = None;
     let choice = TokenChoice { input: args.accesses.clone() };
+    let is_alone = true;
     let recovered = convert(&unit, &settings, owner, &choice, &mut backup).and_then(|tokens| {
-        poll::until(&unit, &unit.restart()?, async || poll_serving(&client, true).await, |_| {})?;
+        poll::until(&unit, &unit.restart()?, async || poll_serving(&client, is_alone).await, |_| {})?;
         Ok(tokens)
     });
     let tokens = match recovered {
@@ -88,6 +89,8 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
 }
 
 /// Refuses if recovery is not needed, or would discard newer data on a reachable board.
+/// Also refuses if another board has been recovered already. Newer data is an obstacle only if `is_unattended`
+/// (`--yes`): otherwise the operator sees it in the list of boards and decides.
 fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
     let ClusterProbe { own, is_voter, others } = probe;
     let online = || others.iter().filter_map(|board| Some((board, board.state.as_ref().ok()?)));
@@ -138,7 +141,8 @@ fn convert(
     unit.stop()?;
     let dir = &settings.data_dir;
     let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
-    let tokens = choice.select(&all_tokens.unwrap_or_default(), true)?;
+    let are_current = true;
+    let tokens = choice.select(&all_tokens.unwrap_or_default(), are_current)?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
         copy_dir(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
@@ -161,6 +165,8 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
+/// `tokens` are the access tokens that stay valid. `has_ca_key` tells whether this board had the key of the cluster's
+/// CA.
 fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<bool>, dir: &Path) {
     if !tokens.is_empty() {
         errln!("These access tokens are still valid: {}.", tokens.join(", "));

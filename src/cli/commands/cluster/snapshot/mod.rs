@@ -1,4 +1,6 @@
 //! `snapshot save|status|restore`: saves a snapshot to a file, verifies it, or builds a data directory from it.
+//!
+//! With `--with-authority`, the cluster's CA and its key are saved in, or restored from, `FILE.authority` (`ca_copy`).
 
 pub(crate) mod ca_copy;
 
@@ -103,7 +105,8 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
             ca_copy::save(ca_copy.as_ref(), &file)
         }
         SnapshotCommand::Status { file } => {
-            let summary = snapshot::verify(&file, false).map_err(CliError::other)?;
+            let skip_hash_check = false;
+            let summary = snapshot::verify(&file, skip_hash_check).map_err(CliError::other)?;
             session.print(&Response::Snapshot(&summary))?;
             ca_copy::print_status(&file, summary.cluster);
             Ok(())

@@ -1,4 +1,9 @@
 //! Edits and lists automations: `gpio wire`, `gpio schedule`, `gpio wires` and `gpio automations`.
+//!
+//! An automation is a rule that switches an output, and is stored in one key of that output. A *wire* lets an input,
+//! such as a button, switch the output. A *threshold* is a wire from a sensor, with limits. A *schedule* is a list of
+//! daily time windows. A *gate* (`--while`) keeps the output off unless another device has a given state. `Overview` is
+//! the server's report on all devices.
 
 use std::time::Duration;
 
@@ -151,6 +156,7 @@ fn describe(AutomationStatus { wants, until, note }: &AutomationStatus) -> Strin
 }
 
 impl WireArgs {
+    /// Builds a threshold if `--below` or `--above` is given, and otherwise a plain wire.
     fn rule(&self) -> Result<Rule, String> {
         let if_unknown = self.if_unknown;
         let Some(Limit(start, _)) = self.below.clone().or(self.above.clone()) else {
@@ -159,6 +165,7 @@ impl WireArgs {
             let (gesture, debounce) = (self.on.unwrap_or_default(), self.debounce.unwrap_or_default());
             return Ok(Rule::Wire(Wire { trigger, gesture, inverts: self.invert, debounce, if_unknown }));
         };
+        // The error shows an example in the stored syntax. Rewrite its words as flags.
         let as_flags =
             |error: String| error.replace("example ", "example --").replace(" until ", " --until ");
         Ok(Rule::Threshold(Threshold {
@@ -171,6 +178,8 @@ impl WireArgs {
     }
 }
 
+/// Sets, pauses, resumes or removes the wire or threshold from an input to an output. A unit that was typed after a
+/// limit must match the sensor's unit, because values are not converted.
 pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session) -> CliResult {
     let rule = args.rule().map_err(CliError::usage)?;
     let ChangeArgs { pause, resume, remove } = args.change;
@@ -202,6 +211,13 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
     key.write(automation, overview, session).await
 }
 
+/// Edits the schedule of an output.
+///
+/// - Without a window, removes, pauses or resumes the whole schedule.
+/// - With a window, adds it unless it exists. `--replace` starts from an empty schedule.
+/// - With a window and `--remove`, removes the first matching window. Without `--days`, any days match.
+///
+/// A schedule that has no windows left is deleted.
 pub(super) async fn schedule(args: ScheduleArgs, overview: &Overview, session: &Session) -> CliResult {
     let ScheduleArgs { output, from, to, days, gate, replace, change } = args;
     let window = from.zip(to).map(|(from, to)| Window::new(from, to, days.unwrap_or(Days::ALL)));
@@ -276,6 +292,9 @@ impl AutomationKey {
     }
 
     /// Writes or deletes the key, and prints the result.
+    ///
+    /// `None` deletes. Otherwise the automation is validated, and written only if the key has not changed since `read`.
+    /// Notes on standard error then point out behaviour that may surprise the user.
     async fn write(
         &self,
         automation: Option<Automation>,
@@ -304,6 +323,7 @@ impl AutomationKey {
         Automation::parse(&self.part, &text).map_err(CliError::usage)?;
         overview.check_automation(output, &self.part, &automation).map_err(CliError::other)?;
         let state = overview.devices.get(&output.to_string());
+        // A momentary output gives a pulse instead of keeping a level.
         let is_momentary = state.is_some_and(|state| state.momentary);
         let wire = if let Rule::Wire(wire) = automation.rule { Some(wire) } else { None };
         if is_momentary && wire.is_some_and(|wire| wire.if_unknown.is_some()) {
@@ -322,6 +342,7 @@ impl AutomationKey {
         let is_schedule = self.part == KeyPart::Schedule;
         let is_other_kind =
             |id: &String| (KeyPart::from_automation_id(id) == KeyPart::Schedule) != is_schedule;
+        // Whether a schedule was written for an output that has a threshold, or the reverse.
         let has_both = wire.is_none() && state.is_some_and(|state| state.progress.keys().any(is_other_kind));
         if has_both && !automation.is_paused {
             errln!(

@@ -1,6 +1,9 @@
 //! `solder gpio`: reads and switches the devices and GPIO lines of any board.
 //!
 //! This folder also has the other commands that need the `gpio` feature: `fail-safe` and `run-device`.
+//!
+//! A *device* is a named input, output or sensor, such as `kitchen/lamp`. A *free line* is a GPIO line that is not
+//! configured as a device. A *wire* lets an input switch an output. A board is *away* while it is offline.
 
 mod automations;
 mod compat;

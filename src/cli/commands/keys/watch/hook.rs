@@ -63,6 +63,7 @@ impl Hook {
     }
 
     /// Runs the command for each event, or schedules it.
+    /// A new event cancels the retry for its key. With `splay`, it replaces the pending event but keeps its due time.
     pub(super) async fn handle(&mut self, response: &WatchResponse) -> CliResult {
         if self.command.is_empty() {
             return Ok(());
@@ -85,6 +86,7 @@ impl Hook {
         Ok(())
     }
 
+    /// The next scheduled run: the pending event, or else the earliest retry.
     fn next(&self) -> Option<&Invocation> {
         self.pending.as_ref().or_else(|| self.retries.values().min_by_key(|run| run.due))
     }

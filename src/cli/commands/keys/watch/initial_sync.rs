@@ -116,6 +116,7 @@ async fn sync_current(
             range.key = KeyRange::key_after(&last);
             continue;
         }
+        // The keys that are left in `handled` were not found, so they have been deleted.
         for key in std::mem::replace(handled, current).into_keys() {
             let kv = KeyValue { key, mod_revision: header.revision, ..KeyValue::default() };
             watcher.handle(event(&header, EventType::Delete, kv), session).await?;

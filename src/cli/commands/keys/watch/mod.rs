@@ -75,6 +75,8 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
     }
     let separator = std::env::args_os().next_back().is_some_and(|last| last == "--");
     let request = args.basic.request(&defaults, separator)?;
+    // A failed command ends the watch, unless `--now` or `--retry` is given without `--once`. Then the command is
+    // retried, or skipped with `--no-retry`.
     let on_failure = match args {
         WatchArgs { once: true, .. } | WatchArgs { now: false, retry: false, .. } => OnFailure::Exit,
         WatchArgs { no_retry: true, .. } => OnFailure::Continue,

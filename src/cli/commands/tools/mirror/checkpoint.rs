@@ -28,6 +28,7 @@ pub(super) struct Checkpoint {
     pub(super) events: usize,
     /// A comparison is unfinished, so the next run must compare again.
     pub(super) is_comparing: bool,
+    /// Keys were copied with their leases, so they may have expired at the target.
     pub(super) has_leases: bool,
     /// The newest value that was copied. A source whose history lacks it is a different cluster, even if the ID
     /// matches.

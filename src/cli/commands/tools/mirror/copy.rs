@@ -1,4 +1,7 @@
 //! The two ways to bring the target up to date: `compare` diffs both sides, and `follow` replays the source's history.
+//!
+//! The source is the cluster that is read, and the target is the cluster that is written. The checkpoint records the
+//! source revision that the target has reached. A *foreign* key is one that another client wrote at the target.
 
 use std::time::Duration;
 
@@ -24,6 +27,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 const FAR_BEHIND: i64 = 10_000;
 
 /// Makes the target equal to the source as it is now. Only what differs is written.
+///
+/// Walks both sides in key order. A key that only the target has is deleted, unless it is foreign. If an earlier copy
+/// is trusted up to revision `copied`, only the newer values are read, through the `changed` cursor.
 pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
     let Route { source, target, range, .. } = route;
     let revision = source.header(range).await?.revision;
@@ -34,6 +40,7 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
         RangeCursor::new(&source.client, RangeRequest { keys_only: copied > 0, ..all.clone() });
     let mut changed = RangeCursor::new(&source.client, RangeRequest { min_mod_revision: copied + 1, ..all });
     let mut target_keys = RangeCursor::new(&target.client, store::range_at(range.clone(), 0));
+    // The number of foreign keys that were kept, and the last of them, for the warning.
     let mut kept = (0, None);
     loop {
         let next = source_keys.next().await.on(source)?;
@@ -47,6 +54,7 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
             }
         }
         let Some(kv) = next else { break };
+        // The key with its value, or `None` if the value was not read because it has not changed since `copied`.
         let full = match () {
             () if copied == 0 => Some(kv.clone()),
             () if kv.mod_revision > copied => changed.next_if(|key| *key == kv.key).await.on(source)?,
@@ -110,6 +118,7 @@ pub(super) async fn follow(
     let mut changes = within(PROBE_INTERVAL, opening).await.on(source)?;
     let (mut to_skip, mut partial, mut wait) = (writer.checkpoint.events, Vec::new(), CATCH_UP_IDLE);
     while until.is_none_or(|until| writer.checkpoint.revision < until) || writer.checkpoint.events > 0 {
+        // Keep batching while messages are ready. Write the batch before waiting for more.
         let stored_at = writer.checkpoint.stored_at;
         let mut message = poll_once(changes.next()).await;
         if message.is_none() {
@@ -119,6 +128,7 @@ pub(super) async fn follow(
             }
             message = signal::within(wait, changes.next()).await;
         }
+        // `Some(Some(_))`: events. `Some(None)`: the history was compacted. `None`: the watch was idle for `wait`.
         match (message.transpose().on(source)?, until) {
             (Some(Some(response)), _) => apply_events(response, &mut to_skip, &mut partial, writer).await?,
             (Some(None), _) => return writer.flush().await.map(|()| false),
@@ -150,6 +160,7 @@ async fn is_readable(Route { source, range, .. }: &Route, revision: i64) -> Mirr
     }
 }
 
+/// Fails if the source responds only after a failover, or if the target's checkpoint was changed by someone else.
 async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
     let Route { source, target, range, prefix } = route;
     let failovers = source.client.moves();
@@ -176,6 +187,7 @@ async fn apply_events(
         |events: &[(EventType, KeyValue)]| events.iter().map(|(_, kv)| kv.key.len() + kv.value.len()).sum();
     let mut events = std::mem::take(partial);
     events.extend(response.events.into_iter().filter_map(|Event { kind, kv, .. }| Some((kind, kv?))));
+    // Hold back the last revision if it may continue in the next fragment and still fits into one transaction.
     let last_revision = events.last().map(|(_, kv)| kv.mod_revision);
     let start = events.partition_point(|(_, kv)| Some(kv.mod_revision) < last_revision);
     if response.fragment && fits_transaction(events.len() - start, bytes_of(&events[start..])) {
@@ -183,6 +195,7 @@ async fn apply_events(
     }
     for events in events.chunk_by(|one, next| one.1.mod_revision == next.1.mod_revision) {
         let revision = events[0].1.mod_revision;
+        // Events arrive in order, so all earlier revisions are complete.
         if revision - 1 > writer.checkpoint.revision {
             (writer.checkpoint.revision, writer.checkpoint.events, *to_skip) = (revision - 1, 0, 0);
         }
@@ -202,6 +215,7 @@ async fn apply_events(
             writer.checkpoint.events += 1;
         }
     }
+    // The last revision applied is complete if this is the final fragment, or if a later revision was held back.
     if let Some((_, last)) = events.last().filter(|_| !response.fragment || !partial.is_empty()) {
         (writer.checkpoint.revision, writer.checkpoint.events, *to_skip) = (last.mod_revision, 0, 0);
     }

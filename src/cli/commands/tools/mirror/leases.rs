@@ -115,6 +115,8 @@ impl<'a> LeaseCopier<'a> {
         self.renew_at.insert(id, Instant::now() + ttl / 3);
     }
 
+    /// Renews the leases at the target, one stream for each batch. If a response is missing, halves the batch size and
+    /// continues with the unconfirmed leases.
     async fn renew(&mut self, mut ids: &[i64]) -> MirrorResult {
         let target = &self.route.target;
         let timeout = target.client.options().command_timeout;

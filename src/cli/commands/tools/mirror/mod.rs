@@ -11,6 +11,9 @@
 //!   checkpoint is unchanged. So nothing is written twice, even after a lost response or with two mirrors running.
 //! - `leases` copies leases for `--once`.
 //! - `remote` connects to the other cluster.
+//!
+//! The *source* is the cluster that is read, and the *target* is the cluster that is written. The checkpoint is a key
+//! at the target that records how far the copy has got.
 
 mod checkpoint;
 mod copy;
@@ -93,6 +96,7 @@ impl Side {
         Side { client, name, is_remote: false, has_responded: Cell::new(false) }
     }
 
+    /// Decides whether `error` is worth a retry, and adds the cluster's name and any matching advice to its message.
     fn classify(&self, error: ClientError) -> MirrorError {
         let text = error.to_string();
         let remote = if self.is_remote { &remote::ADVICE[..] } else { &[] };
@@ -155,7 +159,9 @@ struct Mirror<'a> {
     /// `--overwrite` and `--merge` apply only at startup, never to a source that is replaced later.
     existing: Cell<ExistingKeys>,
     backoff: Cell<Backoff>,
+    /// The preflight check has passed at least once.
     has_started: Cell<bool>,
+    /// The message that the mirror is up to date has been printed.
     has_synced: Cell<bool>,
     counts: Cell<Counts>,
     problem: ProblemReporter,
@@ -189,6 +195,8 @@ pub(crate) async fn run(args: MirrorArgs, session: &Session) -> CliResult {
 }
 
 impl Mirror<'_> {
+    /// Repeats `attempt` with backoff until it succeeds or fails fatally. `--once` also gives up after `ATTEMPTS_MAX`
+    /// attempts, or on a transient error before the first preflight check has passed.
     async fn run(&self) -> CliResult {
         let mut attempts: u32 = 0;
         loop {
@@ -229,6 +237,7 @@ impl Mirror<'_> {
         Ok(Route { source, target, prefix: self.prefix.clone(), range: KeyRange::prefix(&self.prefix) })
     }
 
+    /// Connects, runs the preflight check, and copies. Without `--once`, returns only with an error.
     async fn attempt(&self) -> MirrorResult {
         let (route, once) = (self.route().await?, self.args.once);
         let (checkpoint, is_new) =
@@ -247,6 +256,7 @@ impl Mirror<'_> {
         let (keys, source, target) = (describe_keys(&route.prefix), &route.source.name, &route.target.name);
         let on_synced = |revision: i64| {
             self.backoff.set(RECONNECT);
+            // Print after a problem and on the first sync. `|` makes both updates run.
             if self.problem.clear() | !self.has_synced.replace(true) {
                 errln!("mirroring {keys} from {source} to {target}: at revision {revision}");
             }
@@ -259,10 +269,12 @@ impl Mirror<'_> {
                 copy::compare(&route, &mut writer).await?;
                 errln!("compared {keys} at revision {}: {}", writer.checkpoint.revision, self.counts.get());
             }
+            // `follow` returns false if the history that it needs was compacted.
             must_compare = !copy::follow(&route, &mut writer, None, on_synced).await?;
         }
     }
 
+    /// Compares, then follows the changes that were made meanwhile. Starts over if their history was compacted.
     async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
         loop {
             copy::compare(route, writer).await?;

@@ -3,6 +3,9 @@
 //!
 //! Clusters that were bootstrapped with the same flags have the same ID, so equal IDs do not prove that two clusters
 //! are the same.
+//!
+//! A checkpoint is a key at the target that records which source was copied, and up to which revision. Its *sample*
+//! identifies the newest copied value, and is used to recognize the source's history.
 
 use solder_base::types::KeyRange;
 use solder_client::client::ClientError;
@@ -25,6 +28,10 @@ pub(super) enum ExistingKeys {
 
 /// Returns the checkpoint to start from, and whether it is new. If `should_warn`, prints a warning for a check that
 /// cannot be made.
+///
+/// 1. Without `--overwrite`, a stored checkpoint that matches the source is resumed.
+/// 2. Otherwise the mirror starts anew, which fails if source and target are the same cluster.
+/// 3. A checkpoint that does not match, or existing keys without a checkpoint, need `--overwrite` or `--merge`.
 pub(super) async fn check(
     route: &Route,
     existing: ExistingKeys,
@@ -48,6 +55,8 @@ pub(super) async fn check(
                     && checkpoint.sources.first() == chain.first()
                     && !checkpoint.is_doubted =>
             {
+                // The ID matches but the history does not. Record that, so that the source is still rejected after it
+                // has compacted the evidence.
                 let doubted = Checkpoint { is_doubted: true, ..checkpoint }.txn(&route.prefix, Vec::new());
                 route.target.client.txn(&doubted).await.on(&route.target)?;
                 reason
@@ -66,6 +75,7 @@ pub(super) async fn check(
             "{reason}. Nothing was changed. --overwrite deletes the target's keys that the source does not have, --merge keeps them"
         )));
     }
+    // Keys newer than `written` count as other clients' keys, which the mirror keeps. So 0 keeps all existing keys.
     let written = if existing == ExistingKeys::Merge { 0 } else { target.revision };
     let stored_at = stored.map_or(0, |kv| kv.mod_revision);
     let term = source.raft_term;
@@ -135,6 +145,7 @@ async fn source_chain(
     let mut chain = vec![cluster_id(source)];
     for (kv, upstream) in mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?))) {
         let Some((direct, further)) = upstream.sources.split_first() else { continue };
+        // The upstream cluster has the target's ID but not its history, so it is a different cluster.
         let is_lookalike =
             source.cluster_id == target.cluster_id && !has_history(&route.target, &upstream, target).await?;
         if (*direct == cluster_id(target) && !is_lookalike) || further.contains(&cluster_id(target)) {
@@ -147,6 +158,10 @@ async fn source_chain(
 }
 
 /// Whether `side` can be the cluster whose history `checkpoint` was copied from.
+///
+/// Its revision and term must not have gone back, and it must have the sample. If reading the sample is denied, the
+/// answer is yes. If the sample's revision was compacted, the current value decides if it is not newer than the sample.
+/// Otherwise the answer is yes unless an earlier check has failed (`is_doubted`).
 async fn has_history(side: &Side, checkpoint: &Checkpoint, now: &ResponseHeader) -> MirrorResult<bool> {
     let Some(sample) = &checkpoint.sample else { return Ok(now.revision >= checkpoint.revision) };
     if now.revision < checkpoint.revision.max(sample.revision) || now.raft_term < checkpoint.term {

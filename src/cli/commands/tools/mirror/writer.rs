@@ -1,4 +1,7 @@
 //! Collects changes, and writes them to the target in one transaction with the checkpoint.
+//!
+//! The target is the cluster that the mirror writes. The checkpoint records how far the source has been copied, and
+//! which target revisions are *foreign*, which means written by other clients.
 
 use std::{cell::Cell, collections::BTreeMap, mem};
 
@@ -54,6 +57,7 @@ impl<'a> BatchWriter<'a> {
     }
 
     /// Returns the lease that a source key gets at the target, or `None` if the lease and its key no longer exist.
+    /// `Some(0)` means that the key is copied without a lease.
     pub(super) async fn lease_of(&mut self, kv: &KeyValue) -> MirrorResult<Option<i64>> {
         self.renew_leases().await?;
         match &mut self.leases {
@@ -101,6 +105,7 @@ impl<'a> BatchWriter<'a> {
         self.push(key.clone(), 0, store::delete(key)).await
     }
 
+    /// Adds a change to the batch. Writes the batch first if the change does not fit.
     async fn push(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> MirrorResult {
         if key.len() > KEY_BYTES_MAX || is_private(&key) {
             let reason =

@@ -7,6 +7,10 @@
 //!   queues/NAME/failed/ID      the job, after its last attempt has failed
 //!   queues/NAME/takers/LEASE   the waiting workers, queued as for a lock; only the first looks for a job
 //! ```
+//!
+//! A job is *free* if it has no `taken` key. The methods that change a job return false if a condition of their
+//! transaction did not hold, for example because another worker was faster. A mod revision of 0 in a condition means
+//! that the key must not exist.
 
 use std::{str::FromStr, time::Duration};
 
@@ -95,6 +99,7 @@ impl Queue<'_> {
         Ok(self.client.txn(&TxnRequest { compare, success, failure: Vec::new() }).await?.succeeded)
     }
 
+    /// Reads a job and its attempts at `revision`. Returns `None` if there is no such job.
     async fn job(&self, id: Bytes, revision: i64) -> ClientResult<Option<Job>> {
         let Some(stored) = store::get(self.client, &self.key("jobs", &id), revision).await? else {
             return Ok(None);
@@ -120,6 +125,7 @@ impl Queue<'_> {
             {
                 return Ok((job, true));
             }
+            // At most `taken.count` jobs are taken, so one more than that includes a free job if there is any.
             let oldest = RangeRequest {
                 limit: taken.count.saturating_add(1),
                 sort_order: SortOrder::Ascend,
@@ -140,6 +146,7 @@ impl Queue<'_> {
         }
     }
 
+    /// The conditions that the job and its attempts are unchanged, and that it is not taken.
     fn if_free(&self, job: &Job) -> Vec<Compare> {
         let mut compare = vec![mod_revision_is(&job.stored.key, job.stored.mod_revision)];
         if self.can_take(&job.id) {
@@ -149,6 +156,7 @@ impl Queue<'_> {
         compare
     }
 
+    /// The conditions that the job is unchanged, and that `lease` holds it.
     fn if_held(&self, job: &Job, lease: i64) -> Vec<Compare> {
         let is_own = equal(&self.key("taken", &job.id), CompareTarget::Lease, CompareOperand::Lease(lease));
         vec![mod_revision_is(&job.stored.key, job.stored.mod_revision), is_own]
@@ -167,6 +175,7 @@ impl Queue<'_> {
     async fn move_to_failed(&self, job: &Job, reason: &str, compare: Vec<Compare>) -> ClientResult<bool> {
         let (mut id, space) = (job.id.clone(), KEY_BYTES_MAX.saturating_sub(self.key("failed", b"").len()));
         let mut rest = vec![delete(job.stored.key.clone())];
+        // Shorten an ID that is too long for the `failed` key. The create revision keeps it unique.
         if id.len() > space {
             let suffix = format!("~{}", job.stored.create_revision);
             id = [&id[..space.saturating_sub(suffix.len())], suffix.as_bytes()].concat().into();

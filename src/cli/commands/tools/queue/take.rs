@@ -1,4 +1,8 @@
 //! `queue take`: the worker. It waits for its turn, takes a job, runs it, and stores the outcome.
+//!
+//! Workers wait in line as for a lock. A `Turn` is a worker's place in that line, with a lease that is also used to
+//! hold the job. Each job gets a new turn. If the lease is lost, other workers can take the job, so the command is told
+//! to end. The `keys` module has the transactions.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::{ffi::OsStrExt as _, fs::FileExt as _};
@@ -76,6 +80,8 @@ struct Worker<'a> {
     signals: Signals,
 }
 
+/// Processes one job. With `--forever`, continues until a stop signal or a fatal error, and backs off after cluster
+/// errors.
 pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -> CliResult {
     let worker = Worker { queue, args, session, signals: child::stop_signals()? };
     let mut backoff = None;
@@ -117,6 +123,7 @@ impl Worker<'_> {
         Err(WorkerError::Stopped)
     }
 
+    /// Joins the line of workers, then claims and runs one job while the lease is renewed.
     async fn process_one(&self) -> Result<(), WorkerError> {
         let waiters = format!("{QUEUES}{}/takers", self.queue.name);
         let ttl_s = input::ceil_seconds(self.args.ttl).max(1);
@@ -125,8 +132,8 @@ impl Worker<'_> {
         let lease = LeaseState { is_lost: Cell::new(false), changed: Signal::new() };
         let work = async {
             let lost = async { Err(lease.lost().await.into()) };
-            let (job, id) = or(self.claim(&turn), lost).await?;
-            self.work(&job, id, &lease).await
+            let (job, lease_id) = or(self.claim(&turn), lost).await?;
+            self.work(&job, lease_id, &lease).await
         };
         let done = or(lease.keep_alive(&turn), work).await;
         if !lease.is_lost.get()
@@ -139,6 +146,8 @@ impl Worker<'_> {
 
     /// Waits for a job and takes it. Returns the job and the lease that holds it. A stop signal or `--wait` interrupts
     /// only the waiting, because a job that was taken must be run or released.
+    ///
+    /// A job that has used all its attempts, or whose ID is too long, is moved to the failed jobs instead.
     async fn claim(&self, turn: &Turn<'_>) -> Result<(Job, i64), WorkerError> {
         let Worker { queue, args, .. } = self;
         let deadline = args.wait.and_then(|wait| Instant::now().checked_add(wait));
@@ -161,6 +170,7 @@ impl Worker<'_> {
             else {
                 continue;
             };
+            // An earlier `take` succeeded, but its response was lost.
             if is_own {
                 return Ok((job, waiter.lease));
             }
@@ -184,15 +194,21 @@ impl Worker<'_> {
         }
     }
 
-    async fn work(&self, job: &Job, id: i64, lease: &LeaseState) -> Result<(), WorkerError> {
+    /// Runs the job and stores the outcome. `lease_id` is the lease that holds the job.
+    ///
+    /// - A completed job is deleted.
+    /// - A failed job returns after a delay that doubles with each attempt, or moves to the failed jobs after the last.
+    /// - After a stop signal or a fatal error, the job is released and the attempt does not count.
+    /// - After the loss of the lease, nothing is stored.
+    async fn work(&self, job: &Job, lease_id: i64, lease: &LeaseState) -> Result<(), WorkerError> {
         let Worker { queue, args, .. } = self;
         let done = self.execute(job, lease).await;
         let doubled = args.pause.saturating_mul(2u32.saturating_pow(job.attempts.count.saturating_sub(1)));
         let pause = (job.attempts.count < args.tries).then(|| doubled.min(RETRY_DELAY_MAX).max(args.pause));
         let stored = retry_transient(async || match &done {
             Ok(()) => queue.finish(job).await,
-            Err(WorkerError::Job(reason)) => queue.fail(job, id, reason, pause).await,
-            Err(_) => queue.release(job, id).await,
+            Err(WorkerError::Job(reason)) => queue.fail(job, lease_id, reason, pause).await,
+            Err(_) => queue.release(job, lease_id).await,
         });
         let stored = match done {
             Err(WorkerError::Cluster(ref error)) => Err(error.clone()),
@@ -218,6 +234,7 @@ impl Worker<'_> {
         }
     }
 
+    /// `pause` is the delay until the next attempt, or `None` if there is no further attempt.
     fn failure_message(&self, job: &Job, reason: &str, pause: Option<Duration>) -> String {
         let next = match pause {
             Some(pause) => format!("it comes back in {}", go::duration(pause)),
@@ -229,6 +246,7 @@ impl Worker<'_> {
         format!("job {} failed in try {} ({reason}): {next}", job.id.escape_ascii(), job.attempts.count)
     }
 
+    /// Runs the command for the job, or prints the job if there is no command.
     async fn execute(&self, job: &Job, lease: &LeaseState) -> Result<(), WorkerError> {
         if self.args.command.is_empty() {
             Output::new().bytes(&self.session.format_line(&job.stored.value));

@@ -68,6 +68,7 @@ impl OutputFile {
         self.open(RECOVERY_WAIT.min(self.commands.time_limit)).await.map(drop)
     }
 
+    /// Locks the directory, waiting at most `max_wait`, and rolls back any interrupted change.
     async fn open(&self, max_wait: Duration) -> Result<LockedFile, String> {
         let started = Instant::now();
         let locked = loop {
@@ -86,6 +87,9 @@ impl OutputFile {
 
     /// Writes `text`, if given, and ensures that the program has reloaded the file. Returns true if the content
     /// changed.
+    ///
+    /// Without new text, only a reload that is still pending runs. If a step fails, the old file is restored, and is
+    /// reloaded if the program may have read other content.
     pub(super) async fn install(&self, text: Option<&[u8]>) -> Result<bool, String> {
         let (locked, path) = (self.open(self.commands.time_limit).await?, self.path.display());
         let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text)) else {
@@ -94,6 +98,7 @@ impl OutputFile {
         };
         let mut needs_reload = locked.reload.exists();
         let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else { return Ok(true) };
+        // Restore the old file. Keep the reload marker only if the program may have read other content.
         let undone =
             locked.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&locked.reload) });
         undone.map_err(|error| {
@@ -108,6 +113,8 @@ impl OutputFile {
     async fn replace(&self, locked: &LockedFile, text: &[u8], needs_reload: &mut bool) -> Result<(), String> {
         let unwritable = |error: io::Error| self.write_error(&error);
         let check = self.commands.check.as_deref();
+        // A check with `{}` is given the path of the new text, so it runs before the swap. Any other check reads the
+        // real path, so it runs after the swap.
         let early_check = check.filter(|line| line.contains("{}")).map(|line| with_path(line, &locked.new));
         locked.prepare(text).map_err(unwritable)?;
         self.run(early_check.as_deref()).await?;
@@ -155,6 +162,7 @@ impl OutputFile {
     }
 }
 
+/// Replaces each `{}`, with or without quotes around it, by the shell-quoted path.
 fn with_path(check: &str, path: &Path) -> String {
     check.replace("'{}'", "{}").replace("\"{}\"", "{}").replace("{}", &quote::shell(&path.to_string_lossy()))
 }
@@ -205,6 +213,7 @@ impl LockedFile {
         self.write_new(text)
     }
 
+    /// Writes `text` durably to the `new` path, with the owner and permissions of the output file if that exists.
     fn write_new(&self, text: &[u8]) -> io::Result<()> {
         let metadata = fs::metadata(&self.file).ok();
         let mode = if metadata.is_some() { 0o600 } else { 0o644 };
@@ -219,6 +228,7 @@ impl LockedFile {
         new.sync_all()
     }
 
+    /// Puts the new text in place. The reload marker is made durable first, so that a crash cannot lose the reload.
     fn swap(&self) -> io::Result<()> {
         create_marker(&self.reload)?;
         self.dir.sync_all()?;
@@ -245,6 +255,7 @@ impl LockedFile {
         remove(source).map(drop)
     }
 
+    /// Accepts the change by removing the backup and the markers.
     fn commit(&self) -> io::Result<()> {
         remove(&self.old)?;
         remove(&self.none)?;

@@ -53,6 +53,7 @@ impl RenderContext {
         self.lines.unmarked(&argument.into()).to_string()
     }
 
+    /// `get(KEY, DEFAULT)`. A missing key without a default gives a placeholder, which `missing` tracks.
     fn get(&self, key: &str, args: &[Value], kwargs: &Kwargs) -> Result<Value, Error> {
         let default =
             if kwargs.has("default") { Some(kwargs.get("default")?) } else { args.first().cloned() };
@@ -90,6 +91,8 @@ impl RenderContext {
         let (mut reader, mut instances) = (self.reader(), Vec::new());
         let prefix = format!("{SERVICES_PREFIX}{start}");
         for (key, value) in reader.read_prefix(&prefix).map_err(template_error)? {
+            // An instance is accepted if its board name is a plain word or a member's name, its tags are plain words,
+            // and it has an address or is unhealthy. Any client may have written the key, and it ends up in a file.
             let problem = match (parse_key(&key), Instance::parse(&value)) {
                 _ if !key.ends_with(end.as_bytes()) => continue,
                 (Some((_, board)), _) if !is_word(board) && !reader.is_member(board) => {

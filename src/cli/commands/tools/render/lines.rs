@@ -11,6 +11,9 @@
 //!
 //! The second pass never changes the result. If it differs in more than its marks, it proves nothing, and the result is
 //! rejected too.
+//!
+//! A stored line break is accepted if it passes through an allowing filter such as `raw`, or ends a line. Without
+//! `--strict`, it is also accepted if its value stands alone on its line, as for a key that holds a block of lines.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -133,6 +136,8 @@ impl LineTracker {
         });
     }
 
+    /// Calls an allowing filter. The marks are removed from its arguments, so its line breaks count as the template's
+    /// own.
     fn allow(
         &self,
         name: &str,
@@ -145,6 +150,7 @@ impl LineTracker {
         let mut plain = Vec::from_iter(args.iter().map(|argument| self.unmarked(argument)));
         let mut output = call(&plain)?;
         if name == "indent" {
+            // Indent a two-line sample with the same arguments, to learn the indentation that they produce.
             plain[0] = "a\nb".into();
             let sample = call(&plain)?.to_string();
             let indentation = sample.lines().last().unwrap_or_default().trim_end_matches('b');
@@ -158,6 +164,9 @@ impl LineTracker {
     }
 
     /// Calls a function as the first pass does, and restores the marks in its result.
+    ///
+    /// The result for the unmarked arguments is authoritative. If a call with marked arguments gives the same result
+    /// apart from the marks, that marked result is used. Otherwise `restore_marks` adds them.
     fn inspect(
         &self,
         args: &[Value],
@@ -179,6 +188,7 @@ impl LineTracker {
             map_strings(&plain, has_break, &mut |part| restore_marks(&part.to_string(), subject, index))
         });
         let mut state = self.state();
+        // Whatever is derived from purely stored data may also stand alone on a line.
         if state.stored_lines.contains(&normalize(subject)) {
             map_strings(&result, has_mark, &mut |part| {
                 state.stored_lines.insert(normalize(&part.to_string()));
@@ -189,6 +199,7 @@ impl LineTracker {
     }
 
     /// Checks the output of the first pass. `render` runs the template again, and returns `None` if that fails.
+    /// The second pass is skipped if no stored string has a line break, or no expression has printed a line break.
     pub(super) fn check(
         &self,
         output: &str,
@@ -210,6 +221,8 @@ impl LineTracker {
 }
 
 impl TrackerState {
+    /// Finds the first line with a mark before its end that is not allowed. Such a line is allowed only if it is purely
+    /// stored data and `is_strict` is false. Finds nothing in the first pass.
     fn find_violation(&self, marked: &str, is_strict: bool) -> Option<Violation> {
         marked.split('\n').filter(|_| self.is_second_pass).find_map(|line| {
             let (index, _) = line.trim_end_matches(is_line_end).chars().find_map(decode)?;

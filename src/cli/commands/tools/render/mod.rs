@@ -85,6 +85,7 @@ struct ReloadArgs {
     time_limit: Duration,
 }
 
+/// Prints the text if the file is `-`, writes the file once with `--once`, and otherwise runs `RenderLoop`.
 pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
     let RenderArgs { template, file, commands, strict, in_place, once, splay } = args;
     let client = &session.client;
@@ -112,6 +113,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
         // A signal must not leave a file that was not checked.
         let _signals = child::stop_signals()?;
         let (revision, text) = (rendered.reads.revision, rendered.into_text());
+        // Even if rendering failed, `install` completes a pending reload. The render error is reported first.
         let installed = target.install(text.as_deref().ok()).await;
         text?;
         errln!("{}", target.success_message(installed?, revision));
@@ -162,6 +164,7 @@ impl RenderLoop<'_> {
             print_warnings(&reads, &warnings);
             warnings.clone_from(&reads.warnings);
             self.attempt(text, reads.revision).await;
+            // Render again after this delay, or sooner if a key or the template changes, or a failed install is due.
             let delay = match &reads.error {
                 Some(error) if store::is_retryable(error) => backoff.next_pause(),
                 Some(_) => RENDER_INTERVAL / 6,
@@ -172,7 +175,8 @@ impl RenderLoop<'_> {
             };
             let retry_at = self.failed.as_ref().map(|failed| failed.retry_at);
             let timers = or(sleep_until(Some(Instant::now() + delay)), sleep_until(retry_at));
-            let is_stopped = async {
+            // Waits until the next render is due. Yields false, whereas a stop signal yields true.
+            let next_render_due = async {
                 let unchanged = returning(or(timers, wait_for_edit(template, modified)), false);
                 if or(keys_changed(client, &reads), unchanged).await {
                     Timer::after(jitter(splay)).await;
@@ -181,12 +185,14 @@ impl RenderLoop<'_> {
                 Timer::at(self.target.next_reload_at()).await;
                 false
             };
-            if or(async { signals.next().await.is_some() }, is_stopped).await {
+            if or(async { signals.next().await.is_some() }, next_render_due).await {
                 return Ok(());
             }
         }
     }
 
+    /// Installs the rendered text and reports the outcome. If rendering failed, only completes a pending reload. Text
+    /// whose install has failed is not tried again before its `retry_at`.
     async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
         let path = self.target.path.display();
         let text = text.map_err(|reason| self.problem.set(format!("{path} is not updated: {reason}"))).ok();
@@ -198,6 +204,7 @@ impl RenderLoop<'_> {
         match self.target.install(text.as_deref()).await {
             Ok(_) if text.is_none() => {}
             Ok(is_written) => {
+                // Report success after a problem, on the first success, and after a write. `|` runs both resets.
                 if self.problem.clear() | std::mem::take(&mut self.is_first) | is_written {
                     errln!("{}", self.target.success_message(is_written, revision));
                 }

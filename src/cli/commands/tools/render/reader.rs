@@ -78,6 +78,9 @@ impl KeyReader {
     }
 
     /// Names the keys that a string probably came from, for a message.
+    ///
+    /// Names up to three keys of the best rank: (0) the value equals the string or the key ends with it, (1) the value
+    /// is JSON that contains it as a string, (2) the key or value contains it.
     pub(super) fn origin_of(&self, string: &str) -> Option<String> {
         let quoted = serde_json::Value::from(string).to_string();
         let is_in_json = |value| {

@@ -26,6 +26,7 @@ pub(super) struct Rendered {
 }
 
 impl Rendered {
+    /// Returns the text. A transient read error is returned as a client error, so that the session can diagnose it.
     pub(super) fn into_text(self) -> CliResult<Vec<u8>> {
         match self.reads.error {
             Some(error) if error.is_transient() => Err(error.into()),
@@ -57,6 +58,7 @@ fn read_source(path: &Path) -> Result<String, String> {
     }
 }
 
+/// Renders the template, and rejects output in which a stored value adds lines. That check may render it a second time.
 fn render_checked(template: &str, is_strict: bool, context: &RenderContext) -> Result<Vec<u8>, String> {
     let text = render_once(template, context)
         .map_err(|error| explain(&error, template, &context.missing.unhandled()))?;
