@@ -3,6 +3,15 @@
 //!
 //! Only the keys under `devices/` have such rules. The rules also apply in builds without the `gpio` feature, because
 //! other boards of the cluster may have devices.
+//!
+//! Clients control a device through these keys, which `KeyPart` names:
+//!
+//! - `set` holds a command for an output, and `press` the position of a simulated button.
+//! - A wire makes an input or a sensor switch an output, and a schedule switches an output by time. Both are
+//!   automations. An automation's `while` clause (its `gate`) makes it depend on the state of another device.
+//!
+//! A limited client is an access token that is read-only or restricted to a prefix, or a user without the root role.
+//! The quota reserve is the last tenth of the store's quota, which limited access tokens may not fill.
 
 use solder_base::types::{AuthError, Bytes, KeyRange, PutRequest, TxnOp};
 use solder_client::rpc::WireEnds;
@@ -64,6 +73,7 @@ pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> A
             Need::Write(range) => protected_from_write(range),
             // A range delete is rejected only if the range contains such keys.
             Need::Delete(range) => match protected_from_delete(range) {
+                // `part` is the reserved part of the range. If it is itself a range and holds no key, allow the delete.
                 Some(part) if !part.is_single() && !api.member.has_key_in(part.clone()).await? => None,
                 part => part,
             },

@@ -135,7 +135,8 @@ impl Options {
 /// The handler for client requests. One instance serves all requests, unless authentication is enabled. Then each
 /// request gets its own instance, see `for_client`.
 pub struct Api {
-    /// Writes through this handle are rejected if the client has lost its permission by the time they are applied.
+    /// The handle to the local cluster member. Writes through it are rejected if the client has lost its permission by
+    /// the time they are applied.
     member: Member,
     /// The client's address.
     client_ip: IpAddr,
@@ -225,7 +226,10 @@ impl Api {
             Some(done) => done,
             // Close the connection, so that a partial response does not look complete.
             None if exchange.has_responded() => Err(Closed),
-            None => send_unauthorized(&requested, exchange, &ApiError::no_credential(true)).await,
+            None => {
+                let is_presented = true;
+                send_unauthorized(&requested, exchange, &ApiError::no_credential(is_presented)).await
+            }
         }
     }
 
@@ -284,6 +288,8 @@ impl Api {
         self
     }
 
+    /// Finds a request's route. The web UI takes an otherwise unknown path if the request asks for it. A standalone
+    /// discovery server has no web UI, and serves only discovery, health and metrics.
     fn route(&self, exchange: &Exchange<'_>) -> Route {
         match routes::find(exchange.path()) {
             Route::NotFound if page::is_requested(exchange) && !self.options.discovery.standalone => {

@@ -2,6 +2,8 @@
 //!
 //! Polling runs only while a client is viewing the boards, and all clients share the responses. This board
 //! authenticates with its own board-to-board access token.
+//!
+//! `get_from_board` and `post_to_all` send other requests to the boards' client APIs, with the same token.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +70,8 @@ impl BoardPoller {
         let (peers, member) = (self.clone(), member.clone());
         Some(Box::pin(async move {
             // An error here comes from this board's own store, and the web UI already shows it.
-            let members = member.membership().list(false).await.unwrap_or_default();
+            let linearizable = false;
+            let members = member.membership().list(linearizable).await.unwrap_or_default();
             let infos: Vec<MemberInfo> = members.into_iter().filter(|info| info.id != member.id()).collect();
             let security = own_security(&member).map(Arc::new);
             let mut results = BTreeMap::new();
@@ -86,6 +89,7 @@ impl BoardPoller {
         let is_timeout = |response: &PollResult| response.as_ref().is_err_and(|unknown| unknown.is_timeout);
         let timed_out = results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).collect();
         let before = self.timed_out.replace(timed_out);
+        // A board that has timed out for the first time keeps its previous result.
         for id in self.timed_out.borrow().difference(&before) {
             results.insert(*id, self.status(*id));
         }
@@ -135,6 +139,7 @@ pub(crate) async fn post_to_all(
     join_all(peers.map(&ask)).await
 }
 
+/// Tries the endpoints in order. Returns the first that responds with JSON, and that JSON, or else the last error.
 async fn request_json(
     board: &str,
     endpoints: Vec<Endpoint>,
@@ -197,6 +202,7 @@ async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
     let board = serde_json::from_slice::<Value>(&response.body).ok().filter(|_| response.status == 200);
     match board {
         Some(board) if board["id"] == info.id.to_string() => Ok(board),
+        // A different board has responded at this address.
         Some(_) => unavailable(LOCAL_ONLY_TEXT),
         None => unavailable(format!(
             "{endpoint} does not tell its disk and version: its build of Solder may be older"

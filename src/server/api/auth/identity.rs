@@ -33,7 +33,8 @@ impl Api {
     ) -> Result<(), Closed> {
         let caller = self.authenticate(&route, &exchange.requester()).await;
         match &caller {
-            // Access tokens do not depend on users or on the auth revision.
+            // This request's handle rejects writes until it is authorized. `None` allows them at any auth revision (the
+            // version of the users and roles), because access tokens do not depend on users.
             Caller::Access(_) => self.member.authorize(None),
             Caller::Unauthenticated(error) if needs_login(&route, exchange) => {
                 return send_unauthorized(&route, exchange, &as_401(error)).await;
@@ -46,6 +47,12 @@ impl Api {
         self.serve_until_revoked(route, &caller, exchange).await
     }
 
+    /// Identifies the client. The first case that applies decides:
+    ///
+    /// 1. A valid access token.
+    /// 2. Without a credential header: the web UI's login cookie, or else the client certificate.
+    /// 3. A header that starts with `CONSOLE`: a password reset, see `console_login`.
+    /// 4. A user's name and password, or a login token.
     pub(crate) async fn authenticate(&self, route: &Route, requester: &Requester<'_>) -> Caller {
         let header = authorization(requester);
         let header = header.as_deref();
@@ -83,6 +90,7 @@ impl Api {
 
     /// Recovers from a lost root password. A local client that proves it can write this board's data directory may set
     /// a new password, and do nothing else.
+    /// `digits` is that proof.
     async fn console_login(&self, route: &Route, digits: &[u8], requester: &Requester<'_>) -> Caller {
         let sets_password =
             matches!(route, Route::Call(endpoint) if endpoint.handles::<AuthUserChangePasswordRequest>());

@@ -4,6 +4,9 @@
 //! ```text
 //!   name, password --> cached? --> too many failed attempts? --> thread: bcrypt --> cached for a few minutes
 //! ```
+//!
+//! The auth revision is the version of the users and roles. A login records the auth revision at which the password was
+//! correct, so that a later password change invalidates the login.
 
 use std::cell::{OnceCell, RefCell};
 use std::time::{Duration, Instant, SystemTime};

@@ -9,6 +9,15 @@
 //! | a user, by password or login token | | what the user's roles permit; everything for the root role |
 //! | an access token | what the token allows, over HTTPS | what the token allows, also over plain HTTP |
 //! | HTTPS, no credential | nothing | log in |
+//!
+//! "Authentication" is etcd's switch for users and roles. An access token is Solder's own kind of credential, and works
+//! in both modes. A token is limited if it is read-only or restricted to a key prefix.
+//!
+//! 1. The client is identified as a `Caller`: by `identify_caller` while authentication is disabled, and otherwise by
+//!    the module `identity`. `send_unauthorized` rejects a client at this step.
+//! 2. The handler passes the request's `Needs` to `authorize`. They consist of a list of `Need`s (for example, to read
+//!    a range), the leases whose keys the request uses, and a `UserRule` that may replace both for users.
+//! 3. A long-running response, such as a watch, ends when `wait_for_revocation` returns.
 
 use std::{borrow::Cow, cell::RefCell, fmt, time::Instant};
 
@@ -28,7 +37,9 @@ use crate::http::{Closed, Exchange, Requester, ResponseHead};
 pub(crate) enum Caller {
     /// Needs no credential.
     Trusted,
+    /// Has sent a valid access token.
     Access(Box<AccessGrant>),
+    /// Is logged in as an etcd user.
     User(Box<UserSession>),
     /// A client that needs a credential and has not sent a valid one. Holds the error to return.
     Unauthenticated(Box<ApiError>),
@@ -40,6 +51,7 @@ pub(crate) struct AccessGrant {
     pub(crate) rights: Rights,
 }
 
+/// A logged-in user, for the duration of one request.
 pub(crate) struct UserSession {
     pub(crate) login: Login,
     /// The ranges that this request reads. The user needs read permission for them until the request ends.
@@ -65,12 +77,16 @@ impl UserSession {
     /// Returns whether the login is still valid and the user may still read all ranges that this request reads.
     fn is_valid(&self, users: &AuthState) -> bool {
         let Login { user, auth_revision } = &self.login;
+        let writes = false;
         users.is_login_valid(user, *auth_revision)
-            && self.reads.borrow().iter().all(|range| users.permits(user, range, false))
+            && self.reads.borrow().iter().all(|range| users.permits(user, range, writes))
     }
 
     /// Returns why the user's roles do not cover `needs`, or `None` if they do. It ignores `needs.leases`. The first
     /// `direct_count` needs come from the request itself, and the rest from the keys of its leases.
+    ///
+    /// The root role covers everything. For other users, `needs.user_rule` decides, and only `SameAsTokens` checks the
+    /// list of needs. The caller has already verified the login and replaced `EveryLease` with a list of reads.
     fn denial_reason(&self, users: &AuthState, needs: &Needs, direct_count: usize) -> Option<String> {
         let user = &self.login.user;
         let has_role = |role: &str| users.users.get(user).is_some_and(|found| found.roles.contains(role));
@@ -81,6 +97,7 @@ impl UserSession {
             UserRule::User(name) => user != name,
             UserRule::Role(role) => !has_role(role),
             UserRule::SameAsTokens => {
+                // Find the first unmet need. If there is none, `?` returns `None`: the request is allowed.
                 let index = needs.needs.iter().position(|need| !permits(users, user, need))?;
                 let what = match &needs.needs[index] {
                     // Do not reveal the names of the lease's keys.
@@ -98,9 +115,12 @@ impl UserSession {
     }
 }
 
+/// Returns whether the roles of `user`, who does not have the root role, meet one need.
 fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
     match need {
+        // `Mutate` is a change to something other than a key, such as granting a lease. Roles restrict only keys.
         Need::Authenticated | Need::Mutate => true,
+        // Managing the cluster and reading the whole store (a snapshot) need the root role.
         Need::Admin | Need::ReadAll => false,
         // A request with an empty key is rejected later, with the error for that.
         Need::Read(range) | Need::Write(range) | Need::Delete(range) if range.key.is_empty() => true,
@@ -125,20 +145,27 @@ pub(crate) fn describe_range(range: &KeyRange) -> String {
 impl Api {
     /// Identifies the client while authentication is disabled. Fails if the client needs a credential and has not sent
     /// a valid one.
+    ///
+    /// A client needs an access token in three cases, and is trusted otherwise:
+    ///
+    /// - It uses HTTPS without a trusted client certificate.
+    /// - It uses plain HTTP through a proxy, whose address says nothing about its clients. A public discovery service
+    ///   is exempt.
+    /// - It uses plain HTTP and sends a password to `/kv/`. None is required, but a wrong one must not appear to work.
+    ///
+    /// The web UI's static files and login never need a token.
     pub(crate) fn identify_caller(&self, route: &Route, requester: &Requester<'_>) -> ApiResult<Caller> {
         if matches!(route, Route::PublicWebUi(_)) {
             return Ok(Caller::Trusted);
         }
         let header = authorization(requester);
         let header = header.as_deref();
-        // Plain HTTP needs no password. But if a client sends one to `/kv/`, a wrong password must not appear to work.
         let needs_credential = if requester.is_tls() {
             requester.client_certificate().is_none()
         } else {
-            // A proxy's address says nothing about its clients. A public discovery service accepts all of them.
             let is_public = matches!(route, Route::Discovery(_)) && self.options.discovery.public;
-            requester.is_forwarded() && !is_public
-                || matches!(route, Route::Key(_)) && header.is_some_and(is_basic)
+            let sends_kv_password = matches!(route, Route::Key(_)) && header.is_some_and(is_basic);
+            (requester.is_forwarded() && !is_public) || sends_kv_password
         };
         if !needs_credential {
             return Ok(Caller::Trusted);
@@ -170,7 +197,7 @@ impl Api {
         }
     }
 
-    /// Authorizes a decoded request.
+    /// Like `authorize`, but does not compute the needs for a trusted client.
     pub(crate) async fn authorize_with(&self, caller: &Caller, needs: impl FnOnce() -> Needs) -> ApiResult {
         match caller {
             Caller::Trusted => Ok(()),
@@ -184,7 +211,10 @@ impl Api {
         self.authorize(caller, Needs::of(need))
     }
 
-    /// Decides whether `caller` may make a request with these needs.
+    /// Decides whether `caller` may make a request with these needs. A trusted client always may. An unauthenticated
+    /// client may only make the calls that need no login.
+    ///
+    /// For a user, success also enables the request's writes: see `authorize_user`.
     pub(crate) async fn authorize(&self, caller: &Caller, needs: Needs) -> ApiResult {
         let is_unmapped = needs.is_unmapped;
         let result = match caller {
@@ -195,6 +225,9 @@ impl Api {
             Caller::Unauthenticated(_) if needs.user_rule == UserRule::NoLogin => Ok(()),
             Caller::Unauthenticated(error) => Err(ApiError::clone(error)),
         };
+        // For a few maintenance calls, etcd does not map authorization errors to gRPC codes. `unmapped` imitates that:
+        // the code becomes `Unknown`, and the message starts with "auth:". etcd has no access tokens, so their errors
+        // keep their codes.
         match caller {
             Caller::User(_) | Caller::Unauthenticated(_) if is_unmapped => {
                 result.map_err(|error| error.unmapped("auth"))
@@ -203,6 +236,13 @@ impl Api {
         }
     }
 
+    /// Authorizes a request that carries an access token. A token without limits may do everything. A limited token
+    /// must pass these checks, in order:
+    ///
+    /// 1. The request respects the limits on value sizes and on the quota (`check_token_limits`).
+    /// 2. The token's rights allow every need, including those for the keys of the request's leases. A request that
+    ///    declares no need at all is denied.
+    /// 3. The request writes no reserved key. Those are the keys in which boards report on their devices.
     async fn authorize_access(&self, grant: &AccessGrant, needs: Needs) -> ApiResult {
         if grant.rights.is_unrestricted() {
             return Ok(());
@@ -215,7 +255,7 @@ impl Api {
             None if !needs.is_empty() => {
                 key_rules::check_reserved(self, &format!("the access {name}"), &needs).await
             }
-            denied => Err(ApiError::denied(name, &grant.rights, denied)),
+            unmet_need => Err(ApiError::denied(name, &grant.rights, unmet_need)),
         }
     }
 
@@ -241,20 +281,28 @@ impl Api {
         self.authorize(caller, Needs::for_put(&key.into()).merge(key_rules::value_needs(key, value))).await
     }
 
-    /// Returns the needs for the keys of the leases that a request reads or ends.
+    /// Returns one need for each key that is attached to the leases: `Write` if the lease's flag is set, otherwise
+    /// `Read`. A request that can end or extend a lease counts as writing its keys.
     async fn lease_needs(&self, leases: &[(LeaseId, bool)]) -> ApiResult<Vec<Need>> {
         let mut needs = Vec::new();
         for (lease, writes) in leases {
+            // The check for a read may use this board's local data. The check for a write needs the current keys.
+            let serializable = !writes;
             // Boxed, because this future is part of every watch's future, although a watch never gets here.
-            let keys = Box::pin(self.member.leases().keys(*lease, !writes)).await?;
+            let keys = Box::pin(self.member.leases().keys(*lease, serializable)).await?;
             let need = if *writes { Need::Write } else { Need::Read };
             needs.extend(keys.into_iter().map(|key| need(KeyRange::single(key))));
         }
         Ok(needs)
     }
 
-    /// Authorizes against the users and roles that this board currently knows. If they change before a write is
-    /// applied, the write is rejected at that point.
+    /// Authorizes a user's request against the users and roles that this board currently knows:
+    ///
+    /// 1. Converts leases into needs for their keys. The root role skips this, because it may use all keys.
+    /// 2. Checks that the login is still valid, and that the user's roles cover the needs.
+    /// 3. Unless the user has the root role, rejects writes to the keys in which boards report on their devices.
+    /// 4. Records the ranges that the request reads, for `wait_for_revocation`.
+    /// 5. Enables the request's writes.
     async fn authorize_user(&self, user: &UserSession, mut needs: Needs) -> ApiResult {
         let is_root = self.member.auth().users().is_root(&user.login.user);
         let mut direct_count = needs.needs.len();
@@ -265,8 +313,11 @@ impl Api {
                 needs.needs.extend(self.lease_needs(&leases).await?);
             }
             UserRule::EveryLease => {
+                // Listing leases needs read permission for the keys of every lease, and nothing else. The new `needs`
+                // has the default rule, `SameAsTokens`.
                 let ids = self.member.leases().list().await?;
-                let leases: Vec<_> = ids.into_iter().map(|id| (id, false)).collect();
+                let writes = false;
+                let leases: Vec<_> = ids.into_iter().map(|id| (id, writes)).collect();
                 needs = Needs { needs: self.lease_needs(&leases).await?, ..Needs::default() };
                 direct_count = 0;
             }
@@ -287,6 +338,9 @@ impl Api {
             _ => None,
         });
         user.reads.borrow_mut().extend(reads);
+        // `self.member` is this request's own handle, and its writes are rejected until this call. From now on, each
+        // write carries this auth revision (the version of the users and roles). If users or roles change before the
+        // write is applied, the store rejects the write.
         self.member.authorize(Some(users.revision));
         Ok(())
     }
@@ -349,6 +403,7 @@ pub(crate) async fn send_unauthorized(
 }
 
 impl ApiError {
+    /// The error for a client without a valid credential. `is_presented`: the client did send a credential.
     pub(crate) fn no_credential(is_presented: bool) -> ApiError {
         let what = if is_presented {
             "this credential is wrong, or was revoked"
@@ -360,6 +415,7 @@ impl ApiError {
         ))
     }
 
+    /// The error for the limited access token `name`. It describes the token's rights. `denied` is the unmet need.
     fn denied(name: &str, rights: &Rights, denied: Option<&Need>) -> ApiError {
         let keys = || format!("keys that begin with {:?}", String::from_utf8_lossy(&rights.prefix));
         let allowed = match (rights.read_only, rights.prefix.is_empty()) {

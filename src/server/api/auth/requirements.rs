@@ -14,21 +14,23 @@ pub(crate) struct Needs {
     /// Leases whose keys the request reads (false) or writes (true). Ending a lease counts as writing its keys.
     pub(crate) leases: Vec<(LeaseId, bool)>,
     pub(crate) user_rule: UserRule,
-    /// The request stores data, so the quota reserve applies to limited access tokens.
+    /// The request stores data. Limited access tokens may not do that once 90% of the store's quota is used.
     pub(crate) uses_quota: bool,
     /// The request writes a value that exceeds the length limit of its key.
     pub(crate) has_oversized_value: bool,
-    /// etcd does not map this call's authorization errors to gRPC codes.
+    /// etcd does not map this call's authorization errors to gRPC codes, so users get them with the code `Unknown`.
     pub(crate) is_unmapped: bool,
 }
 
 /// The requirement for etcd users, where it differs from the requirement for access tokens.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum UserRule {
+    /// The user's roles must cover `Needs::needs` and the keys of `Needs::leases`.
     #[default]
     SameAsTokens,
     /// Any client is allowed, even without a login.
     NoLogin,
+    /// Any logged-in user is allowed.
     Login,
     RootRole,
     /// The user must be allowed to read the keys of all leases.
@@ -67,6 +69,7 @@ impl Needs {
 
     /// Adds a lease whose keys the request reads. Set `writes` if the request can affect when those keys are deleted.
     pub(crate) fn with_lease(mut self, id: i64, writes: bool) -> Needs {
+        // In a request, ID 0 means "no lease".
         if id != 0 {
             self.leases.push((LeaseId(id), writes));
         }
@@ -81,6 +84,7 @@ impl Needs {
         Needs { uses_quota: true, ..self }
     }
 
+    /// Sets `is_unmapped`.
     pub(crate) fn unmapped(self) -> Needs {
         Needs { is_unmapped: true, ..self }
     }

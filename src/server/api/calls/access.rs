@@ -1,4 +1,7 @@
 //! RPC handlers that create, list and revoke access tokens, the credentials that other machines use.
+//!
+//! The API calls an access token an "access". A wire makes an input switch an output. Wires and schedules keep running
+//! after the token that created them is revoked.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -39,11 +42,14 @@ impl UnaryHandler for rpc::AccessListRequest {
     }
 }
 
+/// A TTL of -1 means that the token does not expire.
 fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
     let AccessTokenInfo { name, rights: Rights { read_only, prefix }, remaining_s } = info;
     rpc::AccessStatus { name, read_only, prefix, ttl: remaining_s.unwrap_or(-1) }
 }
 
+/// Revokes a token. If the token could write only under a prefix, the response lists the wires and schedules under that
+/// prefix, and `wires` also deletes them. `unaware` names the boards that miss the revocation for now.
 impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
         let rights = api.member.auth().token_rights(&self.name).await?.ok_or_else(|| {
@@ -109,6 +115,7 @@ async fn unreachable_boards(api: &Api) -> Vec<String> {
     missing.into_iter().map(|id| name(id).unwrap_or_else(|| format!("member {id}"))).collect()
 }
 
+/// Returns the URL of the token with which this board calls other boards. It is empty if there is no such token.
 impl UnaryHandler for rpc::AccessOwnRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessOwnResponse> {
         let url = api.member.auth().own_token_url().unwrap_or_default();

@@ -40,6 +40,9 @@ const STOLEN_REASON: &str = "the card of a board was stolen";
 
 impl UnaryHandler for rpc::MemberEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {
+        // Removes a member. If its SD card was stolen (`stolen`), this also revokes all invitations and replaces the
+        // HTTPS CA. The response lists the open invitations (with `stolen`, the revoked invitations), and in `accesses`
+        // the access tokens whose clients trust the old CA.
         let id = NodeId(self.id);
         let mut accesses = Vec::new();
         let open = api.member.joining().invitations().await.unwrap_or_default();
@@ -52,7 +55,8 @@ impl UnaryHandler for rpc::MemberEndRequest {
         let remaining = match api.member.membership().remove(id).await {
             // The operator may learn only after the removal that the SD card was stolen.
             Err(Error::MemberNotFound) if self.stolen && api.member.membership().was_removed(id) => {
-                api.member.membership().list(true).await?
+                let linearizable = true;
+                api.member.membership().list(linearizable).await?
             }
             remaining => remaining.map_err(ApiError::from_write)?,
         };
@@ -135,6 +139,7 @@ impl UnaryHandler for rpc::ClusterSetRequest {
         let change = ClusterSettingsChange {
             heartbeat_ms: requested(self.heartbeat_interval),
             election_ms: requested(self.election_timeout),
+            // 0 leaves the setting unchanged. A negative number sets it to 0: operators then choose the voters.
             voters_max: (self.voters != 0).then(|| u32::try_from(self.voters).unwrap_or(0)),
             replace_after_s: requested(self.replace_after),
             learners_max: requested(self.max_learners),
@@ -183,6 +188,8 @@ impl UnaryHandler for rpc::ClusterPositionsRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterPositionsResponse> {
+        // For each member: `source` is the member that sends it entries, `behind` is the number of committed entries
+        // that it lacks (-1 if unknown), and `age` is the age of that number in seconds.
         let positions = api.member.membership().positions().await;
         let positions = positions.into_iter().map(|(item, age)| rpc::MemberPosition {
             id: item.id.0,

@@ -1,5 +1,7 @@
 //! RPC handlers for etcd's election service: campaign, proclaim, resign, leader and observe.
 //! These are elections among clients, not Raft elections. The algorithm is in `recipes`.
+//!
+//! Each candidate has a key under the election's name, attached to its lease. The candidate with the oldest key leads.
 
 use std::collections::VecDeque;
 
@@ -75,6 +77,7 @@ impl UnaryHandler for rpc::ProclaimRequest {
     }
 }
 
+/// Changes a candidate's value and returns the revision. Fails unless `key` still has the create revision `created`.
 async fn proclaim(
     api: &Api,
     key: &Bytes,
@@ -109,7 +112,8 @@ impl UnaryHandler for rpc::LeaderRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaderResponse> {
-        let (leader, revision) = recipes::leader(&api.member, &self.name, false).await?;
+        let is_local = false;
+        let (leader, revision) = recipes::leader(&api.member, &self.name, is_local).await?;
         Ok(leader_response(api, leader.ok_or(ApiError::NO_LEADER)?, revision))
     }
 }
@@ -216,6 +220,8 @@ impl Observer<'_> {
         Ok(())
     }
 
+    /// Applies one change to a candidate's key. It ignores changes that the last lookup already included, and changes
+    /// to candidates other than the leader. A deletion of the leader's key causes a new lookup, and a put is sent.
     fn apply_record(&mut self, record: &RevRecord, revision: Revision) {
         let LeaderState::Known { leader, at } = &mut self.state else { return };
         let has_other_leader = leader.as_ref().is_some_and(|leader| *leader != record.key);

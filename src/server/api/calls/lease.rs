@@ -1,4 +1,8 @@
 //! RPC handlers for etcd's lease service: grant, revoke, keep-alive, time to live and list.
+//!
+//! `Need::Mutate` is the permission to change something other than a key. `with_lease(id, true)` also requires write
+//! permission for the lease's keys, because the call affects when they are deleted. With `false`, it requires read
+//! permission.
 
 use futures_lite::future;
 use solder_base::signal::returning;
@@ -112,6 +116,7 @@ async fn renew(
     request: rpc::LeaseKeepAliveRequest,
 ) -> ApiResult<rpc::LeaseKeepAliveResponse> {
     api.authorize_with(caller, || request.needs()).await.map_err(ApiError::without_explanation)?;
+    // A TTL of 0 tells the client that the lease does not exist.
     let ttl = api.member.leases().keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })
 }

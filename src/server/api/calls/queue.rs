@@ -29,7 +29,8 @@ impl Default for WaiterLimit {
 /// Returns the permissions needed to join a queue: its keys are compared, and one of them is written.
 pub(super) fn needs(name: &[u8], lease: i64) -> Needs {
     let keys = recipes::queue_range(name);
-    Needs::of(Need::Read(keys.clone())).and(Need::Write(keys)).with_lease(lease, true).using_quota()
+    let writes = true;
+    Needs::of(Need::Read(keys.clone())).and(Need::Write(keys)).with_lease(lease, writes).using_quota()
 }
 
 /// A client's entry in a lock or election queue.

@@ -48,6 +48,7 @@ struct PendingCall<'a> {
     endpoint: &'static Endpoint,
     caller: &'a Caller,
     deadline: Deadline,
+    /// Counts the call's result for the metrics.
     guard: CallGuard<'a>,
 }
 
@@ -103,6 +104,7 @@ impl Api {
         }
     }
 
+    /// Reads the request body. The outer error means that the connection is closed. The inner error is for the client.
     async fn read_body(&self, exchange: &mut Exchange<'_>) -> Result<ApiResult<Vec<u8>>, Closed> {
         match exchange.body(self.options.body_bytes_max()).await {
             Ok(body) => Ok(Ok(body)),
@@ -111,6 +113,7 @@ impl Api {
                 let length =
                     exchange.header("content-length").and_then(|text| std::str::from_utf8(text).ok());
                 let bytes = length.and_then(|text| text.parse().ok()).unwrap_or(bytes_max.saturating_add(1));
+                // Report the size without base64, which encodes 3 bytes as 4, as etcd would count it.
                 Ok(Err(ApiError::too_large(bytes / 4 * 3, self.options.message_bytes_max())))
             }
             Err(BodyError::Malformed) => Ok(Err(ApiError::MALFORMED_BODY)),
@@ -176,6 +179,7 @@ impl PendingCall<'_> {
     }
 
     /// Rejects a client that requires a leader unless this member is current, so that the client tries another member.
+    /// A member is current if it receives and applies the cluster's changes.
     fn check_leader(&self) -> ApiResult {
         if self.deadline.requires_leader && !self.api.member.health().is_current() {
             Err(self.api.explain(Error::NoLeader.into()))
@@ -201,6 +205,7 @@ impl PendingCall<'_> {
             Err(error) => Err(error.into()),
             Ok(()) => {
                 let serving = serve(self.api, self.caller, body, &mut responder);
+                // A queued call (a lock or a campaign) handles its own timeout, because it has to leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
                     // Boxed, because few requests have a timeout.
                     let timeout = async { Err(self.deadline.timeout().await.into()) };

@@ -130,7 +130,8 @@ impl<'w, 'x> Responder<'w, 'x> {
         let exchange = match &mut self.transport {
             UnaryTransport::Http(exchange) => exchange,
             UnaryTransport::Socket(socket) => {
-                return Ok(socket.send_fragment(std::mem::take(&mut self.out), !was_started, false).await?);
+                let (is_first, is_last) = (!was_started, false);
+                return Ok(socket.send_fragment(std::mem::take(&mut self.out), is_first, is_last).await?);
             }
             #[cfg(feature = "grpc")]
             UnaryTransport::Grpc(_) => {
@@ -161,6 +162,7 @@ impl<'w, 'x> Responder<'w, 'x> {
     }
 
     /// Holds the memory share of the data that is being written. Call this with `None` before reading more.
+    /// A share is a reservation in the server's memory budget for large requests and responses.
     pub(crate) fn hold_share(&self, share: Option<BudgetPermit>) {
         match &self.transport {
             UnaryTransport::Http(exchange) => exchange.hold_memory(share),

@@ -183,6 +183,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
     ) -> Result<PartWriter<'_, 'w, 'x>, Closed> {
         if let StreamTransport::Http(exchange) = &mut self.transport {
             exchange.ensure_started(STREAM_HEAD).await?;
+            // The last part is one byte longer, for the newline that ends the message.
             exchange.begin_chunk(bytes + usize::from(position.is_last())).await?;
         }
         Ok(PartWriter { call: self, position, is_started: false, out: Vec::new() })

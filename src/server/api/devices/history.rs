@@ -29,6 +29,7 @@ pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Ex
         Some(Ok(hours)) => hours,
         Some(Err(_)) => return Err(bad_request("hours: give a number, for example 24").into()),
     };
+    // A request for another board's device is forwarded with `here=true`, which forbids forwarding it again.
     let history = if device.board == api.member.name() {
         json(&view(api)?.history().query(&device.name, i64::from(hours) * 3600).await)
     } else if query.flag("here")? {

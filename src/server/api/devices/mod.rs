@@ -8,6 +8,10 @@
 //!   history   /page/past
 //!   metrics   the device metrics of /metrics
 //! ```
+//!
+//! This file holds what those endpoints share: parsing and sending commands, and `ReadScope`, which selects the devices
+//! that a client may see. A client commands an output through its key `set`, and a simulated button through its key
+//! `press`. A wire makes an input switch an output.
 
 mod history;
 mod metrics;
@@ -112,6 +116,7 @@ pub(crate) async fn put_without_quorum(
     exchange: &mut Exchange<'_>,
 ) -> HandlerResult<bool> {
     let Some((device, KeyPart::Set)) = DeviceName::from_key(key) else { return Ok(false) };
+    // The agent is the task that drives this board's own devices. A current member receives the cluster's changes.
     let has_outputs = api.devices.as_ref().and_then(View::agent).is_some();
     if !has_outputs || api.member.health().is_current() || device.board != api.member.name() {
         return Ok(false);
@@ -142,6 +147,9 @@ fn device_json(name: &DeviceName, registry: &DeviceRegistry) -> Value {
 }
 
 /// Returns the devices that the client may read. With `is_linearizable`, the result includes every acknowledged change.
+///
+/// A board is listed in full if the client may read all its devices. If the client may read only some of them, the
+/// board keeps only its protocol version and whether it has a location. Other boards are left out.
 async fn overview(api: &Api, caller: &Caller, is_linearizable: bool) -> HandlerResult<Overview> {
     let readable = ReadScope::for_caller(api, caller).await?;
     // Commands skip the read barrier, so local devices react immediately, even before the board notices it is cut off.

@@ -53,7 +53,8 @@ pub(crate) async fn handle(
 
 async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
-    let mut overview = overview(api, caller, true).await?;
+    let is_linearizable = true;
+    let mut overview = overview(api, caller, is_linearizable).await?;
     let text = match name {
         "" => {
             // A 1-Wire sensor may have been connected since the start.
@@ -64,6 +65,8 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         }
         name => {
             let device = resolve_name(name, &overview)?;
+            // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so has no
+            // state.
             let state = overview.devices.get(&device.to_string());
             let state =
                 state.ok_or_else(|| ApiError::new(Code::NotFound, format!("{device} is a free line")))?;
@@ -73,6 +76,8 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     send_json(exchange, text.expect("texts and numbers")).await
 }
 
+/// Sends a command and waits for its result. A client that needs no credential may name itself with `?as=`. In the
+/// response, `shared` means that the cluster has the new state, and not only the device's board.
 async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["command", "for", "when", "as"])?;
     let text = match query.first("command") {
@@ -90,13 +95,15 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         Some("back") => IfOffline::Wait,
         Some(other) => return Err(bad_request(format!("when={other} is neither now nor back")).into()),
     };
-    let overview = overview(api, caller, false).await?;
+    let is_linearizable = false;
+    let overview = overview(api, caller, is_linearizable).await?;
     let device = resolve_name(name, &overview)?;
     let client_name = query.first("as").filter(|_| matches!(caller, Caller::Trusted));
     let sender = client(api, caller, exchange, client_name.unwrap_or("a client"));
     let command = parse_command(&text).map_err(bad_request)?;
     let done = send_command(api, caller, &device, &command, &sender, when).await?;
     let is_momentary = overview.devices.get(&device.to_string()).is_some_and(|state| state.momentary);
+    // A momentary output only switches on briefly, so every command other than "off" counts as a pulse.
     let is_pulse = is_momentary && !matches!(command, Command::Action(action) if !action.level().is_on());
     let response = json!({
         "device": device.to_string(), "state": done.state, "shared": done.is_replicated, "quorum": api.member.health().is_current(),
@@ -107,7 +114,8 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
 
 async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     query::parse_strict(exchange.query(), &[])?;
-    let device = resolve_name(name, &overview(api, caller, false).await?)?;
+    let is_linearizable = false;
+    let device = resolve_name(name, &overview(api, caller, is_linearizable).await?)?;
     withdraw(api, caller, &device).await?;
     send_json(exchange, json!({ "device": device.to_string() })).await
 }

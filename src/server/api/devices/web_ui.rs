@@ -57,6 +57,8 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
 
 /// Checks `{"output":"cellar/heater","source":"hall/temp","value":"below 20 until 21"}`, and returns the value in its
 /// normal form.
+/// An automation switches `output` automatically. `source` is the input or sensor that controls it, or "schedule".
+/// Nothing is stored: the web UI writes the key afterwards.
 async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
     let [output, source, value] =
@@ -65,7 +67,11 @@ async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_
     let part = KeyPart::from_automation_id(source);
     let automation = Automation::parse(&part, value).map_err(bad_request)?;
     api.authorize_put(caller, &output.key(&part), value.as_bytes()).await?;
-    overview(api, caller, false).await?.check_automation(&output, &part, &automation).map_err(bad_request)?;
+    let is_linearizable = false;
+    overview(api, caller, is_linearizable)
+        .await?
+        .check_automation(&output, &part, &automation)
+        .map_err(bad_request)?;
     send_json(exchange, json!({ "value": automation.to_string() })).await
 }
 
@@ -111,6 +117,7 @@ impl DeviceFeed {
 }
 
 /// Encodes the changed boards and devices that the client may read. There is always at least one event.
+/// `is_all` means that `changed` lists everything, so the first event replaces the web UI's list.
 fn events(
     api: &Api,
     (subscription, readable): &(Subscription, ReadScope),
@@ -135,6 +142,7 @@ fn events(
 }
 
 /// Lists a board's simulated GPIO lines. The web UI needs only those: it can press them, and use the free ones.
+/// A line is free if nothing uses it yet.
 fn lines(board: &str, registry: &DeviceRegistry) -> Value {
     let list = registry.boards().find(|(name, _)| *name == board).and_then(|(_, list)| list);
     let lines = list.map(|list| &*list.lines).unwrap_or_default();

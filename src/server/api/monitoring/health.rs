@@ -91,6 +91,7 @@ async fn run_checks(
     for check in selected {
         let name = check.name();
         let is_read = matches!(check, ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead);
+        // While the member is still replaying its log at startup, read checks pass for /livez and fail for /readyz.
         let passed = match api.member.health().replay_status().filter(|_| is_read) {
             // The process is alive, and a restart would only repeat the startup.
             Some(_) if all == ProbeCheck::LIVEZ => Ok(()),
@@ -116,15 +117,18 @@ async fn run_checks(
 
 async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
     let corrupt = |status: &Status| status.alarms.iter().any(|&(_, kind)| kind == AlarmKind::Corrupt);
+    // If this member is known to be missing the cluster's changes, report why instead of attempting the read.
     if check == ProbeCheck::LinearizableRead
         && !api.member.health().is_current()
         && let Some(reason) = api.member.health().explain_stale()
     {
         return Err(ApiError::unknown(reason.to_string()));
     }
+    let serializable = check == ProbeCheck::SerializableRead;
     match check {
-        ProbeCheck::SerializableRead => Ok(probe_read(api, true).await?),
-        ProbeCheck::LinearizableRead => Ok(probe_read(api, false).await?),
+        ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead => {
+            Ok(probe_read(api, serializable).await?)
+        }
         ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status().await?) => {
             Err(ApiError::unknown("alarm activated: CORRUPT".to_owned()))
         }

@@ -210,6 +210,7 @@ const WEAR_FIX: &str = "write values only when they change, and several changes 
 pub async fn watch_wear(api: Rc<Api>) {
     loop {
         let (warned, text) = (api.wear.is_warning.get(), api.wear.warning());
+        // `report` only updates the status. `warn` also logs, which happens once, when the warning begins.
         match text.map(|text| CARD_WEAR.with(text, WEAR_FIX)) {
             Some(condition) if warned => api.member.health().report(condition),
             Some(condition) => api.member.health().warn(condition),

@@ -5,6 +5,8 @@
 //! not restart the one-minute delay.
 //!
 //! No sender can be elected while writes are blocked, so every board sends the alert for such a condition itself.
+//!
+//! A condition is a problem that `solder status` shows, such as an offline board.
 
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, rc::Rc};
@@ -52,16 +54,21 @@ fn identity(condition: &Condition) -> (String, String) {
     }
 }
 
+/// Returns whether every board sends this alert itself, because the condition can prevent the writes that elect a
+/// sender. Such alerts are not recorded in `SENT_KEY`.
 fn is_reported_by_all(condition: &Condition) -> bool {
     condition.blocks_writes() || condition.is(ALARM_NOSPACE) || condition.is(ALARM_CORRUPT)
 }
 
 /// Tracks since when each condition has been present but not sent, or sent but no longer present.
+/// The map's key is the condition's `identity` and whether the condition is resolved.
 #[derive(Default)]
 struct AlertTracker(BTreeMap<((String, String), bool), Duration>);
 
 impl AlertTracker {
     /// Returns the alerts that are due, each with whether it is resolved.
+    /// An alert is due once its condition has been new for `FIRE_AFTER`, or absent for `RESOLVE_AFTER`, without
+    /// interruption. While `SENT_MAX` alerts are outstanding, only conditions that every board reports can be new.
     fn due(&mut self, now: Duration, present: &[Condition], sent: &[Condition]) -> Vec<(Condition, bool)> {
         let is_in =
             |list: &[Condition], item: &Condition| list.iter().any(|other| identity(other) == identity(item));
@@ -94,6 +101,7 @@ struct AlertSender {
     sent: Vec<Condition>,
     /// The key [`SENT_KEY`] is out of date.
     is_dirty: bool,
+    /// After its program has failed, this board sends nothing until this time, counted from the start of the task.
     paused_until: Duration,
     backoff: Backoff,
 }
@@ -115,6 +123,12 @@ pub async fn send_alerts(api: Rc<Api>, program: Program, runner: ProgramRunner) 
 
 impl AlertSender {
     /// Sends at most one alert that is due, and returns whether it sent one.
+    ///
+    /// 1. Collects the present conditions. Unless writes are blocked or this board is paused, it first tries to stay or
+    ///    become the sender.
+    /// 2. Picks the first due alert that this board may send. The sender may send any alert, other boards only those of
+    ///    `is_reported_by_all`, and a paused board none.
+    /// 3. Runs the program. If it fails, this board pauses and resigns as the sender, so that another board can try.
     async fn check(&mut self, started: Instant) -> bool {
         let mut present = self.api.member.health().conditions();
         present.retain(Condition::blocks_writes);
@@ -162,6 +176,8 @@ impl AlertSender {
     }
 
     /// Stays or becomes the sender if it can, and exchanges the list of sent alerts with the cluster.
+    /// The sender writes its list, and every other board adopts the recorded list. A board is the sender if
+    /// `SENDER_KEY` is attached to its lease. The result is in `self.lease`.
     async fn elect(&mut self) -> Result<(), Error> {
         let ttl = scaled_timeout(LEASE_TTL);
         if self.lease.is_some() && self.cluster.ensure_lease(self.lease, ttl).await.is_err() {
@@ -181,6 +197,7 @@ impl AlertSender {
         self.sent.extend(recorded.into_iter().filter(|item| !is_reported_by_all(item)).take(SENT_MAX));
         if row(SENDER_KEY).is_none() {
             let lease = self.cluster.ensure_lease(None, ttl).await?;
+            // Revision 0 makes the put succeed only if the key still does not exist.
             let claim = vec![txn::put(SENDER_KEY.into(), self.cluster.name().into_bytes(), lease)];
             let claimed = self.cluster.txn(txn::if_unchanged(SENDER_KEY.into(), Revision(0), claim)).await?;
             self.lease = claimed.succeeded.then_some(lease);

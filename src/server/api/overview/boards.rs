@@ -3,6 +3,9 @@
 //! Only a board itself knows its disk usage, version and problems. `peers` fetches them from the other boards.
 //!
 //! To add a per-board field, set it in `own_status` and copy it in `board_status`. `solder status` reads it in `Board`.
+//!
+//! A condition is a problem or notice with a code and a fix. Its `member` is the ID of the board that it is about, and
+//! is empty if it is about the whole cluster.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -113,8 +116,10 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
         .for_each(|item| NO_QUORUM_FIX.clone_into(&mut item.fix));
     let mut offline = Vec::new();
     let unreached = api.member.health().unreachable_members(&roles);
+    // The members whose reachability is not known yet, because the leader was just elected.
     let awaited = api.member.health().undecided(&roles);
-    let boards = api.member.membership().list(false).await?.into_iter().map(|info| {
+    let linearizable = false;
+    let boards = api.member.membership().list(linearizable).await?.into_iter().map(|info| {
         let role = roles.iter().find(|role| role.id == info.id);
         let contact = match () {
             () if unreached.contains(&info.id) => Contact::Unreachable,
@@ -144,6 +149,12 @@ async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
     within(ROLES_TIMEOUT, api.member.membership().roles()).await.and_then(Result::ok).unwrap_or_default()
 }
 
+/// Builds the JSON of one board. `known` is the board's `own_status`, or the reason why it is unavailable. `all` holds
+/// the conditions of all boards and of the cluster.
+///
+/// An offline board, or a board whose poll has timed out, gets a condition that says so. Any other failure of the poll
+/// only appears as text in the field `unknown`. `state` is "away" for an offline board, "awaited" while its
+/// reachability is not known yet, and otherwise "warning" or "good".
 fn board_status(
     api: &Api,
     info: &MemberInfo,
@@ -177,7 +188,10 @@ fn board_status(
         Err(unknown) => (Value::Null, Some(unknown.reason)),
     };
     // Conditions do not arrive over the peer connections from version 0.2.0 or earlier, or while there is no leader.
-    if known["conditions"].is_null() || leader.is_none() && info.id != api.member.id() {
+    // In those cases, take them from the polled status.
+    let is_old_or_unknown = known["conditions"].is_null();
+    let is_leaderless_peer = leader.is_none() && info.id != api.member.id();
+    if is_old_or_unknown || is_leaderless_peer {
         own.extend(conditions_of(&known));
     }
     let own: Vec<Condition> = own.into_iter().map(|item| item.about_board(info.id, name.clone())).collect();

@@ -83,7 +83,8 @@ const PEERS_TIMEOUT: Duration = Duration::from_secs(4);
 
 async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     api.require(caller, Need::Authenticated).await?;
-    send_json(exchange, collect(api, caller, true).await?).await
+    let polls_peers = true;
+    send_json(exchange, collect(api, caller, polls_peers).await?).await
 }
 
 /// Builds the overview. With `polls_peers`, it first polls the other boards for their own status.

@@ -1,5 +1,9 @@
 //! Adds the headline and the list of all conditions to an overview.
 //! `solder status` also applies this to overviews from version 0.2.0, which have no conditions.
+//!
+//! An overview is a JSON object with the status of the cluster, its boards, devices and services, and the failed
+//! background tasks (`troubles`). In it, "away" means offline. A condition is a problem or notice with a code, a
+//! severity and a fix.
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -30,6 +34,7 @@ pub fn summarize(overview: &mut Value) {
             conditions::NO_FAILOVER.with("two boards keep two copies of the data, but cannot fail over", fix),
         );
     }
+    // Errors first, then warnings, then the rest: `false` sorts before `true`.
     all.sort_by_key(|condition| ["error", "warning"].map(|severity| condition.severity != severity));
     overview["summary"] =
         format!("{} {}: {summary}", boards.len(), if boards.len() == 1 { "board" } else { "boards" }).into();
@@ -45,6 +50,8 @@ pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
 }
 
 /// How many more boards may fail before writes stop.
+/// Only current voters count: those that are online and not stale. A stale board misses changes although it is online,
+/// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
 fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let voters: Vec<&Value> = boards.iter().filter(|board| board["role"] != "learner").collect();
     let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
@@ -52,6 +59,7 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let mut current: Vec<&str> = current.map(|board| text(&board["name"])).collect();
     current.sort_unstable();
     let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+    // The number of spare voters, or `None` if fewer than a quorum are current.
     match current.len().checked_sub(quorum) {
         _ if boards.len() == 1 => {
             "no other board has a copy of its data. Add one with `solder invite`".to_owned()
@@ -68,10 +76,13 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     }
 }
 
+/// Returns a device's most important problem: a failure, then a broken automation, then throttling. An offline device
+/// has no condition of its own.
 fn device_condition(item: &Value) -> Option<Condition> {
     let (device, name) = (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
     let reason = text(&device["reason"]);
-    // A program that has failed leaves the state known.
+    // `wanted` is a requested level that the device has not reached. If the device's problem is the cause, the device
+    // counts as failed whatever its health says: a device program that has failed leaves the state known.
     let is_stuck = !reason.is_empty() && device["wanted"]["why"] == reason;
     let condition = match text(&device["health"]) {
         "away" => return None,
@@ -88,6 +99,7 @@ fn device_condition(item: &Value) -> Option<Condition> {
     Some(with_subject(&name, condition))
 }
 
+/// Reports a service instance as down if its board is offline or the instance is unhealthy.
 fn service_condition(item: &Value, is_board_offline: bool) -> Option<Condition> {
     let (instance, board) = (item["instance"].as_object()?, text(&item["board"]));
     let condition = match instance.get("error").map_or("", text) {

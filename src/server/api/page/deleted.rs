@@ -24,6 +24,8 @@ const TRACKED_MAX: usize = 10_000;
 
 const WATCH: WatchId = WatchId(0);
 
+/// Replays the history under the prefix `below` through a watch, and sends the keys whose last change is a deletion,
+/// most recent first.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["below"])?;
     let prefix = authorize_prefix(api, caller, key_param(&query, "below")?).await?;
@@ -37,6 +39,8 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     stream.request_progress(end_marker);
     loop {
         let message = stream.next().await?;
+        // The start of the history is compacted. Restart after the compacted revision, with a new end marker, so that a
+        // progress message for the old watch cannot end the scan.
         if let WatchUpdate::Compacted(oldest) = message.payload {
             stream.create(WATCH, changes_after(range.clone(), oldest))?;
             end_marker = WatchId(end_marker.0 + 1);

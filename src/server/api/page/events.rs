@@ -14,6 +14,10 @@
 //! ```
 //!
 //! Changes are batched briefly, so that the cost of an open web UI does not depend on how much other clients write.
+//!
+//! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix that the key browser
+//! displays, in hexadecimal. `hello` carries the CSRF token and the client's limits. An error ends the stream with a
+//! `trouble` event.
 
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, rc::Rc};
@@ -52,11 +56,13 @@ const KEYS_EVENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of watch messages in one event. The watch hub limits the size of each message.
 const MESSAGES_MAX: usize = 16;
 
+/// The watch on the services. All higher IDs belong to the `KeyWatch`.
 const SERVICES_WATCH: WatchId = WatchId(0);
 
 /// The key prefix that the web UI displays. Its watch is canceled at the first change and restarted after a pause.
 struct KeyWatch {
     prefix: Bytes,
+    /// Each restart uses a new ID, so that late messages from the canceled watch are ignored.
     watch: WatchId,
     /// When to restart the watch, and after which revision.
     restart: Option<(Instant, Revision)>,
@@ -76,6 +82,7 @@ struct EventStream<'a, 'x> {
     task_failures: Option<Value>,
     /// The prefix of the services that the web UI shows.
     services: Option<Bytes>,
+    /// The running poll of the other boards' status, if this stream has started it.
     peer_poll: Option<Job<()>>,
     refresh_at: Instant,
     sent_at: Instant,
@@ -89,6 +96,7 @@ enum UiWakeup {
     TimerFired,
 }
 
+/// Sends the initial state of everything that the query selects, and then the changes until the client disconnects.
 pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["show", "keys"])?;
     let shown: Vec<&str> =
@@ -186,7 +194,8 @@ impl EventStream<'_, '_> {
         };
         self.services = Some(range.key.clone());
         let request = RangeRequest { range: range.clone(), ..RangeRequest::default() };
-        let mut reader = self.api.member.range(request, true).await?;
+        let serializable = true;
+        let mut reader = self.api.member.range(request, serializable).await?;
         self.stream.create(SERVICES_WATCH, changes_after(range, reader.revision()))?;
         let mut is_first = true;
         loop {
@@ -248,7 +257,8 @@ impl EventStream<'_, '_> {
         future::or(future::or(disconnected, polled), future::or(change, timer)).await
     }
 
-    /// Refreshes the status of all boards, and sends what has changed.
+    /// Sends what has changed since the last refresh: the task failures (`troubles`), the services of offline boards
+    /// (`offline`), and the status of the boards (`boards`). Also starts a poll of the other boards if one is due.
     async fn refresh_boards(&mut self) -> HandlerResult {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
         if self.peer_poll.is_none() {
@@ -284,6 +294,7 @@ impl EventStream<'_, '_> {
     async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<bool> {
         let mut items: BTreeMap<Bytes, Value> = BTreeMap::new();
         let (mut message, mut count) = (Some(first), 0);
+        // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys` events.
         if message.as_ref().is_some_and(|first| first.watch <= SERVICES_WATCH) {
             Timer::after(BATCH_WINDOW).await;
         }
@@ -315,6 +326,7 @@ impl EventStream<'_, '_> {
         self.send("keys", &json!({})).await
     }
 
+    /// Restarts the key watch if its pause is over, and sends a keep-alive if one is due.
     async fn on_timer(&mut self) -> HandlerResult {
         let now = Instant::now();
         if let Some(key_watch) = &mut self.key_watch

@@ -21,8 +21,10 @@ fn range_request(key: &Bytes, revision: Revision) -> RangeRequest {
     RangeRequest { range: KeyRange::single(key.clone()), revision, ..RangeRequest::default() }
 }
 
+/// Reads a key as of `revision` from this board's local data. Revision 0 means the newest version.
 async fn read_at(api: &Api, key: &Bytes, revision: Revision) -> Result<Option<RevRecord>, Error> {
-    let mut reader = api.member.range(range_request(key, revision), true).await?;
+    let serializable = true;
+    let mut reader = api.member.range(range_request(key, revision), serializable).await?;
     let slice = reader.next().await?;
     Ok(slice.rows.iter().next().map(RevRecord::from))
 }
@@ -63,7 +65,8 @@ pub(super) async fn get(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>)
 /// Describes a lease. Only the leader tracks the remaining time, so it is unknown while there is no leader.
 async fn describe_lease(api: &Api, id: LeaseId) -> String {
     let name = format!("lease {:016x}", id.0);
-    match api.member.leases().time_to_live(id, false).await {
+    let with_keys = false;
+    match api.member.leases().time_to_live(id, with_keys).await {
         Ok(Some(remaining)) => {
             let [remaining, full] = [remaining.ttl_s, remaining.granted_ttl_s]
                 .map(|seconds| format_duration(seconds.max(0).unsigned_abs(), Rounding::Down));
@@ -74,7 +77,8 @@ async fn describe_lease(api: &Api, id: LeaseId) -> String {
     }
 }
 
-/// The versions before a revision, the newest first.
+/// Sends the versions before the revision `before`, newest first. In the response, `end` explains why there are no
+/// older versions. If `end` is null, the web UI can continue with the returned `before`.
 pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["key", "before"])?;
     let key = key_param(&query, "key")?;

@@ -47,11 +47,17 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     send_json(exchange, json).await
 }
 
+/// Lists the keys and folders directly under `prefix`, within `range`, from this board's local data.
+///
+/// The outer loop makes reads of `ROWS_PER_READ` rows, and the inner loop receives the slices of one read. The first
+/// key in a folder produces the folder's entry, and its other keys are skipped. If a read ends inside a folder, the
+/// next read starts after that folder. The listing ends with the range, or at a limit, which sets `next`.
 async fn read_listing(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<Listing, Error> {
     let (mut listing, mut bytes) = (Listing::default(), 0);
     loop {
         let request = RangeRequest { range: range.clone(), limit: ROWS_PER_READ, ..RangeRequest::default() };
-        let mut reader = api.member.range(request, true).await?;
+        let serializable = true;
+        let mut reader = api.member.range(request, serializable).await?;
         let (mut rows, mut folder): (i64, Option<Bytes>) = (0, None);
         loop {
             let slice = reader.next().await?;
@@ -82,7 +88,7 @@ async fn read_listing(api: &Api, prefix: &[u8], mut range: KeyRange) -> Result<L
         }
         if let Some(folder) = folder {
             let folder_end = KeyRange::prefix(&folder).range_end;
-            // No key sorts after the last possible prefix.
+            // A range end of one zero byte means "no upper bound": no key sorts after this folder.
             if folder_end[..] == [0] {
                 return Ok(listing);
             }
@@ -121,6 +127,8 @@ pub(super) fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+/// Finds the keys whose names contain `text`, ignoring case. If the search stops at `MATCHES_MAX` or `SCANNED_MAX`, the
+/// response's `next` is the `from` parameter with which to continue.
 pub(super) async fn search(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["text", "from"])?;
     let needle = query.first("text").unwrap_or_default().to_lowercase();
@@ -131,7 +139,8 @@ pub(super) async fn search(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let range = KeyRange { key: key_param(&query, "from")?.max(range.key), ..range };
     let request =
         RangeRequest { range, keys_only: true, limit: SCANNED_MAX as i64, ..RangeRequest::default() };
-    let mut reader = api.member.range(request, true).await?;
+    let serializable = true;
+    let mut reader = api.member.range(request, serializable).await?;
     let finder = memmem::Finder::new(needle.as_bytes());
     let (mut entries, mut searched, mut next) = (Vec::new(), 0, None);
     'all: loop {

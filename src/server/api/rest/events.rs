@@ -96,10 +96,13 @@ fn resume_revision(exchange: &Exchange<'_>) -> ApiResult<Option<Revision>> {
     Ok(Some(Revision(start)))
 }
 
+/// Encodes one watch update. A large revision arrives as `Fragment`s followed by one `Events`, and gets its id only at
+/// the end.
 fn text(revision: Revision, payload: &WatchUpdate) -> Vec<u8> {
     match payload {
         WatchUpdate::Progress => format!(": still here\nid: {revision}\n\n").into_bytes(),
         WatchUpdate::Compacted(compacted) => {
+            // A client resumes after the id, so this id resumes at the oldest revision that still exists.
             let before = compacted.0 - 1;
             format!("event: compacted\ndata: {{\"rev\":{compacted}}}\nid: {before}\n\n").into_bytes()
         }

@@ -43,6 +43,7 @@ use crate::api::{
 };
 use crate::http::{Closed, Exchange, ResponseHead, decode_path};
 
+/// The number of bytes of a listing to buffer before sending.
 const SLICE_BYTES: usize = 64 << 10;
 
 const VALUE_TYPE: &str = "application/octet-stream";
@@ -115,7 +116,8 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
 async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = RangeRequest { range, ..RangeRequest::default() };
     solder_core::store::check_range(&request)?;
-    let mut reader = api.member.range(request, false).await?;
+    let serializable = false;
+    let mut reader = api.member.range(request, serializable).await?;
     let slice = reader.next().await?;
     exchange.hold_memory(reader.take_share());
     let Some(row) = slice.rows.iter().next() else {
@@ -140,6 +142,8 @@ async fn list(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> Handle
     let head = ResponseHead { status: status::OK, content_type: NDJSON_TYPE, headers: &[NO_SNIFF, SANDBOX] };
     let mut out = Vec::new();
     loop {
+        // Each slice of rows has a share of the server's memory budget. Release the previous share before waiting for
+        // the next slice, and hold the new share while the rows are sent.
         exchange.hold_memory(None);
         let slice = match reader.next().await {
             Ok(slice) => slice,
@@ -188,6 +192,11 @@ async fn flush_if_full(
     Ok(())
 }
 
+/// Stores the request body. The key is authorized before the body is read, and again together with the value, because
+/// some device keys restrict their values.
+///
+/// If this board is cut off from the cluster, a put without a condition or a TTL can still command one of the board's
+/// own outputs. Every other put is proposed as a transaction.
 async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["ttl"])?;
     let key = decode_key(path)?;
@@ -209,6 +218,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     };
     let range = KeyRange::single(put.key.clone());
     let put = PutRequest { lease, ..put };
+    // For a device command, this extra put records which client sent the command.
     let companion = key_rules::companion_op(api, caller, &put);
     let ops = companion.into_iter().chain([TxnOp::Put(put)]).collect();
     let result = propose(api, &condition, range, ops).await;

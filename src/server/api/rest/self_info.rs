@@ -3,9 +3,12 @@
 //!
 //! ```text
 //! GET /self
-//! {"board":"kitchen","addresses":[..],"services":{..},"settings":{"interval":"5"},"revision":17} GET
-//! /self/settings/interval    5 GET /self?wait=17              responds when any of this has changed after revision 17;
-//! ?wait alone: after now ```
+//! {"board":"kitchen","addresses":[..],"services":{..},"settings":{"interval":"5"},"revision":17}
+//!
+//! GET /self/settings/interval    5
+//! GET /self?wait=17              responds when any of this has changed after revision 17
+//! GET /self?wait                 responds at the next change
+//! ```
 //!
 //! A setting is stored in the key `settings/<board>/interval`. The key `settings/all/interval` is the default for all
 //! boards.
@@ -139,6 +142,7 @@ async fn wait_for_change(
     loop {
         let message = next_while_connected(&mut stream, exchange).await.ok_or(HandlerError::Closed)??;
         let changes = into_events(message.payload);
+        // `None` means that the history was compacted, so a change may have been missed.
         if changes.is_none_or(|events| events.iter().any(|event| is_own(&event.record.key))) {
             return Ok(());
         }

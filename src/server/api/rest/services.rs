@@ -62,7 +62,8 @@ async fn list(api: &Api, caller: &Caller, name: Option<&str>, exchange: &mut Exc
     Ok(exchange.reply(text::json_head(&[text::NO_SNIFF]), &text).await?)
 }
 
-/// Adds or removes a service, or reports its health if `health` is `pass` or `fail`.
+/// Reports the health of a service if `health` is `pass` or `fail`. If `health` is empty, a DELETE removes the service,
+/// and a PUT or POST registers it.
 async fn change(
     api: &Api,
     caller: &Caller,

@@ -5,6 +5,9 @@
 //!
 //! An event is encoded as JSON once, for all its watchers. A waiting stream holds only the IDs and flags of its
 //! watches, and at most one request that arrived while a message was being sent.
+//!
+//! The store delivers a very large revision in several parts, which `sender` writes as one message. Nothing else can be
+//! sent in the middle of that message, so an error at that point closes the connection.
 
 #[cfg(feature = "grpc")]
 mod grpc;
@@ -32,6 +35,7 @@ const NO_WATCH: i64 = -1;
 
 struct WatchSession {
     stream: WatchStream,
+    /// The active watches, by ID. The request is kept so that `sender` can measure a message in the store.
     watches: BTreeMap<i64, (WatchFlags, Box<member::WatchRequest>)>,
     next_id: i64,
     progress_interval: Duration,
@@ -107,6 +111,9 @@ impl StreamHandler for WatchRequest {
 
 /// Waits for the next watch message, and takes it only when there is memory to send it. Cancel-safe.
 /// Returns an error if this member has stopped sending events.
+///
+/// A large message first waits until slow clients have read their backlog (`backpressure`). It then waits for `share`,
+/// its reservation in the memory budget for events. The next message may change meanwhile, hence the loop.
 pub(crate) async fn next_message(
     stream: &mut WatchStream,
     backpressure: &Backpressure,
@@ -222,6 +229,7 @@ impl WatchSession {
         Ok(id)
     }
 
+    /// Returns the ID that the client requested, or the next unused ID if `requested` is 0.
     fn pick_id(&mut self, requested: i64) -> Result<i64, String> {
         if requested != 0 {
             let duplicate = || "mvcc: duplicate watch ID provided on the WatchStream".to_owned();
@@ -263,6 +271,7 @@ impl WatchSession {
                 };
                 call.respond(response).await
             }
+            // A part of a message. The `Events` update that follows completes the message.
             WatchUpdate::Fragment(events) => {
                 let Some(&(flags, ref watch)) = self.watches.get(&watch_id) else { return Ok(()) };
                 let envelope = Envelope { header, watch_id, flags };

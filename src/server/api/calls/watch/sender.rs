@@ -8,6 +8,10 @@
 //! ```
 //!
 //! Only one part of a message is in memory at a time, however many events its revision has.
+//!
+//! Parts and fragments differ. The parts of a message form a single response, and the client does not notice them. A
+//! fragment is a complete response, and all fragments but the last have etcd's `fragment` flag. A gRPC message starts
+//! with its length, so the remaining parts are measured in the store before the first part is sent.
 
 use std::{cell::OnceCell, iter::once};
 
@@ -25,6 +29,7 @@ use crate::http::Closed;
 /// The size above which `fragment` splits a message: etcd's request limit and 512 KiB.
 const FRAGMENT_BYTES: usize = (1536 + 512) << 10;
 
+/// The client's options for a watch: include previous values, and allow fragments.
 #[derive(Clone, Copy)]
 pub(super) struct WatchFlags {
     pub(super) prev_kv: bool,
@@ -68,9 +73,11 @@ impl EventSender {
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
         if envelope.flags.fragment {
+            // Hold these events back, and send the events that were held back before: they were not the last.
             let previous = self.partial.replace(PartialMessage::Fragment(events));
             if let Some(PartialMessage::Fragment(before)) = previous {
-                send_fragments(envelope, before, true, call).await?;
+                let more = true;
+                send_fragments(envelope, before, more, call).await?;
             }
             return Ok(());
         }
@@ -80,11 +87,14 @@ impl EventSender {
                 *remaining = remaining.checked_sub(events_bytes(envelope, &events)).ok_or(Closed)?;
                 return send_events(envelope, &events, Default::default(), grpc).await;
             }
+            // This is the first part. Measure the later events of its revision, which the message length includes.
             let ((stream, watch), last) = (source, events.last().ok_or(Closed)?.record.rev);
             let remaining = stream.measure_remaining(watch, last, event_bytes).await.map_err(|_| Closed)?;
             self.partial = Some(PartialMessage::Message(remaining));
-            return begin_message(envelope, &events, (remaining, false), grpc).await;
+            let is_fragment = false;
+            return begin_message(envelope, &events, (remaining, is_fragment), grpc).await;
         }
+        // JSON: the first part opens the message (without the `fragment` flag), and later parts continue its list.
         let (before, position) = match self.partial {
             None => (envelope.json_prefix(false), PartPosition::First),
             Some(_) => (vec![b','], PartPosition::Middle),
@@ -100,14 +110,15 @@ impl EventSender {
         events: Vec<SharedEvent>,
         call: &mut StreamingCall<'_, '_>,
     ) -> Result<(), Closed> {
+        let (more_follow, nothing_follows) = (true, false);
         match self.partial.take() {
-            None => send_fragments(envelope, events, false, call).await,
+            None => send_fragments(envelope, events, nothing_follows, call).await,
             Some(PartialMessage::Fragment(before)) if events.is_empty() => {
-                send_fragments(envelope, before, false, call).await
+                send_fragments(envelope, before, nothing_follows, call).await
             }
             Some(PartialMessage::Fragment(before)) => {
-                send_fragments(envelope, before, true, call).await?;
-                send_fragments(envelope, events, false, call).await
+                send_fragments(envelope, before, more_follow, call).await?;
+                send_fragments(envelope, events, nothing_follows, call).await
             }
             #[cfg(feature = "grpc")]
             Some(PartialMessage::Message(remaining)) => {
@@ -135,6 +146,7 @@ async fn send_fragments(
     #[cfg(feature = "grpc")]
     if let Some(grpc) = call.as_grpc() {
         for (events, follows) in pieces {
+            // Each piece is a complete message, so 0 bytes remain to be sent after its events.
             begin_message(envelope, events, (0, follows || more), grpc).await?;
         }
         return Ok(());
@@ -151,6 +163,7 @@ async fn send_fragments(
     Ok(())
 }
 
+/// Sends `prefix`, the events as JSON, and `suffix`: in one write if they are small, otherwise in chunks.
 async fn send_part(
     prefix: Vec<u8>,
     events: Vec<SharedEvent>,
@@ -195,6 +208,7 @@ impl JsonPart<'_> {
             return None;
         }
         let mut line = std::mem::take(&mut self.prefix);
+        // The extra byte is for the newline that ends a message over HTTP.
         line.reserve_exact(bytes + 1 - line.len());
         for (index, event) in self.events.iter().enumerate() {
             if index > 0 {
@@ -253,6 +267,7 @@ fn estimated_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
 }
 
 /// Walks the KeyValue fields of an event, for both encoders: the record, and the previous record if there is one.
+/// A `Field` holds the protobuf field number, and the JSON text that precedes the value.
 pub(super) fn fields<'a>(
     record: &'a RevRecord,
     prev: Option<&'a RevRecord>,
@@ -288,6 +303,7 @@ fn is_large(event: &WatchEvent, prev_kv: bool) -> bool {
     estimated_bytes(event, prev_kv) >= LARGE_VALUE_BYTES
 }
 
+/// Returns the length of an event's JSON. For a large event, it adds up the fields and 1 for the closing brace.
 fn json_bytes(event: &WatchEvent, prev_kv: bool) -> usize {
     if !is_large(event, prev_kv) {
         return cached_json(event, prev_kv).len();
