@@ -76,6 +76,7 @@ pub(super) fn parse_query(bytes: &[u8]) -> Result<Query<'_>, Vec<u8>> {
     let malformed = |_| header_only_response(message, Rcode::FORMERR);
     let question = message.sole_question().map_err(malformed)?;
     let edns = Edns::parse(message).map_err(malformed)?;
+    // `finish` replaces NOERROR with `code`, which may be an extended code that needs the OPT record.
     let refused = |code| finish(start_response(message, Rcode::NOERROR).additional(), edns, code);
     if edns.is_some_and(|edns| edns.version > 0) {
         return Err(refused(OptRcode::BADVERS));
@@ -134,6 +135,7 @@ fn finish(mut answer: AdditionalBuilder<Buffer>, edns: Option<Edns>, code: OptRc
 }
 
 impl Query<'_> {
+    /// Returns the size limit of the response, minus the space that `finish` needs for the OPT record.
     fn bytes_max(&self, is_tcp: bool) -> usize {
         let offered = self.edns.map_or(UDP_BYTES, |edns| edns.udp_bytes);
         let max = if is_tcp { u16::MAX } else { offered.clamp(UDP_BYTES, UDP_BYTES_MAX) };

@@ -67,6 +67,7 @@ pub async fn serve(
 }
 
 async fn serve_udp(server: &Rc<DnsServer>, socket: Rc<Async<UdpSocket>>) {
+    let is_tcp = false;
     let mut buffer = vec![0; QUERY_BYTES_MAX];
     // Each pending query holds a clone, so the reference count is their number.
     let waiting = Rc::new(());
@@ -75,14 +76,16 @@ async fn serve_udp(server: &Rc<DnsServer>, socket: Rc<Async<UdpSocket>>) {
             Timer::after(RETRY_DELAY).await;
             continue;
         };
+        // A board that does not receive the cluster's changes must first probe whether the service's instances respond.
+        // That takes time, so each query then gets its own task.
         // A board that is up to date with the cluster probes no instances, so it responds immediately.
         if server.cluster.is_current() {
-            send(&socket, &server.respond(&buffer[..length], false).await, from).await;
+            send(&socket, &server.respond(&buffer[..length], is_tcp).await, from).await;
         } else if Rc::strong_count(&waiting) <= PENDING_MAX {
             let (server, socket, permit) = (server.clone(), socket.clone(), waiting.clone());
             let (executor, query) = (server.executor.clone(), buffer[..length].to_vec());
             let responding = async move {
-                send(&socket, &server.respond(&query, false).await, from).await;
+                send(&socket, &server.respond(&query, is_tcp).await, from).await;
                 drop(permit);
             };
             executor.spawn(responding).detach();
@@ -126,7 +129,8 @@ impl DnsServer {
         while stream.read_exact(&mut length).await.is_ok() {
             let mut query = vec![0; u16::from_be_bytes(length).into()];
             stream.read_exact(&mut query).await?;
-            let response = self.respond(&query, true).await;
+            let is_tcp = true;
+            let response = self.respond(&query, is_tcp).await;
             let Ok(length) = u16::try_from(response.len()) else { break };
             stream.write_all(&[&length.to_be_bytes()[..], &response].concat()).await?;
         }
@@ -187,6 +191,7 @@ impl DnsServer {
 /// Picks up to `limit` instances in weighted random order. Clients use the first instance, so the chance of being first
 /// is proportional to the weight.
 fn weighted_shuffle(instances: Vec<BoardInstance>, limit: usize) -> Vec<BoardInstance> {
+    // Each key is an exponentially distributed random number whose rate is the weight. Weight 0 sorts last.
     let sort_key = |entry: &BoardInstance| match entry.instance.weight {
         0 => f64::INFINITY,
         weight => -fastrand::f64().max(f64::MIN_POSITIVE).ln() / f64::from(weight),

@@ -62,6 +62,9 @@ pub fn units_of(class: &str) -> &'static [&'static str] {
 }
 
 /// Returns a sensor's `device_class`, if it has one, and its `state_class`.
+///
+/// The class is the first of these that accepts the unit: the configured `class`, a class named at the end of `line`
+/// (the sensor's source, as in `.../humidity`), and a class that the unit implies.
 pub(super) fn sensor_classes<'a>(
     class: &'a str,
     unit: &str,

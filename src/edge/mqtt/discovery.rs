@@ -4,6 +4,8 @@
 //! Home Assistant removes a component only if a config lists it with just its platform. So a removal takes two configs:
 //! one with that stub, and one without it. Both are sent again when Home Assistant reconnects, because it may have
 //! missed them.
+//!
+//! A *component* describes one entity in the config. Its *platform* is its type, such as `switch` or `sensor`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +23,9 @@ pub(super) const CONFIG_FILTER: &str = "homeassistant/device/+/config";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntitySpec {
     kind: DeviceKind,
+    /// The device is an output that can be dimmed.
     pub(super) dims: bool,
+    /// The output is only pulsed, like a push button.
     is_momentary: bool,
     unit: String,
     /// The display name. If empty, the device's name is used.
@@ -108,6 +112,7 @@ pub(super) fn components(
     devices.iter().flat_map(device_components).collect()
 }
 
+/// Builds one component: the fields that all platforms share, overridden by those of its own platform.
 fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     let device = &entity.device;
     let name = if spec.name.is_empty() { &device.name } else { &spec.name };
@@ -134,6 +139,7 @@ fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
         DeviceKind::Output if spec.is_momentary => {
             json!({"command_topic": topic_of(TopicPart::Set), "payload_press": "pulse"})
         }
+        // A light or a fan.
         DeviceKind::Output if spec.platform() != "switch" => {
             let mut extra = json!({"command_topic": topic_of(TopicPart::Set), "payload_on": "on", "payload_off": "off", "state_value_template": state_template});
             let level = if spec.platform() == "light" { "brightness" } else { "percentage" };
@@ -161,10 +167,12 @@ fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     };
     if let (Value::Object(component), Value::Object(extra)) = (&mut component, extra) {
         component.extend(extra);
+        // A class that has already selected the platform, such as `light`, is not repeated as `device_class`.
         let class = spec.class.as_deref().filter(|class| !entity.is_slider && *class != spec.platform());
         let classes = [("device_class", class), ("state_class", spec.state_class)];
         component
             .extend(classes.into_iter().filter_map(|(key, class)| Some((key.to_owned(), json!(class?)))));
+        // A button has no state.
         component.retain(|key, _| !(spec.is_momentary && key == "state_topic"));
     }
     component
@@ -211,6 +219,7 @@ pub(super) fn parse_config(ids: &mut Identifiers, topic: &str, text: &[u8]) -> O
     let id = topic.strip_prefix("homeassistant/device/")?.strip_suffix("/config")?;
     let id = id.strip_prefix(&identifier(&ids.topics, ""))?;
     let config: Value = serde_json::from_slice(text).ok()?;
+    // The identifier may differ from the board's name, so take the name from the board's availability topic.
     let available = config["availability"].as_array()?.iter().filter_map(|entry| entry["topic"].as_str());
     let board = available.filter_map(|topic| ids.topics.parse(topic)).find_map(|topic| match topic {
         Topic::Board(board) => Some(board),
@@ -220,6 +229,8 @@ pub(super) fn parse_config(ids: &mut Identifiers, topic: &str, text: &[u8]) -> O
     let components = config["components"].as_object()?;
     let platforms = platforms(components);
     for (key, component) in components {
+        // A component's topic names its device. Adopt its key only if the device is on this board, and the board has
+        // got this config's identifier.
         let state = component["state_topic"].as_str().or(component["command_topic"].as_str());
         let state = state.and_then(|topic| ids.topics.parse(topic));
         if let Some(Topic::Device(device, part @ (TopicPart::State | TopicPart::Level | TopicPart::Set))) =

@@ -7,6 +7,8 @@
 //! The other boards stand by, each with its own client ID. They send queries to `solder/publisher-query`, and the
 //! publisher replies on `solder/publisher-reply`. A board takes over if no reply arrives, or if it has a quorum and the
 //! publisher does not.
+//!
+//! "Has a quorum" stands for `Cluster::is_current`: the board receives and applies the cluster's changes.
 
 use std::time::{Duration, Instant};
 
@@ -53,13 +55,17 @@ pub(super) async fn stand_by(
     cluster: &Cluster,
     topics: &Topics,
 ) -> Result<StandbyEnd, String> {
+    // Whether a publisher is connected, according to the `bridge` topic. Its last will sets that topic to `offline`.
     let mut is_online = false;
     session.subscribe(&[topics.publisher_reply()]).await?;
     let on_status = |received: IncomingMessage| is_online |= received.payload == ONLINE.as_bytes();
     session.read_retained(&[topics.bridge()], on_status).await?;
-    let (mut logged_board, mut was_cut_off) = (String::new(), false);
+    let (mut logged_board, mut lacked_quorum_before) = (String::new(), false);
     loop {
-        session.send(&Message { topic: topics.publisher_query(), payload: cluster.name() }, false).await?;
+        let is_retained = false;
+        session
+            .send(&Message { topic: topics.publisher_query(), payload: cluster.name() }, is_retained)
+            .await?;
         let deadline = Instant::now() + if is_online { REPLY_TIMEOUT } else { VACANCY_TIMEOUT };
         let parse =
             |message: IncomingMessage| serde_json::from_slice::<PublisherReply>(&message.payload).ok();
@@ -72,13 +78,15 @@ pub(super) async fn stand_by(
         let Some(reply) = reply else { return Ok(StandbyEnd::TakeOver) };
         let is_member =
             || cluster.named_members().keys().any(|id| *id != cluster.id() && id.to_string() == reply.member);
+        // A publisher that is not another member is a clone. Conclude that only from an up-to-date member list.
         // A board that has just joined may be missing from this board's list until the barrier has passed.
         if !is_member() && cluster.is_current() && cluster.read_barrier().await.is_ok() && !is_member() {
             return Ok(StandbyEnd::ClonedBoard(reply.board));
         }
+        // Take over if this board has a quorum and the publisher does not.
         // Require two such replies in a row, so that a Raft election does not move the publisher.
-        let is_cut_off = !reply.quorum && cluster.is_current();
-        if std::mem::replace(&mut was_cut_off, is_cut_off) && is_cut_off {
+        let publisher_lacks_quorum = !reply.quorum && cluster.is_current();
+        if std::mem::replace(&mut lacked_quorum_before, publisher_lacks_quorum) && publisher_lacks_quorum {
             return Ok(StandbyEnd::TakeOver);
         }
         if logged_board != reply.board {
@@ -86,7 +94,7 @@ pub(super) async fn stand_by(
             logged_board = reply.board;
         }
         let went_offline = |received: IncomingMessage| (received.payload == OFFLINE.as_bytes()).then_some(());
-        let interval = if is_cut_off { RECHECK_INTERVAL } else { QUERY_INTERVAL };
+        let interval = if publisher_lacks_quorum { RECHECK_INTERVAL } else { QUERY_INTERVAL };
         is_online = session.wait_for(Instant::now() + interval, went_offline).await?.is_none();
     }
 }

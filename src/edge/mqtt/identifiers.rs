@@ -6,6 +6,9 @@
 //! Identifiers allow fewer characters than names, so names can collide: `a b` and `a_b` both map to `a_b`. The name
 //! that already has the identifier keeps it, according to the retained configs at the broker. The other name gets a
 //! suffix that depends only on its full name.
+//!
+//! An entity's *key* is unique within its board, and its full identifier is `BOARD_ID-KEY`. Its *platform* is its type
+//! in Home Assistant, such as `switch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +27,7 @@ pub(super) struct Entity {
 pub(super) struct Identifiers {
     /// This cluster's topics. All of its identifiers start with the topic prefix.
     pub(super) topics: Topics,
+    /// The identifier of each board, by the board's name.
     boards: BTreeMap<String, String>,
     /// For each entity, the part of its identifier that follows the board's identifier, and its platform.
     entities: BTreeMap<Entity, (String, String)>,
@@ -51,6 +55,7 @@ impl Identifiers {
         }
         let mut new: Vec<_> =
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
+        // Earlier entities win a collision: devices before sliders, and then names that need no sanitizing.
         new.sort_by_key(|(entity, _)| {
             (entity.is_slider, sanitize(&entity.device.name) != entity.device.name, entity)
         });
@@ -60,6 +65,7 @@ impl Identifiers {
             let preferred = format!("{}{suffix}", sanitize(&entity.device.name));
             let key = unused_id(&preferred, &format!("{}{suffix}", entity.device), |key| {
                 let full_id = format!("{board}-{key}");
+                // The empty platform sorts first, so this finds the identifier under any platform.
                 let next = self.taken.range((full_id.clone(), String::new())..).next();
                 next.is_some_and(|(taken, _)| *taken == full_id)
             });
@@ -68,6 +74,7 @@ impl Identifiers {
     }
 
     /// Records the identifier that Home Assistant already uses for a board.
+    /// Does nothing if a board already has this identifier.
     pub(super) fn adopt_board(&mut self, board: &str, id: &str) {
         if !self.boards.values().any(|taken| taken == id) {
             self.boards.insert(board.to_owned(), id.to_owned());

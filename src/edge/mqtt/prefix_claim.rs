@@ -55,6 +55,9 @@ impl PrefixClaim {
     }
 
     /// Reads the claim from the store. Creates one if there is none or if the data is a copy, which needs a quorum.
+    ///
+    /// The loop ends when the stored claim is valid, and this board's origin key is up to date or cannot be written
+    /// now. Otherwise it writes what is missing and reads again, because another board may have written first.
     pub(super) async fn load_or_create(cluster: &Cluster, hardware_id: &str) -> Result<PrefixClaim, Error> {
         let origin_key = Bytes::from(&*format!("{ORIGIN_KEY_PREFIX}{}", cluster.id()));
         let origin = format!("{hardware_id} {}", cluster.name());

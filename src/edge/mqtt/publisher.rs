@@ -1,5 +1,14 @@
 //! The publisher's main loop. It claims the topics, reads and corrects the retained messages, and then publishes
 //! changes and receives commands.
+//!
+//! Each call of `serve` goes through these steps:
+//!
+//! 1. Connect with a random client ID, and check the *claim*: the topic prefix that this cluster uses, with the
+//!    cluster's owner ID. If another cluster owns the prefix, store the next prefix and start again.
+//! 2. Stand by for as long as another board of this cluster publishes (see `election`).
+//! 3. Reconnect with the client ID that the cluster shares. The last will sets the `bridge` topic to `offline`.
+//! 4. Read and correct the retained messages, then publish changes. Repeat this step on `FollowUp::ReadAgain`, and when
+//!    a missing quorum returns, because only then may unknown devices be removed.
 
 use std::{future::pending, pin::pin, rc::Rc, time::Duration};
 
@@ -54,7 +63,7 @@ enum PublisherEvent {
     Quorum,
 }
 
-/// The action that a message from the broker requires.
+/// The action that a message from the broker requires. For several messages, the last variant in this list wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum FollowUp {
     Nothing,
@@ -139,6 +148,7 @@ impl MqttPublisher {
         claim.map_err(|error| error.to_string())
     }
 
+    /// Connects to the broker. If it rejects the credentials, tries their other form, and keeps the one that works.
     async fn connect(&mut self, client: &str, will: Option<&str>) -> Result<BrokerSession, String> {
         let logins = self.broker.logins();
         let attempts = logins.len().max(1);
@@ -163,6 +173,7 @@ impl MqttPublisher {
         let filters = Vec::from_iter(topics.retained_filters().into_iter().chain([CONFIG_FILTER.to_owned()]));
         self.reconciler.clear_retained();
         let mut deferred = Vec::new();
+        // Commands and changes of the prefix's owner are deferred. All else is recorded, where `b""` means absent.
         let on_message = |message: IncomingMessage| match topics.parse(&message.topic) {
             Some(Topic::Device(_, TopicPart::Set)) if deferred.len() < COMMANDS_MAX => deferred.push(message),
             None if message.topic == topics.owner() && deferred.len() < COMMANDS_MAX => {
@@ -181,6 +192,7 @@ impl MqttPublisher {
     /// Corrects the retained messages. `is_complete` means that this server has applied all of the cluster's changes.
     async fn reconcile(&mut self, session: &mut BrokerSession, is_complete: bool) -> Result<(), String> {
         let registry = self.view.read_stale().await.map_err(|error| error.to_string())?;
+        // Discard the queued changes, because the following call compares every device.
         self.subscription.take_changes();
         let messages = self.reconciler.reconcile(&registry, is_complete);
         session.publish(&messages).await
@@ -194,12 +206,13 @@ impl MqttPublisher {
         is_complete: bool,
     ) -> Result<(), String> {
         let cluster = self.view.cluster().clone();
-        let mut majority = pin!(async { if is_complete { pending().await } else { quorum(&cluster).await } });
+        let mut quorum_returned =
+            pin!(async { if is_complete { pending().await } else { quorum(&cluster).await } });
         loop {
             let changed = async { Ok(PublisherEvent::Changed(self.subscription.changed().await)) };
             let input = async { session.next_input().await.map(PublisherEvent::Input) };
-            let majority = returning(majority.as_mut(), Ok(PublisherEvent::Quorum));
-            match or(input, or(changed, majority)).await? {
+            let quorum_event = returning(quorum_returned.as_mut(), Ok(PublisherEvent::Quorum));
+            match or(input, or(changed, quorum_event)).await? {
                 PublisherEvent::Changed(changed) => {
                     let registry = self.subscription.registry();
                     let messages = registry.map(|registry| self.reconciler.update(&registry, &changed));
@@ -224,6 +237,12 @@ impl MqttPublisher {
         }
     }
 
+    /// Handles one message from the broker. The first rule that matches applies:
+    ///
+    /// - Another cluster has taken the prefix: the session ends with an error.
+    /// - A command starts executing, unless it is retained.
+    /// - Another publisher has just disconnected, or Home Assistant has just started: read everything again.
+    /// - A retained message about a device or board has arrived late: record it, and correct it.
     fn handle_message(&mut self, claim: &PrefixClaim, message: &IncomingMessage) -> Result<FollowUp, String> {
         let IncomingMessage { topic, payload, is_retained, not_before } = message;
         let topics = self.reconciler.topics();
@@ -250,6 +269,7 @@ impl MqttPublisher {
         })
     }
 
+    /// Starts a command, unless it is invalid or may be too old. `age_max` is an upper bound on its age.
     fn spawn_command(&mut self, device: DeviceName, text: &[u8], age_max: Duration) {
         match Action::parse(&String::from_utf8_lossy(text)) {
             Ok(_) if age_max > COMMAND_AGE_MAX => {

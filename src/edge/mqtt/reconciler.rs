@@ -8,6 +8,13 @@
 //! Only a digest of each retained payload is stored, so memory use depends only on the number of topics.
 //!
 //! This module uses no sockets or clocks. `prefix_claim` decides which cluster owns the topic prefix.
+//!
+//! A *config* is a board's Home Assistant discovery message. It lists the board's *components* (entities), each with
+//! its *platform*, such as `switch`. An `EntitySpec` holds the properties of a device that appear in the config.
+//!
+//! Removing a device also deletes its settings in Home Assistant. So a device is removed only if the registry is
+//! complete (it was read with a quorum), and never from an offline board that runs version 0.1, whose devices may not
+//! all be known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -119,12 +126,16 @@ impl Reconciler {
     }
 
     /// Returns the messages to send for the changed devices and boards.
+    ///
+    /// It first updates the topics of each device, then the config and availability of each affected board. Last, it
+    /// deletes the topics of removed devices.
     pub(super) fn update(&mut self, registry: &DeviceRegistry, changed: &ChangeSet) -> Vec<Message> {
         let known = changed.boards.iter().filter_map(|board| self.boards.get_key_value(board));
         let known = known.flat_map(|(board, devices)| devices_of(board, devices.keys()));
         let names: BTreeSet<DeviceName> = known.chain(changed.devices.iter().cloned()).collect();
-        let silent = offline_v0_1(registry);
+        let unlisted_boards = offline_v0_1(registry);
         let mut removed = Vec::new();
+        // Each affected board, and whether a spec was added, changed or removed, so that its config may differ.
         let mut boards: BTreeMap<String, bool> =
             changed.boards.iter().map(|board| (board.clone(), false)).collect();
         for name in names {
@@ -133,14 +144,14 @@ impl Reconciler {
             let is_known = devices.contains_key(&name.name);
             match state(registry, &name) {
                 // The board's device list may be incomplete, so do not announce new devices for it.
-                _ if silent.contains(&*name.board) && !is_known => {}
+                _ if unlisted_boards.contains(&*name.board) && !is_known => {}
                 Some(state) => {
                     let spec = EntitySpec::from_state(&state);
                     *has_new_spec |= devices.get(&name.name) != Some(&spec);
                     devices.insert(name.name.clone(), spec);
                     self.put_device(&name, &state);
                 }
-                None if self.is_complete && !silent.contains(&*name.board) => {
+                None if self.is_complete && !unlisted_boards.contains(&*name.board) => {
                     devices.remove(&name.name);
                     *has_new_spec = true;
                     removed.push(name);
@@ -151,8 +162,8 @@ impl Reconciler {
         self.assign_identifiers();
         for (board, has_new_spec) in boards {
             // The devices of this server's own board are known without the cluster.
-            let is_new = has_new_spec && (self.is_complete || registry.is_local(&board));
-            self.put_board(&board, registry.is_online(&board), has_new_spec, is_new);
+            let replaces_config = has_new_spec && (self.is_complete || registry.is_local(&board));
+            self.put_board(&board, registry.is_online(&board), has_new_spec, replaces_config);
         }
         removed.iter().for_each(|name| self.remove_device(name));
         std::mem::take(&mut self.messages)
@@ -177,6 +188,7 @@ impl Reconciler {
         }
     }
 
+    /// Publishes a device's attributes, level (in percent, only if it is dimmable), state and availability.
     fn put_device(&mut self, name: &DeviceName, state: &DeviceState) {
         let is_available = state.health == Health::Healthy;
         let available = if is_available { ONLINE } else { OFFLINE };
@@ -201,19 +213,21 @@ impl Reconciler {
         }
     }
 
-    /// Publishes a board's availability, and its config if necessary. `is_new` replaces the config that the broker has.
-    fn put_board(&mut self, board: &str, is_online: bool, has_new_spec: bool, is_new: bool) {
+    /// Publishes a board's availability, and its config if necessary. `replaces_config` overwrites a retained config.
+    /// `has_new_spec` means that a device was added, changed or removed. A board without devices loses its availability
+    /// topic only in that case. A board with devices always gets a config if the broker has none.
+    fn put_board(&mut self, board: &str, is_online: bool, has_new_spec: bool, replaces_config: bool) {
         let devices = self.boards.get(board).cloned().unwrap_or_default();
         if devices.is_empty() {
             self.boards.remove(board);
-            // Its devices are not known now.
+            // No device was removed, so the board's devices are merely unknown. Leave its topics alone.
             if !has_new_spec {
                 return;
             }
         }
         let topic = discovery::topic(&self.ids, board);
         let is_announced = self.configs.contains_key(&topic);
-        if !is_announced && !devices.is_empty() || is_new {
+        if (!is_announced && !devices.is_empty()) || replaces_config {
             self.put_config(&topic, board, &devices);
         }
         let available = match devices.is_empty() {
@@ -224,6 +238,8 @@ impl Reconciler {
         self.put(self.ids.topics.board(board), available);
     }
 
+    /// Publishes a board's config, or deletes it if the board has no devices. Remembers the components that the config
+    /// no longer has, for `repeat_removals`.
     fn put_config(&mut self, topic: &str, board: &str, devices: &BTreeMap<String, EntitySpec>) {
         if devices.is_empty() {
             self.configs.remove(topic);
@@ -232,6 +248,7 @@ impl Reconciler {
         let components = discovery::components(&self.ids, board, devices);
         let platforms = discovery::platforms(&components);
         let known = self.configs.get(topic).map(|known| known.components.clone()).unwrap_or_default();
+        // The components of the retained config that are gone, or that now have another platform.
         let changed: BTreeMap<String, String> =
             known.into_iter().filter(|(key, platform)| platforms.get(key) != Some(platform)).collect();
         let removed = self.removed.entry(board.to_owned()).or_default();
@@ -287,8 +304,12 @@ impl Reconciler {
     }
 
     /// Removes the retained messages of boards and devices that no longer exist.
+    ///
+    /// It touches only boards that certainly belong to this cluster. Configs are deleted first and the availability of
+    /// devices last, so that the board is still recognized after an interruption. Offline boards that run version 0.1
+    /// keep their topics, and are marked as offline.
     fn remove_unknown(&mut self, registry: &DeviceRegistry) {
-        let silent = offline_v0_1(registry);
+        let unlisted_boards = offline_v0_1(registry);
         let parse = |topic: &String| Some((topic.clone(), self.ids.topics.parse(topic)?));
         let retained_topics: Vec<(String, Topic)> = self.retained.keys().filter_map(parse).collect();
         // Version 0.1 does not publish the availability of a device, and all its clusters share one prefix. So a
@@ -299,13 +320,14 @@ impl Reconciler {
         });
         let ours: BTreeSet<&String> = ours.collect();
         let may_remove = |board: &String| {
-            !silent.contains(&**board) && (ours.contains(board) || self.boards.contains_key(board))
+            !unlisted_boards.contains(&**board) && (ours.contains(board) || self.boards.contains_key(board))
         };
-        let is_old = |(topic, RetainedConfig { board, .. }): &(&String, &RetainedConfig)| {
+        let is_obsolete = |(topic, RetainedConfig { board, .. }): &(&String, &RetainedConfig)| {
             let is_current = self.boards.contains_key(board) && **topic == discovery::topic(&self.ids, board);
             !is_current && may_remove(board)
         };
-        let old_configs = Vec::from_iter(self.configs.iter().filter(is_old).map(|(topic, _)| topic.clone()));
+        let old_configs =
+            Vec::from_iter(self.configs.iter().filter(is_obsolete).map(|(topic, _)| topic.clone()));
         let is_known = |topic: &Topic| match topic {
             Topic::Board(board) => self.boards.contains_key(board),
             Topic::Device(name, part) => {
@@ -323,7 +345,7 @@ impl Reconciler {
             self.configs.remove(topic);
             self.put(topic.clone(), "");
         }
-        for board in silent {
+        for board in unlisted_boards {
             if self.retained.contains_key(&self.ids.topics.board(board)) {
                 self.put(self.ids.topics.board(board), OFFLINE);
             }

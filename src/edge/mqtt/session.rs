@@ -1,4 +1,11 @@
 //! One connection to a broker. It uses MQTT 3.1.1, which all brokers support.
+//!
+//! The protocol library does no I/O. It returns events (send this packet, set this timer, a packet has arrived), which
+//! `handle_events` executes. There is no background task: the session reads and sends pings only while a caller drives
+//! it with `next_input` and `handle_input`, or waits in a method that does so.
+//!
+//! Besides keeping the connection alive, pings serve to find the end of the retained messages (`read_retained`) and to
+//! bound the age of commands (`PROBE_INTERVAL`).
 
 use std::time::{Duration, Instant};
 use std::{collections::VecDeque, net::TcpStream};
@@ -40,6 +47,7 @@ pub(super) struct BrokerSession {
     ping_at: Option<Instant>,
     /// When the response to a ping is overdue.
     pong_deadline: Option<Instant>,
+    /// The broker has accepted the login.
     is_accepted: bool,
     /// When each unanswered ping was sent.
     pings_in_flight: VecDeque<Instant>,
@@ -106,7 +114,8 @@ impl BrokerSession {
             .clean_session(true)
             .keep_alive(KEEP_ALIVE.as_secs() as u16);
         if let Some(will) = will {
-            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, true).map_err(describe)?;
+            let is_retained = true;
+            connect = connect.will_message(will, OFFLINE, Qos::AtLeastOnce, is_retained).map_err(describe)?;
         }
         if let Some((user, password)) = login {
             connect =
@@ -121,7 +130,7 @@ impl BrokerSession {
         Ok(session)
     }
 
-    /// Makes this the session of the publisher.
+    /// Makes this the session of the board that publishes: it answers queries, and pings at `PROBE_INTERVAL`.
     pub(super) async fn set_responder(&mut self, responder: Responder) -> Result<(), String> {
         self.subscribe(std::slice::from_ref(&responder.topic)).await?;
         self.responder = Some(responder);
@@ -243,10 +252,12 @@ impl BrokerSession {
         }
     }
 
+    /// Takes the messages that have arrived since the last call.
     pub(super) fn received(&mut self) -> Vec<IncomingMessage> {
         std::mem::take(&mut self.received)
     }
 
+    /// Sends the messages as retained messages.
     pub(super) async fn publish(&mut self, messages: &[Message]) -> Result<(), String> {
         for message in messages {
             self.send(message, true).await?;
@@ -263,6 +274,7 @@ impl BrokerSession {
 
     /// Waits for the next event without processing it. Cancel-safe.
     pub(super) async fn next_input(&mut self) -> Result<SessionInput, String> {
+        // Only the publisher has a responder. It pings at `PROBE_INTERVAL` instead of the keep-alive interval.
         let probe = (self.responder.is_some() && self.pings_in_flight.is_empty())
             .then(|| self.last_acked_ping + PROBE_INTERVAL);
         let timers =
@@ -306,7 +318,9 @@ impl BrokerSession {
         let count = self.received.len();
         self.received.retain(|received| received.topic != responder.topic);
         if self.received.len() < count {
-            self.send(&(responder.reply)(), false).await?;
+            // At least one query was removed above. One reply answers them all.
+            let is_retained = false;
+            self.send(&(responder.reply)(), is_retained).await?;
         }
         Ok(())
     }

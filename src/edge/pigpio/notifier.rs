@@ -44,6 +44,7 @@ pub(super) struct Notifier {
 struct NotifierState {
     levels: LevelMask,
     handles: BTreeMap<u32, NotifyHandle>,
+    /// By line number. A watchdog sends a report whenever its line has not changed for its timeout.
     watchdogs: BTreeMap<u32, Watchdog>,
     /// Counts the changes of lines that a client compares but does not watch yet.
     unwatched: u64,
@@ -71,6 +72,7 @@ impl NotifyHandle {
         // Dropped reports still use up a sequence number.
         self.sequence = self.sequence.wrapping_add(1);
         self.last_sent = now;
+        // A level report, which has no flags, brings the client up to date.
         // Clients ignore the levels in watchdog and keep-alive reports.
         self.is_behind &= report.flags != 0;
         let _ = self.reports.force_send((self.sequence, report));
@@ -105,6 +107,7 @@ impl Notifier {
         Some((free, receiver))
     }
 
+    /// Returns false if there is no such handle.
     pub(super) fn close(&self, handle: u32) -> bool {
         self.state.borrow_mut().handles.remove(&handle).is_some()
     }
@@ -172,6 +175,8 @@ impl Notifier {
         alive.chain(state.watchdogs.values().map(|watchdog| watchdog.last_change + watchdog.timeout)).min()
     }
 
+    /// Records new levels, and restarts the watchdogs of the changed lines. A client that watches a changed line gets a
+    /// report now. A client that only compares it is marked as behind, and gets a report from `flush`.
     fn apply_levels(&self, levels: LevelMask) {
         let (now, tick) = (Instant::now(), self.tick());
         let NotifierState { levels: current, handles, watchdogs, unwatched } = &mut *self.state.borrow_mut();

@@ -1,4 +1,11 @@
 //! Routes pigpio calls to this board's agent, or to another board through the keys of its devices.
+//!
+//! The *agent* is the task that drives a board's devices. A *free line* is a GPIO line that no device in the board's
+//! config uses. It is addressed as a device named `GPIO<number>`. To *claim* it is to send it a command that makes it
+//! an input or output.
+//!
+//! For another board, a command is a write to the device's `set` key. That board publishes a *report* with the device's
+//! state and the revision of the last command that it has processed. Reads are served from a cache of those reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{cell::RefCell, rc::Rc, time::Duration};
@@ -59,6 +66,7 @@ pub struct RemoteBoard {
     unavailable: RefCell<BTreeSet<u32>>,
     /// Calls wait on this channel for the next report. Each report closes the channel and replaces it.
     next_change: RefCell<(Sender<()>, Receiver<()>)>,
+    /// Carries the levels of all lines to the notifier, which sends them to pigpio clients.
     changes: (Sender<LevelMask>, Receiver<LevelMask>),
     /// Free lines that are outputs, and that clients have asked to become inputs.
     pending_inputs: RefCell<BTreeSet<u32>>,
@@ -102,6 +110,7 @@ impl RemoteBoard {
     async fn call(&self, call: PinCall) -> Result<u32, PinError> {
         let cached = |line: u32| self.lines.borrow().get(&line).cloned();
         match call {
+            // Calls that only change something return 0. Only a free line can change its direction or pull.
             PinCall::LevelMask => Ok(self.levels()),
             PinCall::IsOutput(line) => {
                 let is_output = cached(line).is_some_and(|cached| cached.is_output);
@@ -134,6 +143,7 @@ impl RemoteBoard {
                     let _ = self.input_queue.0.try_send(line);
                     Ok(0)
                 }
+                // 1 tells the caller that the config keeps the line an output.
                 Some(cached) => Ok(cached.is_output.into()),
                 None => self.claim(line, "input").await,
             },
@@ -141,6 +151,7 @@ impl RemoteBoard {
                 self.pending_inputs.borrow_mut().remove(&line);
                 match cached(line) {
                     Some(cached) if cached.is_output || !cached.is_free(line) => Ok(0),
+                    // The command `off` makes a free line an output.
                     _ => self.claim(line, "off").await,
                 }
             }
@@ -184,6 +195,7 @@ impl RemoteBoard {
             // command for it.
             _ => Revision(0),
         };
+        // With revision 0, no command was sent, and any report of the line ends the wait.
         let is_done = || self.lines.borrow().get(&line).is_some_and(|cached| cached.revision >= revision);
         let confirmed = async {
             while !is_done() && !self.unavailable.borrow().contains(&line) {
@@ -288,8 +300,10 @@ impl RemoteBoard {
                 lines.insert(line, cached);
             }
         } else if let Some(line) = number(&device.name).filter(|_| info.device.line.is_empty()) {
+            // A report for a free line's name that has no line means that the board could not provide it.
             self.unavailable.borrow_mut().insert(line);
         }
+        // Dropping the old sender closes its channel, which wakes the waiting calls.
         self.next_change.replace(bounded(1));
     }
 }

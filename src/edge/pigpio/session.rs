@@ -1,4 +1,8 @@
 //! Serves one pigpio connection: executes its commands, and sends its notification reports.
+//!
+//! A request has a command number and two parameters. `p1` is usually the line number, and `p2` the value. The response
+//! holds a result, which is negative for an error. After the command NOIB, the same connection also carries reports of
+//! level changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::{cell::RefCell, io, net::TcpStream, time::Duration};
@@ -42,6 +46,7 @@ pub(super) struct PigpioServer {
     notifier: Notifier,
     /// The PWM ranges that clients have set, by line. All other lines use `DEFAULT_RANGE`.
     ranges: RefCell<BTreeMap<u32, u32>>,
+    /// A connection's first write to a line cannot switch it off, because some programs write zeros when they start.
     ignores_first_off: bool,
 }
 
@@ -54,7 +59,7 @@ struct Session {
     /// The lines that the client has written.
     written: BTreeSet<u32>,
     /// Configured outputs that the client has tried to make inputs, as it does when it closes a line. They are reported
-    /// as inputs, so that the client can reuse them like free lines.
+    /// as inputs, so that the client can reuse them like lines that are not in the board's config.
     closed: BTreeSet<u32>,
     /// The levels that the client last read.
     levels: Option<LevelMask>,
@@ -125,6 +130,8 @@ impl PigpioServer {
             // Report the call's changes before responding, because the caller may watch the same line next.
             self.notifier.flush();
             yield_now().await;
+            // If the call changed a line that a client does not watch yet, give the client time to read that report.
+            // Otherwise it could start watching first, and mistake the change for an edge.
             // These commands set the mode, pull or filter of a line, or read it.
             let may_watch_next = matches!(call.command, 0 | 2 | 3 | 97);
             if may_watch_next && self.notifier.unwatched_changes() != unwatched {
@@ -247,15 +254,17 @@ impl PigpioServer {
 
     /// Reports pending edges now, so that a client does not receive edges from before its current request.
     async fn flush_edges(&self) {
-        // The call makes the agent process pending edges. If it fails, there are no edges to report.
+        // Reading the levels makes the device task process pending edges. If that fails, there are none to report.
         let _ = self.call_pin(PinCall::LevelMask).await;
         self.notifier.flush();
     }
 
+    /// Sets a line's mode: 0 is input, 1 is output, and 2 to 7 are the pin's alternative functions.
     async fn set_mode(&self, line: u32, mode: u32, session: &mut Session) -> CommandResult {
         match mode {
             0 => {
-                if self.call_pin(PinCall::MakeInput(line)).await? == 1 {
+                let stays_output = self.call_pin(PinCall::MakeInput(line)).await? == 1;
+                if stays_output {
                     session.closed.insert(line);
                 }
                 Ok(0)

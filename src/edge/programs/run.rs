@@ -43,6 +43,8 @@ pub(super) async fn run_with_env(
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
     // Use a separate process group, so that the program can be killed together with its descendants.
+    // Only a program that switches an output has `last_arg` (the level), so only that needs a `GroupKiller`. The killer
+    // then leads the group. Otherwise the ID 0 makes the program lead a new group.
     let killer = last_arg.and_then(|_| GroupKiller::start());
     let leader = killer.as_ref().map(|killer| killer.0.id());
     command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));

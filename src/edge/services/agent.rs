@@ -5,6 +5,12 @@
 //!   settings, services.toml, requests --> services --checks--> health --> publisher    keys on a lease
 //!                                                                    '--> HealthyNames web.local
 //! ```
+//!
+//! A service comes from the config file or from a client's request. A service from the config file is *trusted*:
+//! requests cannot replace or remove it, and only its check may run a program or connect to another machine. A
+//! requested service is saved in `services.toml`, unless it is temporary.
+//!
+//! A service with a *heartbeat* check is not probed. It must send a request in every interval instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -136,8 +142,9 @@ impl ServiceAgent {
             self.cluster.warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
             ServiceDefinitions::new()
         });
+        let is_trusted = false;
         for (name, pairs) in saved {
-            match Service::parse(&pairs, false) {
+            match Service::parse(&pairs, is_trusted) {
                 // The config file takes precedence.
                 Ok(_) if self.services.contains_key(&name) => {}
                 Ok(service) => {
@@ -173,6 +180,7 @@ impl ServiceAgent {
         }
     }
 
+    /// Waits for a change of leader, a request, a finished check or a timer, in that order of priority.
     async fn next_event(&mut self, requests: &ServiceRequests) -> AgentEvent {
         let request = async { requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request) };
         if self.services.is_empty() && self.publisher.is_idle(&self.desired) {
@@ -204,6 +212,7 @@ impl ServiceAgent {
         or(leader_change, or(request, or(checked, due))).await
     }
 
+    /// Rereads this board's addresses if that is due, and starts the checks that are due.
     fn start_checks(&mut self) {
         let now = self.now();
         let is_stale = self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL;
@@ -240,12 +249,16 @@ impl ServiceAgent {
     }
 
     /// Recomputes the values to publish and the multicast DNS names from the services' health.
+    ///
+    /// Each service has two values: its instance, and its *registration*. The registration holds only the address and
+    /// has no lease, so that the service is shown as down while this board is offline.
     fn update(&mut self) {
         let (mut values, mut names) = (ServiceValues::new(), BTreeSet::new());
         for (name, LocalService { service, health, failing_since, .. }) in &self.services {
             let registration = format!("{REGISTRATION_MARK}{name}");
             let error = match &health.state {
                 HealthState::Unknown => {
+                    // Publish no instance before the first result, but keep an existing registration.
                     values.extend(self.desired.remove_entry(&registration));
                     continue;
                 }
@@ -285,7 +298,7 @@ impl ServiceAgent {
         let missing = || ServiceError::NotFound(format!("{} serves no {name}", self.cluster.name()));
         let local = self.services.get_mut(&name).ok_or_else(missing)?;
         let previous = local.health.state.clone();
-        let is_checked = local.service.check != HealthCheck::Heartbeat;
+        let is_checked_by_board = local.service.check != HealthCheck::Heartbeat;
         match &request.action {
             ServiceRequest::Add(_) => unreachable!("it was added above"),
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary if local.service.is_trusted => {
@@ -302,7 +315,7 @@ impl ServiceAgent {
                 return Ok(());
             }
             // The next check would override the reported state.
-            ServiceRequest::Heartbeat | ServiceRequest::Fail(_) if is_checked => {
+            ServiceRequest::Heartbeat | ServiceRequest::Fail(_) if is_checked_by_board => {
                 return reject(format!(
                     "this board checks {name} itself: only a service with the check 'heartbeat' says how it is"
                 ));
@@ -323,8 +336,9 @@ impl ServiceAgent {
 
     /// Adds or replaces a service at a client's request, and saves it unless it is temporary.
     async fn register(&mut self, name: String, pairs: &BTreeMap<String, String>) -> Result<(), ServiceError> {
+        let is_trusted = false;
         let service =
-            Service::parse(pairs, false).map_err(|error| ServiceError::Invalid(error.to_string()))?;
+            Service::parse(pairs, is_trusted).map_err(|error| ServiceError::Invalid(error.to_string()))?;
         match self.services.get(&name) {
             Some(existing) if existing.service.is_trusted => {
                 return reject(format!("{name} is in this board's settings: change it there"));
@@ -343,6 +357,7 @@ impl ServiceAgent {
         }
         let is_temporary = service.is_temporary;
         self.add(name.clone(), service);
+        // The file is rewritten only if the saved services change.
         if !is_temporary {
             self.saved.insert(name, pairs.clone());
         } else if self.saved.remove(&name).is_none() {

@@ -33,6 +33,7 @@ pub async fn announce(cluster: Cluster, healthy: &HealthyNames) {
 
 /// Copies the names from `healthy` to `published`, except for those that another machine uses.
 async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: &SharedNames) {
+    // The names that no other machine uses. They are not checked again while the service stays healthy.
     let mut free = BTreeSet::new();
     // Each conflicting name, with the machine that uses it.
     let mut conflicts: BTreeMap<String, String> = BTreeMap::new();
@@ -49,6 +50,7 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
                 free.insert(name.clone());
                 continue;
             };
+            // Log each conflict only once.
             if conflicts.insert(name.clone(), owner.clone()).as_ref() == Some(&owner) {
                 continue;
             }

@@ -2,6 +2,12 @@
 //!
 //! A board that is not receiving the cluster's changes does not learn when instances fail. In that case it probes the
 //! instances itself, and returns only those that respond.
+//!
+//! Such a board is not *current* (`Cluster::is_current`).
+//!
+//! This module also builds the listing for `GET /services`, which reads the store instead of the cache. An instance's
+//! key expires with its board's lease. So each board also writes a *registration* without a lease, hidden from clients,
+//! from which the listing shows the services of an offline board as down.
 
 use std::cell::{Cell, RefCell};
 use std::net::{SocketAddr, TcpStream};
@@ -130,6 +136,8 @@ impl Catalogue {
     /// Returns the instances that members have registered, marked as down. They are shown in place of instances whose
     /// leased keys have expired.
     pub async fn registered(&self, prefix: &[u8]) -> Result<Vec<(String, String, Instance)>, Error> {
+        // `prefix` selects keys `services/SERVICE/BOARD`, but a registration's key ends in `SERVICE/MEMBER-ID`. So read
+        // by service only, and apply the whole prefix once the board's name is known.
         let path = prefix.get(SERVICES_PREFIX.len()..).unwrap_or_default();
         let service = path.split(|byte| *byte == b'/').next().unwrap_or_default();
         let range = KeyRange::prefix(&[REGISTRY_PREFIX.as_bytes(), service].concat());
@@ -166,6 +174,7 @@ impl Catalogue {
         self.probes.borrow().get(&address).is_some_and(|(_, responded)| *responded)
     }
 
+    /// Probes up to `PROBES_MAX` instances that have no recent result, and stores the results for `has_responded`.
     async fn probe(&self, instances: impl Iterator<Item = &Instance>) {
         let now = Instant::now();
         self.probes.borrow_mut().retain(|_, (at, _)| now.duration_since(*at) < PROBE_CACHE_TTL);

@@ -15,7 +15,7 @@ const SYSTEMD: &str = "org.freedesktop.systemd1";
 const NO_SUCH_UNIT: &str = "org.freedesktop.systemd1.NoSuchUnit";
 
 /// Runs one check. `own_ip` is the address at which other machines reach this board, and `runner` runs check
-/// programs. Heartbeats are handled by the agent, so they always pass here.
+/// programs. The caller tracks heartbeats itself, so a heartbeat check always passes here.
 pub(super) async fn check(
     name: String,
     service: Service,
@@ -84,6 +84,7 @@ async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Res
 
 /// Returns whether the service's check may connect to `address`. A service added by a request may only check this
 /// board's own addresses, so that clients cannot use checks to scan the network.
+/// A service from the config file (`is_trusted`) may check any address.
 fn may_reach(service: &Service, address: SocketAddr) -> bool {
     service.is_trusted || is_own_address(address.ip())
 }

@@ -1,4 +1,14 @@
 //! Writes the keys of this board's services to the cluster, one transaction at a time and only when they change.
+//!
+//! Each service has two keys:
+//!
+//! - The instance key `services/SERVICE/BOARD` is attached to this board's lease, so it expires if the board goes
+//!   offline.
+//! - The *registration* under `REGISTRY_PREFIX` has no lease, so that the service can then be shown as down. It is a
+//!   *hidden* key, which clients cannot see.
+//!
+//! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the time that `due`
+//! returns.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -143,6 +153,7 @@ impl ServicePublisher {
         let leased = async { Completion::Leased(self.lease.outcome().await) };
         let written = async { Completion::Written(finished(&mut self.writing).await) };
         match or(leased, written).await {
+            // A new lease has no keys, so all instance keys must be written again. Registrations have no lease.
             Completion::Leased(LeaseOutcome::New) => {
                 self.published.retain(|name, _| name.starts_with(REGISTRATION_MARK))
             }

@@ -118,6 +118,7 @@ impl Service {
             }
         })?;
         let check = pairs.get("check", |text| HealthCheck::parse(text, port))?;
+        // Without either key, a service with a TCP port gets a check of that port, and any other service gets none.
         let check = match (check, program) {
             (Some(_), Some(_)) => {
                 let message = "it has both a `check` and a `check-command`".to_owned();
@@ -163,6 +164,14 @@ impl Pairs<'_> {
 
 impl HealthCheck {
     /// Parses the value of `check`. `port` is the service's own port, or 0 if it has none.
+    ///
+    /// The forms are tried in this order:
+    ///
+    /// 1. A keyword: `off`, `heartbeat`, or `tcp`, `http` and `https` for the service's own port.
+    /// 2. A path such as `/health`, which is requested at the service's own port.
+    /// 3. A systemd unit: `unit:nginx` or `nginx.service`.
+    /// 4. An explicit target: `tcp:HOST:PORT`, or an HTTP or HTTPS URL.
+    /// 5. A target without a scheme. With a path it is an HTTP check, and without one a TCP check.
     fn parse(text: &str, port: u16) -> Result<HealthCheck, String> {
         let text = input::unquote(text);
         let lower = text.to_ascii_lowercase();
@@ -283,6 +292,7 @@ fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
         Some((key, value)) => Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned())),
     };
     let text = input::unquote(text);
+    // Split at commas outside quotes. A quote opens only directly after `=`.
     let mut quote = None;
     let mut previous = ' ';
     let pairs = text.split(|char| {

@@ -97,6 +97,7 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
         arguments.insert(1, "serve".into());
     }
     let mut arguments = arguments.into_iter().peekable();
+    // The program's name and the command.
     let mut result: Vec<OsString> = arguments.by_ref().take(2).collect();
     let takes_settings = result.get(1).is_some_and(|command| command == "serve" || command == "check-config");
     if !takes_settings {
@@ -114,12 +115,14 @@ pub fn normalize_args(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
         };
         let lacks_value = !flag.contains('=');
         // Accept `--strict-reconfig-check false`, because `false` cannot belong to anything else.
-        let is_switch = |word: &OsString| word.to_str().is_some_and(|word| input::parse_bool(word).is_some());
-        if let Some(value) = arguments.next_if(|word| key.switch && lacks_value && is_switch(word)) {
+        let is_boolean =
+            |word: &OsString| word.to_str().is_some_and(|word| input::parse_bool(word).is_some());
+        if let Some(value) = arguments.next_if(|word| key.switch && lacks_value && is_boolean(word)) {
             result.push(format!("{flag}={}", value.display()).into());
             continue;
         }
         result.push(flag.into());
+        // If the next argument is this flag's value, copy it unchanged, even if it looks like a flag or a URL.
         result.extend(arguments.by_ref().take(usize::from(!key.switch && lacks_value)));
     }
     result
@@ -138,6 +141,7 @@ fn implies_serve(arguments: &[OsString]) -> bool {
                     words.next();
                 }
             }
+            // After a setting, another flag or a join URL still implies `serve`. Any other word is a command.
             _ => return is_setting && (word.starts_with('-') || JoinUrl::looks_like_url(word)),
         }
     }

@@ -29,6 +29,7 @@ pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<auth::Options,
     Ok(auth::Options { bcrypt_cost: cost as u32, token_ttl: Duration::from_secs(ttl as u64), jwt })
 }
 
+/// Parses `--auth-token`, reads the key files, and checks that they are usable. Returns `None` for simple tokens.
 fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, String> {
     let mut options = text.split(',').map(str::trim);
     match options.next().map(str::to_ascii_lowercase).as_deref() {
@@ -62,6 +63,7 @@ fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, String> {
             Some((SectionKind::PublicKey, der)) => {
                 Some(public_key(&der).ok_or("pub-key is no public key")?.to_vec())
             }
+            // A `pub-key` file that holds a private key is ignored if `priv-key` is set, and an error otherwise.
             Some(_) if keys.private.is_none() => return Err("pub-key names a private key".into()),
             _ => None,
         };

@@ -14,6 +14,8 @@ pub(super) fn legacy_dir(reader: &mut SettingsReader<'_>, name: &str, data_dir: 
     // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
     let is_service =
         ["STATE_DIRECTORY", "CONFIGURATION_DIRECTORY"].iter().all(|key| environment.contains_key(*key));
+    // Where that release would have put the store: at --data-dir as written, or else in the default directory for
+    // --name (unquoted or as written), or else in that for etcd's default name.
     let candidates = match (reader.is_explicit("data-dir"), reader.is_explicit("name")) {
         (true, _) => vec![raw_text("data-dir")],
         _ if is_service => return None,

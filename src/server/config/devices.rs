@@ -71,6 +71,10 @@ const DEFAULT_RETRIES: i64 = 2;
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns `None` if GPIO is off, or if no setting needs it.
+///
+/// `gpio` selects the kernel's chips or simulated ones. If it is unset, GPIO is on only if there are devices,
+/// `gpio-all` or pigpio listeners. A *free line* is a line that no device uses. Clients may drive free lines with
+/// `gpio-all`, and always on simulated chips.
 pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<Option<DeviceSettings>, String> {
     let text = reader.text("gpio");
     let allows_free_lines = reader.parse_bool("gpio-all")?;
@@ -82,10 +86,10 @@ pub(super) fn settings(reader: &mut SettingsReader<'_>) -> Result<Option<DeviceS
     warn_without_unit(reader);
     let location = reader.optional("location", Location::parse)?;
     let trusts_clock = reader.parse_bool("trust-clock")?;
-    let has_clients = !reader.list("pigpio").is_empty();
+    let has_pigpio_listeners = !reader.list("pigpio").is_empty();
     let chips = match text.to_ascii_lowercase().as_str() {
         "off" | "false" | "no" => return Ok(None),
-        "" if devices.is_empty() && !allows_free_lines && !has_clients => return Ok(None),
+        "" if devices.is_empty() && !allows_free_lines && !has_pigpio_listeners => return Ok(None),
         "" | "auto" | "on" | "true" | "yes" => GpioBackend::Kernel,
         "simulated" => GpioBackend::Simulated(Vec::new()),
         _ => GpioBackend::Simulated(pairs(&text).map_err(|error| reader.error("gpio", error))?),
@@ -125,6 +129,7 @@ pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSe
         let fix = "name those that may use it with --pigpio-allow";
         return Err(reader.error("pigpio", format!("{address} is open to other machines: {fix}")));
     }
+    // With `keep`, a connection's first write to a line cannot switch it off.
     let ignores_first_off = reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
     Ok(pigpio::PigpioSettings { listen, allow, ignores_first_off })
 }
@@ -200,6 +205,9 @@ fn devices(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>
 
 /// Gives every output of an interlock group the group's longest pause, so that the pause applies in both directions.
 /// Returns a warning for each group with only one output.
+///
+/// At most one output of an interlock group may be on. The pause is the time between one going off and another going
+/// on.
 fn unify_interlock_pauses(devices: &mut BTreeMap<String, DeviceConfig>) -> Vec<String> {
     let all = Vec::from_iter(devices.values().filter_map(|device| device.rules.interlock.clone()));
     let mut warnings = Vec::new();
@@ -292,6 +300,7 @@ impl Section<'_> {
         let Some(&(kind, groups, parse)) = kinds.next() else {
             return Err(self.error("it has no line: write for example line = \"GPIO17\""));
         };
+        // The key of a second kind is an error, unless the first kind allows it, as `pwm` and `counter` allow `line`.
         let allowed = [&[kind][..], &groups.concat(), &["class"]].concat();
         if let Some((other, ..)) = kinds.find(|(other, ..)| !allowed.contains(other)) {
             return Err(self.error(format_args!("it has both a `{kind}` and a `{other}`")));
@@ -399,6 +408,7 @@ impl Section<'_> {
     fn sensor(&self, line: &str, source: SensorSource) -> Result<DeviceConfig, String> {
         let unit = self.get("unit", |text| Ok(text.to_owned()))?;
         // The kernel's unit no longer applies if the user sets a scale.
+        // A sensor that is given by its absolute path has no such unit either.
         let kernel_unit =
             unit_of_sensor(line).filter(|_| self.entry("scale").is_none() && !line.starts_with('/'));
         let parse_retries = |text: &str| input::parse_integer(text, 0..=100);
@@ -419,6 +429,7 @@ impl Section<'_> {
         Ok(DeviceConfig::new(line, HardwareKind::Sensor(sensor)))
     }
 
+    /// Parses an input that counts pulses. With `counter = false`, the table describes an ordinary line.
     fn counter(&self) -> Result<DeviceConfig, String> {
         if self.get("counter", parse_bool)? != Some(true) {
             return self.line();
@@ -452,6 +463,7 @@ impl Section<'_> {
         }
     }
 
+    /// Parses the keys in `RULE_KEYS`, which all kinds of output share. `failsafe = "hold"` means no failsafe level.
     fn rules(&self) -> Result<OutputRules, String> {
         let after = self.duration("failsafe-after")?;
         let failsafe = self.get("failsafe", |text| {
@@ -469,6 +481,7 @@ impl Section<'_> {
         }
         let rules = OutputRules {
             initial: self.get("initial", level)?.unwrap_or(Level::OFF),
+            // After a restart, the output returns to the last requested level (`wanted`) or to `initial`.
             is_restored: self.keyword("restore", &[("wanted", true), ("initial", false)])?.unwrap_or(true),
             failsafe: failsafe.map(|level| Failsafe { level, after: after.unwrap_or(FAILSAFE_AFTER) }),
             longest_on: self.duration("longest-on")?,
@@ -482,6 +495,7 @@ impl Section<'_> {
     }
 }
 
+/// With `wires-only`, an output rejects commands from other machines while its board is cut off from the cluster.
 const CUT_OFF_MODES: [(&str, bool); 2] = [("obey", false), ("wires-only", true)];
 const DRIVES: [(&str, Drive); 3] =
     [("push-pull", Drive::PushPull), ("open-drain", Drive::OpenDrain), ("open-source", Drive::OpenSource)];

@@ -12,6 +12,8 @@
 //! ```
 //!
 //! The parser is lenient about missing or typographic quotation marks, so `name = door` works too.
+//!
+//! A file that is not valid TOML is rewritten line by line and parsed again. This also accepts etcd's YAML format.
 
 use std::{borrow::Cow, collections::BTreeMap, fmt, path::Path};
 
@@ -132,6 +134,7 @@ fn repair_line(line: &str) -> Cow<'_, str> {
     let (name, rest) = text.split_at(text.find(|char| !is_key_char(char)).unwrap_or(text.len()));
     let value = rest.trim_start().strip_prefix('=').or_else(|| rest.strip_prefix(": "));
     let value = without_comment(value.unwrap_or_default());
+    // Keep the line if it has no value or is valid already. Otherwise use the repaired line, but only if that parses.
     if value.is_empty() || DeTable::parse(&line).is_ok() {
         return line;
     }

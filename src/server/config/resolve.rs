@@ -1,4 +1,11 @@
 //! Validates the raw settings and derives the effective ones, following etcd's rules and Solder's for small boards.
+//!
+//! A value is *explicit* if the user set it by flag, environment variable or config file. Otherwise it comes from the
+//! default or from the *profile*, a set of defaults for a kind of board. In general, an explicit value that does not
+//! fit is an error, while other values are adjusted.
+//!
+//! Reading a key through `SettingsReader` also records its value and source in the report. `record_derived` replaces
+//! that entry with a computed value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -240,6 +247,9 @@ fn network(listen_peer: &[Url], advertised: &[String], discovery: Option<&JoinUr
 
 /// Returns the autopilot settings for a cluster that boards join by URL, the learner limit for any other cluster, and
 /// whether autopilot is on from the start.
+///
+/// Autopilot lets the cluster choose its own voters. It is on from the start if --voters is above 0. The learner limit
+/// is --max-learners if that is explicit or --voters is 0, and otherwise autopilot's default.
 fn autopilot(reader: &mut SettingsReader<'_>) -> Result<(AutopilotOptions, usize, bool), String> {
     const LEARNERS: &str = "max-learners";
     let voters = reader.number("voters", 0..=limits::VOTERS_MAX.into())? as u32;
@@ -273,6 +283,7 @@ fn data_dir(reader: &mut SettingsReader<'_>, name: &str) -> Result<PathBuf, Stri
         let literal = host.current_dir.join(&text);
         let path = match host.resolve_path(&text) {
             Ok(path) => path,
+            // Version 0.1 did not expand `~`, so a store may exist at the literal path.
             Err(_) if compat::has_data(&literal) => literal,
             Err(error) => return Err(reader.error("data-dir", error)),
         };
@@ -316,6 +327,7 @@ fn advertise_client_urls(reader: &mut SettingsReader<'_>, listen: Vec<Url>) -> R
     if !urls.is_empty() {
         return Ok(urls.into_iter().map(format_wildcard_url).collect());
     }
+    // With the default listen address, a member advertises etcd's default.
     if !reader.is_explicit("listen-client-urls") && reader.raw.role == ServerRole::Member {
         let urls = vec!["http://localhost:2379".to_string()];
         reader.record_derived(KEY, urls.clone(), "default");
@@ -505,6 +517,9 @@ fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, String> {
 }
 
 /// Returns the database size at which writes are rejected. A negative setting means no quota.
+///
+/// An explicit positive value may be at most half of the memory map. Otherwise the quota is the profile's value or
+/// etcd's default, lowered to fit the map and, with a profile, the disk.
 fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Result<Option<u64>, String> {
     const KEY: &str = "quota-backend-bytes";
     let requested = reader.bytes(KEY, i64::MIN..=i64::MAX)?;
@@ -517,6 +532,7 @@ fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Re
     // An explicit 0 selects etcd's default and overrides the profile.
     let profile = matches!(reader.source(KEY), ValueSource::Profile { .. }).then_some(requested);
     let bytes = default_quota_bytes(profile, map_bytes, (reader.host.disk_space)(data_dir));
+    // For the report, work out which of the limits has determined the value.
     let origin = match bytes {
         _ if Some(bytes) == profile => reader.source(KEY).to_string(),
         QUOTA_DEFAULT_BYTES if profile.is_none() => "default".into(),

@@ -23,6 +23,8 @@ pub(super) fn settings(reader: &mut SettingsReader<'_>, by_url: bool) -> Result<
     let configured = reader.list("dns");
     let dns_by_default = by_url || !services.is_empty() || reader.raw.profile.is_some();
     let dns_is_optional = configured.is_empty();
+    // Without the `dns` setting, DNS listens on localhost if the board joins by URL, has services or has a profile.
+    // Failing to bind that default address is not an error.
     let dns = match &configured[..] {
         [] if dns_by_default => {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
@@ -59,11 +61,13 @@ pub(super) fn parse_listen_address(text: &str, port: u16) -> Option<SocketAddr> 
 fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, String> {
     let mut all = BTreeMap::new();
     for section in reader.raw.sections(TableKind::Service) {
+        // An empty key means that the error is about the whole table.
         let invalid = |key: &str, message: String| match key {
             "" => section.error(message),
             key => section.error_at(section.entry(key), format_args!("{key}: {message}")),
         };
         let name = validate_name(section.name).map_err(|error| invalid("", error))?;
+        // Skip the placeholder entry of an empty table.
         let settings = || section.entries.iter().filter(|entry| !entry.key.is_empty());
         if let Some(unknown) = settings().find(|entry| !KEYS.contains(&&*entry.key.to_ascii_lowercase())) {
             let hint = match unknown_key_hint(&unknown.key, KEYS.into_iter()) {
@@ -73,7 +77,10 @@ fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, St
             return Err(invalid(&unknown.key, format!("there is no such key{hint}")));
         }
         let pairs = settings().map(|entry| (entry.key.to_ascii_lowercase(), entry.text.clone())).collect();
-        let service = Service::parse(&pairs, true).map_err(|found| invalid(&found.key, found.message))?;
+        // Only a service from the config file may run a program or check another machine.
+        let is_trusted = true;
+        let service =
+            Service::parse(&pairs, is_trusted).map_err(|found| invalid(&found.key, found.message))?;
         // `[service.web]` and `[service.Web]` name the same service.
         if all.insert(name.clone(), service).is_some() {
             return Err(invalid("", format!("another table describes {name} already")));

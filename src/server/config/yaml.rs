@@ -23,6 +23,7 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
     while let Some(line) = lines.next() {
         let key = key_without_value(line);
         let is_nested = line.starts_with([' ', '\t']);
+        // A top-level line ends the current section, and may begin one of `SECTIONS`.
         if !is_nested && !line.is_empty() && !line.starts_with('#') {
             section = key.and_then(|key| SECTIONS.iter().find(|(name, _)| *name == key));
         }
@@ -33,6 +34,7 @@ pub(super) fn flatten(file: &str) -> Vec<Cow<'_, str>> {
             }
             _ => Cow::Borrowed(line),
         });
+        // A list in brackets may span lines. It becomes a TOML array of strings on its first line.
         if let Some((key, first)) = line.split_once(": [") {
             let last = plain.len() - 1;
             let mut items = first.to_owned();

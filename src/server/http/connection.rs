@@ -7,6 +7,12 @@
 //!
 //! A connection holds no buffer between requests. During a request the head (request line and headers) stays in the
 //! input buffer, so that the handler can borrow from it.
+//!
+//! `run` first performs the TLS handshake if the client starts one, and hands an HTTP/2 client back to its caller. Each
+//! request passes the `Host` and `Origin` checks before it reaches the handler.
+//!
+//! This module sets no timers. `set_phase` records what the connection is waiting for, and the sweeper task closes a
+//! connection that exceeds the timeout of that phase.
 
 use std::io::{self, IoSlice};
 use std::{net::IpAddr, ops::Range, rc::Rc};
@@ -210,6 +216,7 @@ impl Connection {
     /// Reads the next request head. Returns `None` if the connection ends or switches to HTTP/2.
     async fn next_request(&mut self) -> Option<RequestHead> {
         self.head = self.cursor..self.cursor;
+        // The number of unread bytes at the last attempt to parse.
         let mut parsed_at = 0;
         loop {
             if self.unread().is_empty() {
@@ -261,6 +268,7 @@ impl Connection {
         }
         self.shared.pool.put_back(std::mem::take(&mut self.input));
         (self.head, self.cursor) = (0..0, 0);
+        // A new connection stays in `Head`, so that the head timeout applies to its first request.
         if self.socket.phase() != Phase::Head {
             self.set_phase(Phase::Idle);
         }
@@ -346,6 +354,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Releases the memory reservations of the current request or WebSocket message.
     pub(super) fn release_body(&mut self) {
         self.socket.hold_memory(None);
         self.shared.release_message(counted_bytes(std::mem::take(&mut self.message_bytes)));
@@ -354,7 +363,8 @@ impl Connection {
     /// Sends all parts. Returns once the kernel has accepted them.
     pub(super) async fn send(&self, mut parts: &mut [IoSlice<'_>]) -> Result<(), Closed> {
         let phase = self.socket.phase();
-        let mut remaining = None;
+        // Once the socket is full, this guard counts the rest against the server's limit on unsent data.
+        let mut unsent_guard = None;
         while !parts.is_empty() {
             match self.socket.try_write(parts) {
                 Ok(bytes) => {
@@ -364,7 +374,7 @@ impl Connection {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.set_phase(Phase::Write);
                     let bytes = || parts.iter().map(|part| part.len()).sum();
-                    remaining.get_or_insert_with(|| self.shared.track_unsent(Some(&self.socket), bytes()));
+                    unsent_guard.get_or_insert_with(|| self.shared.track_unsent(Some(&self.socket), bytes()));
                     self.socket.writable().await.map_err(|_| Closed)?;
                 }
                 Err(_) => return Err(Closed),
@@ -375,7 +385,8 @@ impl Connection {
                 return Err(Closed);
             }
             self.set_phase(Phase::Write);
-            remaining.get_or_insert_with(|| self.shared.track_unsent(Some(&self.socket), SEND_BUFFER_BYTES));
+            unsent_guard
+                .get_or_insert_with(|| self.shared.track_unsent(Some(&self.socket), SEND_BUFFER_BYTES));
             self.socket.writable().await.map_err(|_| Closed)?;
         }
         self.set_phase(phase);

@@ -1,4 +1,7 @@
 //! The handler's interface to one HTTP/1.1 request and its response.
+//!
+//! A handler may read the body, and then responds in one of two ways: with `reply`, or with `start`, any number of
+//! chunks and `finish`. Afterwards the connection calls `end`, which decides whether another request may follow.
 
 use std::{io::IoSlice, net::IpAddr};
 
@@ -109,6 +112,7 @@ impl<'a> Exchange<'a> {
         if self.body != BodyState::Unread {
             return Ok(Vec::new());
         }
+        // This state remains if the read fails or is cancelled.
         self.body = BodyState::Failed;
         let body = self.read_body(bytes_max).await?;
         self.body = BodyState::Read;
@@ -116,6 +120,7 @@ impl<'a> Exchange<'a> {
         Ok(body)
     }
 
+    /// Checks the announced length, waits for memory if the body is large, and then reads it.
     async fn read_body(&mut self, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
         let length = match self.head.framing {
             Framing::Length(length) => Some(usize::try_from(length).unwrap_or(usize::MAX)),
@@ -306,9 +311,12 @@ impl Exchange<'_> {
         if self.response != ResponseState::Complete {
             return false;
         }
+        // Discard a body that the handler has not read, to find the start of the next request.
         if self.body == BodyState::Unread && !self.is_last {
             self.is_last = Box::pin(self.body(DISCARDED_BYTES_MAX)).await.is_err();
         }
+        // Closing with unread input would reset the connection, and the client could lose the response. So if the
+        // client may still be sending, `linger` discards its input for a short time first.
         if self.is_last && (self.body != BodyState::Read || !self.connection.unread().is_empty()) {
             Box::pin(self.connection.linger()).await;
         } else if self.is_last || self.connection.is_eof {

@@ -97,6 +97,13 @@ impl OriginGuard {
         foreign.map_or(Ok(()), |origin| self.check_origin(origin))
     }
 
+    /// Applies the table in the module header. `is_exempt` covers the cases that need no lookup of the board's names
+    /// and addresses:
+    ///
+    /// - An IP address is exempt if the client is not a browser, or if it is loopback or the address that the client
+    ///   has connected to.
+    /// - A name is exempt if it is `localhost`. Any name is exempt for a client that is not a browser, unless it has
+    ///   connected by loopback or there is a whitelist.
     fn is_host_allowed(&self, request: &RequestSource<'_>, name: &str, board: &impl BoardIdentity) -> bool {
         let (is_browser, address) = (request.is_browser(), address_of(name));
         let local_ip = request.local_ip.to_canonical();

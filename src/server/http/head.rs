@@ -206,6 +206,7 @@ impl<'a> ControlHeaders<'a> {
                 }
                 self.expects_continue = true;
             }
+            // The guard sets `has_origin` for the first such header, and matches only the second.
             6 if is("origin") && std::mem::replace(&mut self.has_origin, true) => {
                 return reject("there are two Origin headers");
             }

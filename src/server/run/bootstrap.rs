@@ -100,6 +100,8 @@ impl PeerPoller {
             let mut errors = Vec::new();
             let mut rejection = None;
             for response in self.poll_all().await {
+                // The outer result says whether the board responded. The inner result says whether its list admits this
+                // board, and `None` means that the responding member has no list yet.
                 match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
                     Ok(Ok(Some(start_mode))) => return Ok(start_mode),
                     Ok(Ok(None)) => {

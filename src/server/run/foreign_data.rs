@@ -31,13 +31,15 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
         return Ok(DataDecision::Serve);
     }
     let dir = settings.data_dir.display();
+    // A certificate without the CA's key was issued by another member, so this cluster has had other members.
     let has_joined = tls.is_some_and(|tls| tls.has_certificate() && !tls.has_ca_key());
-    let found = match find_store_use(&settings.data_dir, &url.token) {
+    // `None` means that the store is unused. A store that cannot be read counts as used, so it is never deleted.
+    let store_use = match find_store_use(&settings.data_dir, &url.token) {
         Ok(None) if has_joined => Some(StoreUse::OtherMembers),
-        Ok(found) => found,
+        Ok(store_use) => store_use,
         Err(error) => Some(StoreUse::Standalone(error.to_string())),
     };
-    let reason = match found {
+    let reason = match store_use {
         None => {
             dir_lock.clear().map_err(|error| error.to_string())?;
             log::warn!(
@@ -46,6 +48,7 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
             );
             return Ok(DataDecision::Join);
         }
+        // The URL is a discovery URL, but this board has joined without a token, so the two cannot be compared.
         // The board may have joined this same cluster with an invitation instead of the discovery token.
         Some(StoreUse::OtherMembers) if url.ca_fingerprint().is_none() && token.is_empty() && has_joined => {
             return Ok(DataDecision::Serve);

@@ -49,6 +49,7 @@ impl ProvidedCert {
         loop {
             install(&slot, Some(self.0.current()));
             self = smol::unblock(move || {
+                // This rereads the files if they have changed, so it runs off the main thread.
                 self.0.current();
                 self.0.warn_about_expiry();
                 self
@@ -103,6 +104,7 @@ pub(super) async fn serve<T>(
 }
 
 /// Keeps a certificate from the cluster's CA installed while access tokens exist, or permanently if `always` is set.
+/// `wait_client_tokens(true)` waits until an access token exists, and `wait_client_tokens(false)` until none does.
 async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: bool) -> T {
     loop {
         if !always {
@@ -161,7 +163,8 @@ fn sync_listeners(
     member.health().clear(HTTPS_NOT_LISTENING);
     let fix = "free the port. Solder retries every few seconds";
     for address in current.iter().copied().filter(|address| !is_open(address)).collect::<Vec<_>>() {
-        match Listener::bind(SocketAddr::new(address, port), true) {
+        let needs_tls = true;
+        match Listener::bind(SocketAddr::new(address, port), needs_tls) {
             Ok(listener) => {
                 log::info!("serving clients that have an access at https://{}", listener.address());
                 opened.insert(address, listener.address());

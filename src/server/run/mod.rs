@@ -9,6 +9,9 @@
 //! ```
 //!
 //! This module only connects the parts. The decisions are made in `config`, `member` and `api`.
+//!
+//! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and reports startup
+//! warnings and readiness.
 
 mod addresses;
 mod bootstrap;
@@ -104,10 +107,12 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let (member, engine) = opened.start(Some(peers));
     warnings.into_iter().chain(ignored_url).for_each(|condition| member.health().warn(condition));
     let mut engine = pin!(engine);
+    // With --replace, this board has joined under a temporary name, and must still take over the old member's name.
     if member.joining().pending_replacement().is_some() {
         // Everything that this board publishes contains its name, so it serves nothing until it has the new name.
         let replaced = returning(member.joining().run_replacement(|reason| waiting.set_reason(reason)), None);
         let exit = async { Some(engine.as_mut().await) };
+        // `Some` means that the engine exited before the replacement was complete.
         if let Some(exit) = waiting.serve_during(executor.run(future::or(exit, replaced))) {
             return exit.map_err(ServeError::from);
         }
@@ -195,6 +200,7 @@ impl Listeners {
     /// Publishes the client addresses locally, so that commands on this board find the server without --endpoints.
     fn publish_addresses(&self) -> Option<local_server::AnnounceGuard> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
+        // The addresses that this board has now come first.
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
         let problem = "cannot announce this server to commands on this board, which need --endpoints now";
         local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
@@ -325,6 +331,7 @@ async fn report_ready(member: Member, settings: Settings, urls: Vec<String>, sta
     };
     let (dir, took_ms) = (settings.data_dir.display(), started_at.elapsed().as_millis());
     log::info!("{ready}; data in {dir}; {took_ms} ms after the start");
+    // As in etcd, a store that was never written has revision 1.
     let is_empty = member.membership().is_alone() && member.header().revision <= Revision(1);
     if is_empty && settings.discovery.is_none() && !settings.discovery_only {
         log::info!(

@@ -1,4 +1,8 @@
 //! Decides how this board starts: from its existing data, as a member of --initial-cluster, or by joining with a URL.
+//!
+//! There are two ways to secure connections to peers. A *static* member uses certificate files from its settings, or no
+//! TLS. A *dynamic* member has its own keys in the data directory, signed by the cluster's CA. With a discovery URL,
+//! the board that registers first is the *founder*: it creates that CA, and then admits the others.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -53,6 +57,12 @@ fn prepare_static(
 }
 
 /// For boards that generate their own keys. Falls back to `prepare_static` if the board has no certificate.
+///
+/// 1. If the board has both data and a join URL, decide whether it keeps the data (see `foreign_data`).
+/// 2. Check whether the keys were copied from another board. A board without data discards such keys.
+/// 3. Apply --force-new-cluster. It can replace the keys, so it runs before they are opened.
+/// 4. Without data, join by the URL, unless an earlier attempt has already made this board the founder.
+/// 5. As the founder, create the CA and bootstrap the cluster.
 fn prepare_dynamic(
     settings: &Settings,
     mut options: member::Options,
@@ -60,6 +70,7 @@ fn prepare_dynamic(
     waiting: &WaitingServer<'_>,
 ) -> Result<StartupPlan, ServeError> {
     let tls_dir = member::tls_dir(&settings.data_dir);
+    // `--discovery mdns` only announces this board. It names no cluster to join.
     let url = settings.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
     if url.is_none() && !tls_dir.exists() {
         return prepare_static(settings, options, waiting);
@@ -80,6 +91,7 @@ fn prepare_dynamic(
         true => Vec::new(),
         false => KeyOrigin::discard_if_cloned(&tls_dir, &options.hardware).map(|()| Vec::new())?,
     };
+    // Hints are addresses at which to look for members whose known URLs do not work.
     options.peer_network.iter_mut().for_each(|network| network.hints.extend(known_peers.iter().cloned()));
     if has_data {
         dir_lock.force_new_cluster(&options).map_err(|error| error.to_string())?;
@@ -119,6 +131,7 @@ fn prepare_dynamic(
     Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
 }
 
+/// Blocks until the cluster admits this board or makes it the founder. Meanwhile, clients are told why it waits.
 fn join_by_url(
     (settings, waiting): (&Settings, &WaitingServer<'_>),
     url: &JoinUrl,

@@ -37,7 +37,8 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
 }
 
 fn is_unused(dir: &Path) -> bool {
-    matches!(member::find_store_use(dir, ""), Ok(None))
+    let no_discovery_token = "";
+    matches!(member::find_store_use(dir, no_discovery_token), Ok(None))
 }
 
 /// Used data directories that no process has open, with the names of their members.

@@ -87,6 +87,9 @@ impl AuthorityRewriter {
 
     /// Repairs the header block at the start of `input`, and returns the length of its frames. `None`: it is
     /// incomplete.
+    ///
+    /// A block is a HEADERS frame and its CONTINUATION frames. `fragments` are their payloads, without the padding and
+    /// the five priority bytes. Several fragments are joined, repaired, and copied back.
     fn repair_frames(&mut self, input: &mut [u8]) -> Option<usize> {
         let (_, mut flags, first) = parse_frame(input, 0)?;
         let padding = input.get(first.clone())?.first().filter(|_| flags & PADDED != 0);
@@ -113,10 +116,16 @@ impl AuthorityRewriter {
         Some(end)
     }
 
+    /// Walks the fields of an HPACK block, and repairs each literal `:authority` value. Stops with `None` at malformed
+    /// input.
     fn repair_block(&mut self, block: &mut [u8]) -> Option<()> {
         let mut at = 0;
         while let Some(&first) = block.get(at) {
+            // The first bits give the field's type, and with it the width of its index. 7: an indexed field, and 5: a
+            // table size update, neither of which has a value. 6: a literal that is added to the dynamic table. 4: a
+            // literal that is not.
             let prefix_bits = [7, 6, 5].get(first.leading_zeros() as usize).copied().unwrap_or(4);
+            // Index 0 means that the name follows as a string. The dynamic table's 128 entries end before index 190.
             let is_authority = match read_integer(block, &mut at, prefix_bits)? {
                 _ if prefix_bits == 7 || prefix_bits == 5 => continue,
                 0 => {
@@ -145,6 +154,7 @@ fn parse_frame(input: &[u8], at: usize) -> Option<(u8, u8, Range<usize>)> {
     Some((kind, flags, start..start + u32::from_be_bytes([0, a, b, c]) as usize))
 }
 
+/// Reads an HPACK integer that starts in the low `prefix_bits` of a byte (RFC 7541, section 5.1), and advances `at`.
 fn read_integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
     let mask = (1 << prefix_bits) - 1;
     let mut value = usize::from(*block.get(*at)?) & mask;
@@ -190,6 +200,7 @@ fn decode_string(bytes: &[u8], is_huffman: bool) -> Option<Vec<u8>> {
     Some(text)
 }
 
+/// Overwrites an invalid authority with a valid one that has the same number of bytes and of symbols.
 fn repair_value(value: &mut [u8], is_huffman: bool) {
     let Some(text) = decode_string(value, is_huffman) else { return };
     if http::uri::Authority::try_from(&text[..]).is_ok() {
@@ -198,6 +209,7 @@ fn repair_value(value: &mut [u8], is_huffman: bool) {
     if !is_huffman {
         return value.fill(b'x');
     }
+    // For each symbol, take the longest filler that leaves 5 bits, the shortest code, for every remaining symbol.
     let mut bits = Vec::new();
     for symbols_left in (0..text.len()).rev() {
         let available = 8 * value.len() - bits.len() - 5 * symbols_left;

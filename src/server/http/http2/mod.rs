@@ -101,6 +101,8 @@ struct Http2Session {
 }
 
 impl Http2Session {
+    /// Records that a waiting request now holds `now` bytes instead of `before`, and wakes the connection's task to
+    /// adjust the windows.
     fn update_held(&self, before: usize, now: usize) {
         for held in [&self.held, &self.shared.http2.held] {
             held.set(held.get() + now - before);
@@ -110,6 +112,10 @@ impl Http2Session {
 
     /// Enlarges the connection's window by the data that waiting requests hold. Otherwise that data would block the
     /// requests that they are waiting for.
+    ///
+    /// Stream windows become narrow if this connection holds such data and the server's total exceeds
+    /// `NARROW_THRESHOLD_BYTES`. They stay narrow until this connection holds none. The connection's window is left
+    /// alone while a needed narrowing has not been applied, or if the held data is excessive.
     fn adjust_windows(&self, h2: &mut h2::server::Connection<Http2Transport, Bytes>, is_narrow: &mut bool) {
         let (held, budgets) = (self.held.get(), &self.shared.http2);
         let wants_narrow = held > 0 && (*is_narrow || budgets.held.get() > NARROW_THRESHOLD_BYTES);
@@ -186,6 +192,10 @@ pub(super) async fn run<H: Handler>(
     }
 }
 
+/// Drives the connection, and spawns a task for each request. Sends GOAWAY when the server stops.
+///
+/// A connection without a slot is not *admitted*. It is served only to tell the client why its call is rejected, and
+/// gets GOAWAY after its first request or after `head_timeout`.
 async fn accept_streams(
     session: &Rc<Http2Session>,
     transport: Http2Transport,
@@ -223,6 +233,7 @@ async fn accept_streams(
             }
         }
         session.read_quota.set(READ_QUOTA_BYTES);
+        // Unless the socket is full, h2 has written all queued chunks, so release their shares of `queue`.
         if session.socket.phase() != Phase::Write {
             session.queued.take();
         }

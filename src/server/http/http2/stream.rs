@@ -1,4 +1,8 @@
 //! One HTTP/2 request and its response.
+//!
+//! A large message needs a *share*: a reservation from the server's memory budget. A stream has no fixed timeout. It
+//! fails only if its client stalls while the stream's memory is *contended*, which means that other requests are
+//! waiting for it.
 
 use std::cell::{Cell, RefCell};
 use std::task::{Poll, ready};
@@ -50,6 +54,7 @@ impl Stream {
         session: Rc<Http2Session>,
     ) -> Stream {
         let (head, input) = request.into_parts();
+        // 64 bytes is an estimate for a header's name and its entry in the map.
         let head_bytes: usize = head.headers.values().map(|value| 64 + value.len()).sum();
         let cost = STREAM_BYTES + head_bytes.saturating_sub(USUAL_HEAD_BYTES);
         let slot = session.shared.http2.streams.try_acquire(cost);
@@ -110,6 +115,8 @@ impl Stream {
     pub(crate) async fn reserve_body(&mut self, bytes: usize) -> Result<(), BodyError> {
         self.hold_memory(None);
         let Stream { input, held, session, .. } = self;
+        // Keep receiving during the wait, and record the bytes as held, so that they do not use up the window that all
+        // streams of the connection share. This future completes only if the stream fails.
         let collect = poll_fn(|context| {
             loop {
                 match ready!(input.poll_data(context)) {
@@ -202,12 +209,15 @@ impl Stream {
         let output = self.output.as_mut().expect("the response has begun");
         let unsent_bytes = if share.is_some() { length.min(FRAME_BYTES) } else { length };
         let unsent = session.shared.track_unsent(None, unsent_bytes);
+        // Others are waiting for this message's share, or its data counts as unsent while the server has too much.
         let is_contended = || {
             share.as_deref().is_some_and(BudgetPermit::has_waiters)
                 || unsent.is_some() && !session.shared.has_capacity()
         };
         let (mut sent, mut progress) = (0, MessageProgress::default());
         while sent < length {
+            // Each round waits for the client's flow-control window, then for space in the connection's queue, and
+            // sends at most one frame.
             let wanted = (length - sent).min(FRAME_BYTES);
             let since = *progress.since.get_or_insert_with(Instant::now);
             output.reserve_capacity(wanted);
@@ -225,6 +235,7 @@ impl Stream {
                 some => bytes[sent..][..some].to_vec(),
             };
             sent += chunk.len();
+            // Finishing a message counts as progress, however small its last chunk is.
             progress.record(&session.sending, if sent == length { PROGRESS_BYTES_MIN } else { chunk.len() });
             output.send_data(chunk.into(), false).map_err(|_| Closed)?;
             session.queued.borrow_mut().push(queued);
