@@ -109,7 +109,7 @@ impl Connection {
         ClientError::Broken { endpoint: self.endpoint.to_string(), what, unknown: kind == Kind::Write }
     }
 
-    /// Sends a request and reads the head of its response.
+    /// Sends a request, reads the head of its response, and returns the status code. `read_chunk` reads the body.
     pub(super) async fn send(&mut self, request: &Request<'_>) -> io::Result<u16> {
         let mut out =
             format!("{} {} HTTP/1.1\r\nHost: {}\r\n", request.method, request.path, self.endpoint.host());

@@ -1,4 +1,11 @@
 //! The client: chooses endpoints, and handles timeouts and retries.
+//!
+//! A call starts at the current endpoint, and tries each endpoint at most once. It *fails over* to the next endpoint if
+//! it cannot connect. Once a request is sent, it is repeated only if that is safe: a read after a transient error, or
+//! any call that was rejected for lack of disk space. A write whose outcome is unknown is not repeated.
+//!
+//! Besides API calls, the client fetches plain HTTP paths (`page`), opens streams, and converts error responses to
+//! `ClientError`. "Led" in a method name means that the method needs an endpoint that has a leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -45,6 +52,9 @@ impl Options {
 
 /// etcd's request metadata that makes a call fail immediately if there is no leader.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
+
+/// The gRPC status code for an error response that has no code of its own.
+const GRPC_UNKNOWN: u32 = 2;
 
 /// The slowest link on which a bulk transfer does not time out.
 const BULK_BYTES_PER_SECOND: u64 = 16 << 10;
@@ -171,6 +181,7 @@ impl Client {
             };
             let failovers = self.moves();
             let (started, received) = (Instant::now(), Cell::new(0));
+            // For a bulk client, the deadline moves back as bytes arrive, so it is checked again after each wait.
             let deadline = async {
                 let bulk_bytes = || if self.is_bulk { request.body.len() + received.get() } else { 0 };
                 let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
@@ -252,6 +263,8 @@ impl Client {
         Err(parse_error_response(status, connection.retry_after_s, &body))
     }
 
+    /// Sends the request and returns the body of a 200 response. `received` tracks the bytes read so far. `kind` only
+    /// decides whether a broken connection is reported as having an unknown outcome.
     async fn exchange(
         &self,
         connection: &mut Connection,
@@ -346,7 +359,7 @@ fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) ->
         let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
         let wait = wait.map(|wait| format!(" ({wait})")).unwrap_or_default();
         let message = format!("the server answered {status}{wait}: {}", text.trim());
-        return ClientError::Refused { code: 2, message };
+        return ClientError::Refused { code: GRPC_UNKNOWN, message };
     }
     let hint = if lacks_login || matches!(status, 401 | 403 | 429) { explanation(body) } else { None };
     if let Some(why) = hint.or(wait) {

@@ -1,5 +1,8 @@
 //! Diagnoses a call that got no response by asking every endpoint for its status. A member reports its status
 //! immediately, even without a leader.
+//!
+//! A *condition* is a health problem that a member reports, such as a missing leader or an offline board. This file
+//! also has `members`, which lists the members even without a leader.
 
 use std::time::Duration;
 
@@ -89,6 +92,7 @@ fn explain(reports: &[Report]) -> Option<String> {
     let problems: Vec<(String, String)> = reports.iter().filter_map(problem).collect();
     match (&problems[..], reports) {
         ([], _) => None,
+        // There is only one endpoint, and it has described its problem itself, so its name adds nothing.
         ([(_, problem)], [(_, Ok(_))]) => Some(problem.clone()),
         (_, _) => {
             let mut lines: Vec<String> =

@@ -39,11 +39,14 @@ impl<'a> KeepAlive<'a> {
 
     /// Waits until renewal is due, then renews the lease. Returns `None` if the lease has expired, or could not be
     /// renewed within its TTL.
+    /// A transient error is retried at the next endpoint, unless the expiry is not known yet. Any other error is
+    /// returned.
     pub async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, ClientError> {
         if let Some(next) = self.next {
             Timer::at(next).await;
         }
         loop {
+            // The failover count lets `fail_over` do nothing if a concurrent call has already failed over.
             let (requested, failovers) = (Instant::now(), self.client.moves());
             match within(self.attempt_timeout(requested), self.once()).await {
                 Ok(response) if response.ttl <= 0 => return Ok(None),

@@ -31,6 +31,7 @@ impl<'a> Leaders<'a> {
     /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
+            // The failover count lets `fail_over` do nothing if a concurrent call has already failed over.
             let failovers = self.client.moves();
             match self.attempt().await {
                 Ok(response) => {

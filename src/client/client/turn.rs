@@ -9,6 +9,9 @@
 //! Every step can be retried at another endpoint, because the lease preserves the key and its position in the queue.
 //! `lost` renews the lease, so it detects a server that accepts connections but no longer responds. `wait` then
 //! switches to the endpoint that renewed the lease.
+//!
+//! The caller polls `lost` and `wait` concurrently, and calls `end` to release the lock. `Client::moves` counts
+//! failovers. Passing its earlier value to `fail_over` keeps concurrent calls from failing over twice.
 
 use std::time::{Duration, Instant};
 

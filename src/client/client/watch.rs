@@ -116,6 +116,7 @@ impl<'a> Watch<'a> {
                 rpc::encode_into(&WatchRequest::Progress(WatchProgressRequest {}), &mut body);
             }
             let stream = self.client.led_stream(WatchRequest::TARGET.path, &body).await?;
+            // Check the history at the same endpoint, with reads that fail immediately if it has no leader.
             self.seen.verify(&self.client.of(stream.endpoint()).impatient(), &self.request.key).await?;
             self.stream = Some(stream);
             self.wants_progress = false;
@@ -124,6 +125,7 @@ impl<'a> Watch<'a> {
         let stream = self.stream.as_mut().expect("it was just opened");
         let mut response: WatchResponse = stream.next_or_fail("the watch ended").await?;
         self.retry_delay = RETRY_DELAY;
+        // The first `created` message establishes the watch. Any later one comes from a reconnect.
         let is_reconnect = response.created && std::mem::replace(&mut self.is_established, true);
         if response.canceled && response.cancel_reason.ends_with(NO_LEADER) {
             let message = response.cancel_reason;
@@ -139,6 +141,7 @@ impl<'a> Watch<'a> {
     }
 
     /// Removes the events that were already returned. Returns true if the message had only such events.
+    /// If such a message is the last fragment of its revision, the resume position moves to the next revision.
     fn skip_duplicates(&mut self, response: &mut WatchResponse) -> bool {
         let skipped = self.to_skip.min(response.events.len());
         self.to_skip -= skipped;
@@ -152,7 +155,12 @@ impl<'a> Watch<'a> {
         true
     }
 
-    /// Moves the resume position past this message.
+    /// Moves the resume position (`start_revision` and `delivered`) past this message.
+    ///
+    /// - After a fragment, its last revision may be incomplete. Resume at that revision, and count its events.
+    /// - After other events, resume at the revision after the last event.
+    /// - After a progress message, or the `created` message of a watch without a start revision, resume after the
+    ///   header's revision.
     fn advance(&mut self, response: &WatchResponse) {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let last = response.events.last().map(revision_of);
@@ -202,6 +210,9 @@ impl Seen {
 
     /// Fails if the cluster's history no longer matches. The reads are linearizable, so a lagging member is not
     /// mistaken for a restore.
+    ///
+    /// The cluster ID must be the same, the revision must not have gone back, and the sampled value must be unchanged
+    /// at its revision, unless that was compacted. `readable_key` is any key that the client may read.
     async fn verify(&self, client: &Client, readable_key: &Bytes) -> Result<(), ClientError> {
         if self.cluster_id == 0 {
             return Ok(());

@@ -88,7 +88,7 @@ impl Credential {
         self.name.strip_prefix(BROWSER_PREFIX).unwrap_or(&self.name)
     }
 
-    /// Returns whether this is the credential of another board.
+    /// Returns whether this is the credential of another board, whose name is `~` followed by hexadecimal digits.
     pub fn is_board(&self) -> bool {
         let id = self.name.strip_prefix('~').unwrap_or_default();
         !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_hexdigit())

@@ -2,6 +2,9 @@
 //!
 //! Each address gets a few failed attempts per user, and a larger number across all users. After that, it has to wait
 //! before each attempt. Other addresses can still log in as the same user, so a remote attacker cannot lock a user out.
+//!
+//! Each limit is a leaky bucket, stored as one instant. A failure moves that instant one `interval` further into the
+//! future. An attempt is allowed while the instant is at most `burst - 1` intervals away.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};

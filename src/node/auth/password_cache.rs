@@ -1,5 +1,8 @@
 //! A cache of recently verified passwords. With `curl -u`, every request carries a password, and bcrypt takes longer
 //! than the request itself.
+//!
+//! The *auth revision* changes with every change to users or roles. An entry is valid only at the revision at which it
+//! was verified, so an old password stops working immediately.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

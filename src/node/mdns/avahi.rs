@@ -64,6 +64,7 @@ impl Avahi {
         Unpublished { reason, was_published: publisher.was_published }
     }
 
+    /// Publishes the service in a new group each time avahi restarts. Returns `Ok` once avahi is not running.
     async fn try_publish(&mut self, publisher: &mut Publisher<'_>) -> Result<(), Error> {
         let bus = self.connect().await?;
         while bus.name_has_owner(AVAHI).await? {
@@ -154,6 +155,7 @@ impl Publisher<'_> {
         for _ in 0..NAMES_MAX {
             bus.call(group_method(group, "Reset"), Body::default()).await?;
             // Domain and host are empty, so avahi uses its own and this board claims no host name.
+            // The arguments: interface, protocol, flags, name, type, domain, host, port and TXT records.
             let record =
                 Body::default().i32(UNSPECIFIED).i32(UNSPECIFIED).u32(0).text(&self.name).text(SERVICE_TYPE);
             let record = record.text("").text("").u16(self.service.port).empty_byte_arrays();

@@ -1,5 +1,8 @@
 //! Publishes names that several boards share, each with its own addresses. Uses avahi if it is running, and otherwise
 //! responds to queries directly.
+//!
+//! Avahi is the mDNS daemon of most Linux systems, and is controlled over D-Bus. It publishes records in *groups*,
+//! which are committed and freed as a whole.
 
 use std::net::{IpAddr, SocketAddr};
 use std::{cell::RefCell, collections::BTreeSet, io, time::Duration};
@@ -87,6 +90,8 @@ impl SharedNames {
 }
 
 /// Publishes the names for as long as the future is polled. It is idle while there are no names.
+/// If avahi is absent, the built-in responder runs until avahi starts. If avahi runs but rejects the records, it is
+/// retried after a delay.
 pub async fn publish_names<T>(names: &SharedNames) -> T {
     let (mut avahi, logger) = (Avahi::default(), DedupLog::default());
     loop {
@@ -133,6 +138,7 @@ async fn publish_via_avahi(avahi: &mut Avahi, names: &SharedNames) -> Result<(),
         }
         let avahi_exited = async {
             while new_owner(&bus.next_signal().await?).is_none() {}
+            // The flag tells the two futures apart: true if avahi exited, false if the names changed.
             Ok::<_, Error>(true)
         };
         let changed = returning(names.changed.notified(), Ok(false));
@@ -190,6 +196,8 @@ async fn run_responder(names: &SharedNames) -> io::Result<()> {
     Ok(())
 }
 
+/// Responds to queries for the published names. A query from a port other than the mDNS port comes from a plain DNS
+/// client, which needs a unicast response that repeats its question (RFC 6762, 6.7).
 async fn serve(sockets: &MulticastSockets, desired: &NameRecords) -> io::Result<()> {
     loop {
         let (query, from) = sockets.receive().await?;

@@ -3,6 +3,10 @@
 //!
 //! A pending connection that sends invalid data is closed without a response. If a valid greeting is rejected, the
 //! response gives the reason.
+//!
+//! The *greeting* is the first message of each side. It names the sender and the purpose: a member's long-lived
+//! connection (an urgent or bulk *lane*), joining, or a single request. The number of pending connections is limited,
+//! and a new connection evicts an older one at the limit.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
@@ -109,6 +113,11 @@ async fn handshake(
 }
 
 /// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.
+///
+/// Whether or not the caller is accepted, the engine is told of two findings:
+///
+/// - An authenticated caller knows this board with another *incarnation* (the random ID of its data directory).
+/// - The caller belongs to the cluster from whose data an operator recovered this board into a new cluster.
 async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greeting, address: SocketAddr) {
     let refusal = shared.check_caller(&theirs, &stream);
     if refusal.is_none()
@@ -135,7 +144,9 @@ async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greet
     match sent.unwrap_or_else(|| Err(ErrorKind::TimedOut.into())) {
         Ok(()) => {
             let greetings = Greetings { ours, theirs };
-            session::run(shared.clone(), shared.get_or_add_peer(theirs.from), stream, false, greetings).await;
+            let is_outbound = false;
+            session::run(shared.clone(), shared.get_or_add_peer(theirs.from), stream, is_outbound, greetings)
+                .await;
         }
         Err(error) => {
             log::debug!("member {} at {address} disconnected before it was accepted: {error}", theirs.from)

@@ -1,4 +1,11 @@
 //! `Peers`, the public interface of the peer transport.
+//!
+//! The engine gives it the member table, Raft state to report to peers, and messages to send, and takes events from it.
+//! It also runs the listeners and a timer that pings connections and closes idle ones.
+//!
+//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages such as heartbeats, and
+//! *bulk* for large ones. A *guest* is a caller from this cluster that this board's member table does not list, such as
+//! a new leader that it has not learned of yet.
 
 use std::time::{Instant, SystemTime};
 use std::{cell::RefCell, collections::BTreeSet, future::Future, rc::Rc, task::Waker};
@@ -188,6 +195,7 @@ impl Peers {
         }
     }
 
+    /// Drops the peers that are not in `listed`. A guest stays while guests are accepted, unless it was removed.
     fn disconnect_unlisted(&self, listed: &BTreeSet<NodeId>) {
         let shared = &self.shared;
         let is_removed = |id: &NodeId| shared.removed.borrow().contains(id);
@@ -201,6 +209,8 @@ impl Peers {
         });
     }
 
+    /// Creates or updates the peer for a listed member. A peer that is listed for the first time gets a dial task for
+    /// each lane.
     fn set_member(&self, member: MemberAddress) {
         let shared = &self.shared;
         let is_new = !shared.peers.borrow().contains_key(&member.id);
@@ -304,6 +314,9 @@ async fn tick_loop(shared: Rc<Shared>) {
     }
 }
 
+/// Closes each connection that this board dialled, that has been idle for `IDLE_TICKS`, and that need not be kept
+/// alive. Pings the remaining urgent connections. The ping is skipped if the peer dialled the connection and has pinged
+/// since the last tick, unless this board keeps the connection alive.
 fn tick_peer(peer: &Peer) {
     for purpose in Purpose::LANES {
         let lane = peer.lane(purpose);

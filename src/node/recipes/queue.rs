@@ -1,4 +1,7 @@
 //! The queue behind locks and elections: the keys under one name, ordered by create revision.
+//!
+//! Each contender creates the key `NAME/LEASE`, attached to its lease. The oldest key holds the lock or leads. Each
+//! waiter watches only its own key and the key just before it, so a release wakes one waiter.
 
 use solder_base::types::{
     Bytes, Command, Compare, CompareResult, CompareValue, DeleteRangeRequest, Error, KeyRange, LeaseId,
@@ -14,6 +17,10 @@ use crate::member::{
 /// A waiter's two watches: on its own key, and on the key before it.
 const OWN_WATCH: WatchId = WatchId(0);
 const PREDECESSOR_WATCH: WatchId = WatchId(1);
+
+/// Values for the `serializable` parameter of reads.
+const LOCAL_READ: bool = true;
+const LINEARIZABLE_READ: bool = false;
 
 /// A lease's entry in the queue of a lock or an election.
 pub struct Contender {
@@ -67,7 +74,7 @@ impl Contender {
     pub async fn try_acquire(&self) -> Result<Option<Revision>, AcquireError> {
         match self.predecessor().await? {
             (Some(_), _) => Ok(None),
-            (None, _) => self.check_exists(true).await.map(Some),
+            (None, _) => self.check_exists(LOCAL_READ).await.map(Some),
         }
     }
 
@@ -82,7 +89,7 @@ impl Contender {
             self.wait_for_deletion(&mut stream).await?;
         }
         // Use a linearizable read: the key's lease may have ended without this board knowing yet.
-        Box::pin(self.check_exists(false)).await
+        Box::pin(self.check_exists(LINEARIZABLE_READ)).await
     }
 
     /// Waits until the preceding key may have been deleted.
@@ -100,6 +107,7 @@ impl Contender {
 
     /// Returns the newest of the older keys, from the local store. A stale read is safe: no new key can be older than
     /// this key, so an older key that is deleted locally is deleted for good.
+    /// Also returns the revision of the read.
     async fn predecessor(&self) -> Result<(Option<RevRecord>, Revision), Error> {
         let request = RangeRequest {
             max_create_revision: Revision(self.created.0 - 1),
@@ -107,7 +115,7 @@ impl Contender {
             keys_only: true,
             ..first_by_creation(self.queue.clone())
         };
-        read_first(&self.member, request, true).await
+        read_first(&self.member, request, LOCAL_READ).await
     }
 
     /// Checks that this entry's key still exists, and returns the store's revision. The absence of older keys does not
@@ -128,7 +136,7 @@ impl Contender {
             let still_waiting =
                 vec![created_at(&predecessor.key, predecessor.create), created_at(&self.key, self.created)];
             let (has_left, _) = txn_if(&self.member, still_waiting, delete_op(&self.key)).await?;
-            if has_left || self.check_exists(false).await.is_err() {
+            if has_left || self.check_exists(LINEARIZABLE_READ).await.is_err() {
                 break;
             }
         }

@@ -42,6 +42,7 @@ pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<
 
 /// Serves a request for the keys. The caller must apply a timeout.
 pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting) {
+    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has the CA key.
     let refusal = shared.authorize_ca_request(theirs, &stream, true);
     let ca_keys = if refusal.is_none() { load_ca_keys(shared).await } else { None };
     // The member table may have changed while the keys were loaded.

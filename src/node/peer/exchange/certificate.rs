@@ -32,6 +32,7 @@ pub(crate) async fn request_certificate(shared: Rc<Shared>, request: Frame) -> R
 
 /// Serves a certificate request. The caller must apply a timeout.
 pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Greeting) {
+    // Read the disk only for an authorized caller. Until then, `true` assumes that this board has the CA key.
     let has_ca_key = shared.authorize_ca_request(theirs, &stream, true).is_none()
         && matches!(load_identity(shared).await, Ok(Some(identity)) if identity.has_ca_key());
     let refusal = shared.authorize_ca_request(theirs, &stream, has_ca_key);

@@ -1,4 +1,8 @@
 //! The part of a connection that other tasks use while its session runs.
+//!
+//! The *session* is the task that reads and writes the socket. The *greeting* is the first message that each side of a
+//! connection sends. A `Reminder` frame updates two flags of the greeting: that the receiver is one of only two voters,
+//! and that the sender's storage was rolled back.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

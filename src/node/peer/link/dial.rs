@@ -6,6 +6,11 @@
 //! ```
 //!
 //! A backoff or name lookup is cut short if the peer connects to this board or gets a new address.
+//!
+//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages such as heartbeats, and
+//! *bulk* for large ones. The *greeting* is the first message that each side of a connection sends. A *session* then
+//! carries messages until the connection ends. An *incarnation* is the random ID of a board's data directory, so it
+//! changes if the disk is wiped. A member is *recovered* when an operator makes a new cluster from its data.
 
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
@@ -91,6 +96,8 @@ pub(crate) async fn maintain(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpos
     Box::pin(reconnect_loop(shared, peer, purpose)).await;
 }
 
+/// Tries the peer's URLs in rotation. After any failure other than an I/O error or a timeout, the backoff jumps to its
+/// maximum, because a quick retry would fail in the same way.
 async fn reconnect_loop(shared: Rc<Shared>, peer: Rc<Peer>, purpose: Purpose) {
     let lane = peer.lane(purpose);
     // A restarted process serves again within moments, so the first pause is short.
@@ -138,7 +145,8 @@ async fn run_session(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: PeerStream, g
     let (done, ended) = bounded::<()>(1);
     let (task_shared, peer) = (shared.clone(), peer.clone());
     let task = async move {
-        session::run(task_shared, peer, stream, true, greetings).await;
+        let is_outbound = true;
+        session::run(task_shared, peer, stream, is_outbound, greetings).await;
         drop(done);
     };
     shared.executor.spawn(task).detach();
@@ -158,6 +166,8 @@ async fn wait_until_needed(peer: &Peer, lane: &Lane) {
 }
 
 /// Handles a failed attempt. `last_warning` ensures that a repeated failure is logged only once.
+/// Unless the lane has another connection, its queue drops its data. The engine is told if the peer rejected this board
+/// or has left the cluster.
 fn handle_failure(
     shared: &Shared,
     peer: &Peer,
@@ -204,6 +214,8 @@ pub(crate) async fn connect(
     within(timeout, handshake(shared, peer, purpose, url, &resolved?)).await.ok_or(DialError::TimedOut)?
 }
 
+/// Connects, checks the peer's key before sending anything, and exchanges greetings. In the response, a split by
+/// recovery and a wiped disk are reported in preference to the plain rejection that they cause.
 async fn handshake(
     shared: &Shared,
     peer: &Peer,

@@ -59,6 +59,7 @@ impl PeerInbox {
         PeerInbox { bytes_max, ..PeerInbox::default() }
     }
 
+    /// Adds an event and wakes the engine. `bytes` is what the event counts against the size limit.
     pub(crate) fn push(&self, event: PeerEvent, bytes: u64) {
         self.bytes.set(self.bytes.get() + bytes);
         self.events.borrow_mut().push(event);

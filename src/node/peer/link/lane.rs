@@ -1,4 +1,7 @@
 //! A lane is the urgent or the bulk channel to one peer.
+//!
+//! The urgent lane carries small messages such as heartbeats, so that they never wait behind the large ones in the bulk
+//! lane. Both boards may dial, so a lane can have several connections.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -61,6 +64,7 @@ impl Lane {
         self.connections.borrow().iter().find(|connection| self.sends_on(connection.id)).cloned()
     }
 
+    /// Adds a connection, closes older ones in the same direction, and chooses again which one to send on.
     pub(crate) fn add(&self, connection: Rc<Connection>) {
         // A peer that reconnects has lost its old connection. An impostor has the same effect, which shows up in the
         // log.
@@ -76,6 +80,7 @@ impl Lane {
     }
 
     /// Removes a connection. Returns true if it was the last one.
+    /// If messages in flight may be lost, drops the queued data, which the peer would reject without them.
     pub(crate) fn remove(&self, closed: &Connection) -> bool {
         self.connections.borrow_mut().retain(|connection| connection.id != closed.id);
         let was_active = self.sends_on(closed.id);
@@ -89,6 +94,7 @@ impl Lane {
     }
 
     /// Chooses the connection to send on: the newest that the member with the smaller ID dialled, or else the newest.
+    /// An open connection always ranks above one that is closing.
     fn select_active(&self) {
         let rank = |connection: &&Rc<Connection>| {
             let is_preferred = connection.is_outbound == self.prefers_outbound;

@@ -10,6 +10,13 @@
 //!
 //! Raft rejects Appends that arrive out of order and falls back to probing. So Appends return to the urgent lane only
 //! after the peer has received all Appends in the bulk lane.
+//!
+//! A peer has two *lanes*, each with its own queue and connections: *urgent* for small messages such as heartbeats, and
+//! *bulk* for large ones. A `Transfer` is part of a copy of the store. The *greeting* is the first message that each
+//! side of a connection sends.
+//!
+//! `Peer` also checks the peer's identity against the member table: its key and its *incarnation*, the random ID of its
+//! data directory. It closes connections that no longer match.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -128,7 +135,8 @@ impl Peer {
         }
     }
 
-    /// Updates `memory` with the promises in a Raft message from the peer.
+    /// Updates `memory` with the promises in a Raft message from the peer. `term_start` is the first entry of the
+    /// latest term in which this board has led.
     pub(super) fn record_message(&self, envelope: &Envelope, term_start: Option<EntryId>) {
         let mut memory = self.memory.get();
         memory.observe(envelope, term_start);
@@ -172,6 +180,13 @@ impl Peer {
         self.lane(self.choose_lane(&message)).push(message);
     }
 
+    /// Large messages go by bulk and small ones by the urgent lane, with three exceptions:
+    ///
+    /// - A transfer always goes by bulk.
+    /// - Raft messages that carry no entries or proposals always go by the urgent lane.
+    /// - A small Append goes by bulk while an earlier Append there is unconfirmed.
+    ///
+    /// An Append that goes by bulk is also numbered and recorded in `last_bulk_append`.
     fn choose_lane(&self, message: &PeerMessage) -> Purpose {
         let envelope = match message {
             PeerMessage::Raft(envelope) => envelope,
@@ -185,7 +200,8 @@ impl Peer {
             _ => return Purpose::Urgent,
         };
         let is_large = wire_bytes(message) > URGENT_BYTES_MAX;
-        if !is_append || !(is_large || self.last_bulk_append.get().is_some()) {
+        let is_bulk_append = is_append && (is_large || self.last_bulk_append.get().is_some());
+        if !is_bulk_append {
             return if is_large { Purpose::Bulk } else { Purpose::Urgent };
         }
         // While the bulk lane is down, a large Append is dropped, so the following ones need not go by bulk.

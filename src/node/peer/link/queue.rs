@@ -20,6 +20,8 @@
 //!
 //! Raft's flow control need not know how full this queue is. Its window counts all unacknowledged data, including what
 //! is queued here.
+//!
+//! A *lane* is one of the two channels to a peer, urgent or bulk. A *transfer* copies the store to a peer.
 
 use std::{collections::VecDeque, mem::discriminant};
 
@@ -35,6 +37,7 @@ const CONTROL_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
     control: VecDeque<PeerMessage>,
+    /// Each message with its encoded size in bytes.
     data: VecDeque<(PeerMessage, u64)>,
     data_bytes: u64,
     data_bytes_max: u64,
@@ -167,6 +170,12 @@ fn supersedes(new: &PeerMessage, old: &PeerMessage) -> bool {
     }
 }
 
+/// Tells whether `new` makes `old` useless. A message from an older term never does, nor does one of another kind.
+///
+/// - A heartbeat or its acknowledgement does if its term is newer. Within a term, its round (which confirms
+///   linearizable reads) must be at least as high, and either both rounds are 0 or neither is.
+/// - `AppendAccepted` does if its term is newer, or if it acknowledges at least as much.
+/// - An `Append` does if it starts at the same entry and is at least as long, and either both are empty or neither is.
 fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
     if new.term < old.term {
         return false;
@@ -176,7 +185,8 @@ fn supersedes_raft(new: &Envelope, old: &Envelope) -> bool {
         // A heartbeat of round 0 confirms no read, so it must not replace one that does.
         (Message::Heartbeat { round: new, .. }, Message::Heartbeat { round: old, .. })
         | (Message::HeartbeatAck { round: new, .. }, Message::HeartbeatAck { round: old, .. }) => {
-            is_newer_term || (*new == 0) == (*old == 0) && new >= old
+            let both_or_neither_confirm_reads = (*new == 0) == (*old == 0);
+            is_newer_term || (both_or_neither_confirm_reads && new >= old)
         }
         (Message::AppendAccepted { matched: new }, Message::AppendAccepted { matched: old }) => {
             is_newer_term || new >= old

@@ -8,6 +8,14 @@
 //!
 //! To close a connection, a side sends `Bye` with a reason, shuts down its write half, and briefly waits for the other
 //! side to close. Otherwise a TCP reset could discard data that it has sent.
+//!
+//! The *greeting* is the first message that each side of a connection sends. A peer has two *lanes*, each with its own
+//! queue and connections: *urgent* for small messages such as heartbeats, and *bulk* for large ones. The *inbox* is the
+//! queue of events for the engine. Its size limit counts only received frames, so other events are pushed with a size
+//! of 0.
+//!
+//! Each side tells the other what it remembers about it (`PeerMemory`), so that a board can detect that its own storage
+//! was rolled back. The greeting carries this first, and a `Reminder` frame carries changes.
 
 use std::{io, rc::Rc, time::Instant};
 
@@ -65,6 +73,8 @@ pub(crate) async fn run(
 }
 
 impl PeerSession<'_> {
+    /// Adds the connection to its lane, and closes it if the peer is no longer acceptable. If it stays open, reports
+    /// the peer's memory to the engine, and then `Connected` if the urgent lane had no connection before.
     fn start(&self, theirs: &Greeting) {
         if !self.peer.check_incarnation(theirs.incarnation) {
             self.connection.close(CloseReason::NotMember);
@@ -87,8 +97,8 @@ impl PeerSession<'_> {
         let is_open = self.connection.close_reason().is_none();
         // After this board restarts, the first connection in either lane reports what the peer remembers of earlier
         // runs.
-        let is_first = theirs.memory.start != self.shared.start;
-        if (self.lane.purpose == Purpose::Urgent || is_first) && is_open {
+        let remembers_other_run = theirs.memory.start != self.shared.start;
+        if (self.lane.purpose == Purpose::Urgent || remembers_other_run) && is_open {
             let (by, memory) = (self.peer.id, theirs.memory);
             self.shared.inbox.push(PeerEvent::MemoryReport { by, memory }, 0);
         }
@@ -109,6 +119,8 @@ impl PeerSession<'_> {
         }
     }
 
+    /// Removes the connection from its lane and reports the end. If this board began the close, that counts as the
+    /// cause, unless it closed because of invalid input.
     fn finish(&self, end: SessionEnd) {
         let is_last = self.lane.remove(self.connection);
         if self.lane.purpose == Purpose::Bulk {
@@ -121,6 +133,8 @@ impl PeerSession<'_> {
     }
 
     /// Logs why the session ended, and notifies the engine. `is_last`: the lane has no other connection.
+    /// `Disconnected` is sent only for the last urgent connection, and only if the peer closed it or is stopping. A
+    /// network failure does not show that the peer's process has exited.
     fn report_end(&self, end: &SessionEnd, is_last: bool) {
         let (id, purpose) = (self.peer.id, self.lane.purpose);
         match end {
@@ -248,6 +262,7 @@ impl PeerSession<'_> {
         }
     }
 
+    /// Reads until the session ends. After invalid input, closes the connection with a warning.
     async fn read(&self, mut reader: ReadHalf<PeerStream>) -> SessionEnd {
         let mut buffer = ReadBuffer::new();
         let end = self.read_loop(&mut reader, &mut buffer).await;
@@ -393,6 +408,9 @@ impl ReadBuffer {
         &mut self.bytes[self.filled..]
     }
 
+    /// Makes space for the next read. Moves the unread bytes to the front, shrinks a large buffer that the next frame
+    /// does not need, and grows a full buffer to at most twice its size. Fails if the next frame's header is invalid or
+    /// announces more than `bytes_max`.
     fn reserve(&mut self, bytes_max: u32) -> Result<(), FrameError> {
         self.bytes.copy_within(self.consumed..self.filled, 0);
         self.filled -= self.consumed;

@@ -1,4 +1,13 @@
 //! The state that all connections to all peers share.
+//!
+//! It also builds this board's greetings, authorizes callers, and reports rejections to the engine without duplicates.
+//!
+//! - The *greeting* is the first message that each side of a connection sends.
+//! - An *incarnation* is the random ID of a board's data directory, so it changes if the disk is wiped.
+//! - A *guest* is a caller from this cluster that this board's member table does not list, such as a new leader that it
+//!   has not learned of yet.
+//! - Boards are *identified by keys* if they create their own keys (`key_dir` is set) and use no configured certificate
+//!   files. The member table then lists the hash of each member's key.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) member_list: RefCell<Vec<ListedMember>>,
     pub(crate) accepts_guests: Cell<bool>,
     pub(crate) has_leader: Cell<bool>,
+    /// The tasks of accepted connections that have not identified themselves yet.
     pub(crate) pending: RefCell<PendingConnections<Task<()>>>,
     pub(crate) is_stopping: Cell<bool>,
     /// Permits for DNS lookups.
@@ -152,6 +162,8 @@ impl Shared {
 
     /// Authorizes a request for a certificate or for the CA key. The member must have presented the key that the member
     /// table lists for it. Only voters get the CA key.
+    /// Returns the reason for a rejection, or `None` to allow the request. `has_ca_key` says whether this board holds
+    /// the CA key.
     pub(crate) fn authorize_ca_request(
         &self,
         theirs: &Greeting,

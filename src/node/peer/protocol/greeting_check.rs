@@ -1,4 +1,12 @@
 //! Decides from the greetings whether to accept a connection. It does no I/O.
+//!
+//! The *greeting* is the first message that each side of a connection sends. An *incarnation* is the random ID of a
+//! board's data directory, so it changes if the disk is wiped. A *guest* is a caller from this cluster that this
+//! board's member table does not list, such as a new leader that it has not learned of yet. A member is *recovered*
+//! when an operator makes a new cluster from its data.
+//!
+//! The `check_` functions return the reason for a rejection, or `None` to accept. `ours` is this board's greeting, and
+//! `theirs` is the other side's.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +36,13 @@ impl CallerInfo<'_> {
     }
 }
 
-/// Checks the greeting of a caller.
+/// Checks the greeting of a caller. The first failed check gives the reason.
+///
+/// 1. Every caller needs a common protocol version and a certificate, if one is required. It must be of this cluster,
+///    address this board, and have an ID that is neither this board's nor removed.
+/// 2. A listed member is accepted if its key and its incarnation match.
+/// 3. Any other caller is a guest. Guests must be allowed, and it needs an ID, a certificate for that ID, and a free
+///    slot.
 pub(crate) fn check_incoming(
     ours: &Greeting,
     theirs: &Greeting,

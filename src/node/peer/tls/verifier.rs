@@ -51,7 +51,8 @@ pub(super) fn check_member(
     certificate: &CertificateDer<'_>,
 ) -> Result<(), Error> {
     check_server(ca, certificate, MEMBER_NAME)?;
-    let clients = ClientVerifier::new(roots([ca.clone()])?, false)?;
+    let allow_anonymous = false;
+    let clients = ClientVerifier::new(roots([ca.clone()])?, allow_anonymous)?;
     clients.verify_client_cert(certificate, &[], FIXED_CLOCK.now()).map(drop)
 }
 

@@ -52,6 +52,7 @@ const LOGGED_URLS_MAX: usize = 4;
 struct LeaderOutage {
     since: Instant,
     searched_at: Option<Instant>,
+    /// Limits the rate of warnings. The flag is `knows_no_members`, which selects the warning's text.
     reminder: Reminder<bool>,
 }
 
@@ -189,6 +190,13 @@ impl JoiningHandle<'_> {
         zip(by_system, by_mdns).await;
     }
 
+    /// Fetches the member list from each URL in turn, until there is a leader again. The first rule that applies wins:
+    ///
+    /// 1. A response from this board itself is ignored.
+    /// 2. If a voter now belongs to another cluster, this board connects to the voters to find out why.
+    /// 3. If the list says that this board was removed, the board exits.
+    /// 4. A board that knows no members yet adopts the list.
+    /// 5. Otherwise the URL is remembered as an address of the member that responded.
     async fn query_urls(self, client: &MemberListClient, urls: Vec<PeerUrl>) {
         let me = self.member.id();
         for url in urls {
@@ -263,6 +271,8 @@ async fn browse_mdns() -> Vec<PeerUrl> {
 /// Whether to publish `urls`. A board publishes only if its own address has changed. If the member table differs for
 /// another reason, an operator set those URLs. After a restart the previous address is unknown, so only URLs with a
 /// host name are assumed to be an operator's.
+///
+/// `previous` and `urls` are this board's URLs at the previous check and now. `known` are its URLs in the member table.
 fn should_publish(previous: Option<&[String]>, urls: &[String], known: &[String]) -> bool {
     let has_moved = match previous {
         Some(previous) => previous != urls,

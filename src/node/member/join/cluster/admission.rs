@@ -8,6 +8,10 @@
 //!
 //! A board may retry at any point, because its key identifies it. An ID that was assigned to one key is never assigned
 //! to another.
+//!
+//! A *token* is the stored part of an invitation or discovery URL, and may limit its number of uses. A member *has
+//! served* once it has started and published its name and data directory ID in its row of the member table. `board`, in
+//! a row or a request, is a fingerprint of the hardware.
 
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -100,7 +104,14 @@ impl JoiningHandle<'_> {
         }
     }
 
-    /// Admits the board, and returns its new id and name.
+    /// Admits the board as a learner, and returns its id and name.
+    ///
+    /// 1. If a member has this key but has never served, the board is repeating its request, and gets the same id. If
+    ///    that member has served, the board has lost its data or is a clone, and is rejected.
+    /// 2. The board must support the cluster's feature level, and needs a free name and a free learner slot.
+    /// 3. A use of the token is counted. A key that has used this token before gets its earlier id, which must not have
+    ///    been removed since.
+    /// 4. The learner is added. If that is rejected, the use is given back.
     async fn try_admit(self, token: &str, request: &JoinRequest) -> Result<(NodeId, String), AdmissionError> {
         validate_request(request).map_err(AdmissionError::Rejected)?;
         let key = Bytes::from(&sha256(&request.public_key));
@@ -201,7 +212,8 @@ impl JoiningHandle<'_> {
                 core.member_table.latest_row(id).is_some_and(|row| {
                     let is_same_board =
                         !row.board.is_empty() && row.board == request.board && row.has_served();
-                    row.name == name && !(is_same_board && id != me && !reachable.contains(&id))
+                    let may_reuse_name = is_same_board && id != me && !reachable.contains(&id);
+                    row.name == name && !may_reuse_name
                 })
             })
         })

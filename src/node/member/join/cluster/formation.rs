@@ -97,7 +97,8 @@ impl JoiningHandle<'_> {
     }
 }
 
-/// Keeps the token alive while boards are missing; does nothing once the cluster is founded.
+/// While boards are missing, the leader renews the token and logs a warning now and then. Does nothing once the cluster
+/// is founded, and never returns.
 pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
     let ttl = Duration::from_secs(member.engine.options.founding_ttl_s.unsigned_abs());
     let (started_at, mut reminder) = (Instant::now(), Reminder::after(WARN_AFTER));
@@ -123,6 +124,7 @@ pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
     future::pending().await
 }
 
+/// The change that sets the number of boards that the cluster waits for.
 fn formation_change(size: u32) -> AutopilotChange {
     AutopilotChange { forming: Some(size), ..AutopilotChange::default() }
 }

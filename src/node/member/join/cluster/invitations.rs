@@ -1,5 +1,12 @@
 //! Creates and lists invitations, the URLs that boards use to join. The first invitation makes a standalone board
 //! joinable without a restart: the board creates keys, listens on the network and enables autopilot.
+//!
+//! ```text
+//! https://HOST,HOST/join/ID#SECRET.CA_FINGERPRINT
+//! ```
+//!
+//! The cluster stores each invitation as a *token* under its ID, with a lease as its lifetime. *Autopilot* is the
+//! leader's automatic choice of voters. The *feature level* is the protocol level that all members support.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -162,6 +169,8 @@ impl JoiningHandle<'_> {
 
     /// Returns this board's current URLs, which may be newer than those in the member table. A standalone board lists
     /// all its addresses, because it cannot know which network the other boards will be on.
+    /// The `published` URLs are kept if an operator chose them, by a flag or as a host name, or if the board has no
+    /// address now.
     fn current_urls(self, published: Vec<String>, is_alone: bool) -> Vec<String> {
         let is_fixed = |network: &PeerNetwork| {
             network.has_fixed_urls() || published.iter().any(|url| has_host_name(url))
@@ -184,6 +193,13 @@ impl JoiningHandle<'_> {
 
     /// Makes this board joinable if it is not yet. Only one task does this at a time, and it finishes even if the
     /// client disconnects.
+    ///
+    /// Each step is skipped if it is already done, so a later call completes an interrupted one:
+    ///
+    /// 1. Create the keys and the CA, and listen for peers with TLS.
+    /// 2. Record this board's key hash and hardware fingerprint in its row of the member table.
+    /// 3. Publish its `https` peer URLs.
+    /// 4. Enable autopilot.
     pub(crate) async fn enable_joining(self) -> Result<(), InviteError> {
         let key_guard = self.engine.key_lock.lock_arc().await;
         let peer_urls = self.own_urls()?;

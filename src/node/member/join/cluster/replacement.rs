@@ -13,6 +13,9 @@
 //!   new board asks it with an ordinary client request, so the other members may run version 0.1.
 //! - `member.toml` records the pending replacement from the first start until one of these outcomes. So the power may
 //!   fail at any point, and the setting has no effect on a member that already has data.
+//!
+//! *Autopilot* is the leader's automatic management of members and their roles. If it is off, the board removes no
+//! member.
 
 use std::time::{Duration, Instant};
 
@@ -83,7 +86,8 @@ impl JoiningHandle<'_> {
 
     /// Decides the next step, and removes the old member if it has been unreachable for long enough.
     async fn next_step(self, name: &str, last: &mut LastContact) -> Result<ReplacementStep, Error> {
-        let members = self.member.membership().list(true).await?;
+        let linearizable = true;
+        let members = self.member.membership().list(linearizable).await?;
         let me = self.member.id();
         let Some(other) = members.iter().find(|info| info.name == name && info.id != me) else {
             return Ok(ReplacementStep::TakeName { was_free: self.member.name() == name });
@@ -93,19 +97,20 @@ impl JoiningHandle<'_> {
             return Ok(ReplacementStep::TakeName { was_free: false });
         }
         let roles = self.member.membership().roles().await?;
+        // The list of roles is empty if autopilot is off.
         if roles.is_empty() {
             let reason = "the operators of this cluster choose its voters, and remove members";
             return Ok(ReplacementStep::KeepName(reason.to_owned()));
         }
         let reported = roles.iter().find(|role| role.id == other.id);
         last.update(reported.map_or(Contact::Pending, |role| role.contact));
-        let time = last.since.elapsed();
+        let unchanged_for = last.since.elapsed();
         let offline_min = match self.engine.with_core(|core| core.member_table.cluster.replace_after_s) {
             0 => OFFLINE_MIN,
             seconds => Duration::from_secs(seconds.into()).min(OFFLINE_MIN),
         };
         Ok(match last.contact {
-            Contact::Unreachable if time >= offline_min => {
+            Contact::Unreachable if unchanged_for >= offline_min => {
                 let id = other.id;
                 self.member.membership().remove(id).await?;
                 log::info!("{name}, member {id}, was removed: this board takes its place and name");
@@ -113,9 +118,9 @@ impl JoiningHandle<'_> {
             }
             Contact::Unreachable => ReplacementStep::Wait(format!(
                 "{name} is away: this board takes its place in {}",
-                span(offline_min.saturating_sub(time) + Duration::from_secs(1))
+                span(offline_min.saturating_sub(unchanged_for) + Duration::from_secs(1))
             )),
-            Contact::Reachable if time >= ONLINE_MIN => {
+            Contact::Reachable if unchanged_for >= ONLINE_MIN => {
                 ReplacementStep::KeepName(format!("{name} runs, and the leader reaches it"))
             }
             Contact::Reachable => ReplacementStep::Wait(format!(
@@ -127,6 +132,7 @@ impl JoiningHandle<'_> {
         })
     }
 
+    /// Whether member `id` has the same hardware fingerprint as this board. An empty fingerprint matches none.
     fn is_same_board(self, id: NodeId) -> bool {
         self.engine.with_core(|core| {
             let board =
@@ -135,6 +141,8 @@ impl JoiningHandle<'_> {
         })
     }
 
+    /// Ends the replacement: saves the new name on disk, and publishes it in the member table. Warns if `was_free`,
+    /// because then no member was replaced.
     async fn take_name(self, name: &str, was_free: bool) {
         let written = self.engine.update_identity(|identity| {
             // The operator chose this name, so it no longer follows the host name.
@@ -155,6 +163,7 @@ impl JoiningHandle<'_> {
         within(self.engine.request_timeout(), is_published).await;
     }
 
+    /// Abandons the replacement, and raises a health warning with the reason.
     fn keep_name(self, name: &str, reason: &str) {
         if let Err(error) = self.engine.update_identity(|identity| identity.replaces = None) {
             log::warn!("this board tries again to replace {name} at its next start: {error}");

@@ -118,6 +118,7 @@ impl JoinToken {
         JoinToken { secret: hex(secret), ..JoinToken::default() }
     }
 
+    /// Returns what checks a joining board's proof: the public key, or else the secret. `None` if neither is valid.
     pub(crate) fn verifier(&self) -> Option<JoinVerifier> {
         match from_hex(&self.public) {
             Some(public) => Some(JoinVerifier::PublicKey(public)),
@@ -230,11 +231,11 @@ impl JoiningHandle<'_> {
         for _ in 0..ATTEMPTS_MAX {
             let stored =
                 self.token(token).await?.ok_or_else(|| AdmissionError::Rejected(unknown_token(token)))?;
-            let (role, uses, count) = (stored.token.role, stored.token.uses, stored.token.used);
+            let (role, uses_max, count) = (stored.token.role, stored.token.uses, stored.token.used);
             if let Some(before) = self.recorded_member(&used).await? {
                 return Ok((role, before));
             }
-            if uses > 0 && count >= uses {
+            if uses_max > 0 && count >= uses_max {
                 return Err(AdmissionError::Rejected(format!(
                     "the token {token} has admitted as many boards as it is for: make another with `solder invite`"
                 )));
@@ -280,6 +281,7 @@ impl JoiningHandle<'_> {
         self.member.internal_txn(vec![unchanged], vec![update, use_op]).await
     }
 
+    /// Returns the member ID that `use_token` recorded under this key, if any.
     async fn recorded_member(self, key: &str) -> Result<Option<NodeId>, Error> {
         let request = RangeRequest { range: KeyRange::single(key.as_bytes()), ..RangeRequest::default() };
         let mut reader = self.member.range_with_hidden(request).await?;

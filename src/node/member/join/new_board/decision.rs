@@ -8,6 +8,9 @@
 //!   if there are foreign registrations, a single board never founds a cluster.
 //!
 //! This module does no I/O. `tests/joining/simulation` runs it against the service's own logic, with injected faults.
+//!
+//! A *token* identifies one planned cluster at the service, and has one slot for each expected board. The join URL
+//! holds the token and a secret.
 
 use super::{registration_id::verify_id, url::SECRET_BYTES};
 use crate::peer::PeerUrl;
@@ -34,7 +37,9 @@ impl Registrations {
         Registrations { size, boards, foreign }
     }
 
-    /// How many boards must have registered before the first founds the cluster.
+    /// How many boards must have registered before the first founds the cluster. Without foreign registrations, one is
+    /// enough. With them, it takes a majority of the expected size and at least two, so that two groups with different
+    /// secrets do not both found a cluster.
     pub(super) fn required_to_found(&self) -> usize {
         if self.foreign.is_empty() { 1 } else { (self.size as usize / 2 + 1).max(2) }
     }
@@ -77,6 +82,12 @@ pub enum JoinStep<'r> {
 }
 
 /// Returns the next step for the board `id`. `has_certificate` means that it has been a member of a cluster before.
+///
+/// The first rule that applies wins:
+///
+/// 1. A board that has not registered does so, if a slot is free.
+/// 2. The first board founds the cluster, unless it has done so before or too few boards have registered.
+/// 3. Every other board asks the registered boards to admit it, even if it found no free slot.
 pub fn next_step<'r>(registrations: &'r Registrations, id: &str, has_certificate: bool) -> JoinStep<'r> {
     let Registrations { size, boards, .. } = registrations;
     let is_registered = boards.iter().any(|board| board.id == id);

@@ -2,6 +2,11 @@
 //! other registered boards.
 //!
 //! The `decision` module decides which board founds the cluster, and `search` sends the join requests.
+//!
+//! In the join URL, the *token* identifies the planned cluster, and the *secret* authorizes a board. A *foreign*
+//! registration was made with the token but without the secret. `self.origin` is this board's record on disk of its
+//! registration and of the other boards. Throughout this file, `Err(String)` ends the join for good, and
+//! `AttemptResult::Retry` leads to another attempt.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -21,6 +26,13 @@ const ALREADY_FOUNDED: &str = "this board founded the cluster of this token befo
      member, make a new token";
 
 impl JoinState<'_> {
+    /// Makes one attempt:
+    ///
+    /// 1. Reads the registrations. If this board is missing and a slot is free, registers it and reads them again.
+    /// 2. Checks that a registration under this board's ID was not made by a clone of its SD card.
+    /// 3. Founds the cluster, waits, or asks the other boards for admission, as `next_step` decides.
+    ///
+    /// If the service fails in step 1, tries to join without it.
     pub(super) async fn join_by_discovery(
         &mut self,
         identity: &mut TlsIdentity,
@@ -91,6 +103,7 @@ impl JoinState<'_> {
 
     /// Persists the registration before sending it, because the power may fail in between. If the service already has
     /// this ID and this is the board's first attempt, another board registered it, and the record is rolled back.
+    /// The outer error comes from the disk, the inner error from the service.
     async fn register(
         &mut self,
         registrations: &Registrations,
@@ -118,6 +131,7 @@ impl JoinState<'_> {
     /// Checks that this board itself made the registration under its ID. Otherwise two boards could each consider
     /// themselves first and found two clusters. If the response to the registration was lost, the address identifies
     /// it.
+    /// If the registration is this board's, saves it together with the current list of other boards.
     async fn verify_own(&mut self, registrations: &Registrations, id: &str) -> Result<(), String> {
         let Some(own) = registrations.boards.iter().find(|board| board.id == id) else { return Ok(()) };
         let is_ours = self.origin.has_registered(&self.options.url.token)
@@ -159,7 +173,7 @@ impl JoinState<'_> {
             Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
             Err(errors) => errors,
         };
-        let (message, is_final) = match error {
+        let (message, is_fatal) = match error {
             DiscoveryError::Permanent(message) => (message, errors.transient.is_empty()),
             DiscoveryError::Unreachable(message) => {
                 let advice = "check that its host is running and in this network";
@@ -175,7 +189,7 @@ impl JoinState<'_> {
             }
         };
         let message = message + &details;
-        if is_final { Err(message) } else { Ok(AttemptResult::Retry(WaitReason::Service, message)) }
+        if is_fatal { Err(message) } else { Ok(AttemptResult::Retry(WaitReason::Service, message)) }
     }
 
     /// Explains why no member has admitted this board yet. Until a second board has joined, only the founder can admit

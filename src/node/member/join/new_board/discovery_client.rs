@@ -109,6 +109,9 @@ impl<'a> DiscoveryClient<'a> {
 
     /// Sends the request to each host in turn. A host that does not know the token may be a different service, so the
     /// next host is tried too.
+    ///
+    /// Returns the first response that is neither a 5xx nor "unknown token". If there is none, returns an "unknown
+    /// token" response only if every host gave one, and `Unreachable` otherwise. `path` is relative to the token.
     async fn request(&self, method: &str, path: &str, body: &str) -> Result<PlainAnswer, DiscoveryError> {
         let path = format!("/{}{path}", self.url.token);
         let http_request =
@@ -139,6 +142,7 @@ impl<'a> DiscoveryClient<'a> {
         response.ok_or_else(|| DiscoveryError::Unreachable(errors.join("; ")))
     }
 
+    /// Returns the node of a successful response. Turns any other response into a permanent error.
     fn parse_node(&self, response: &PlainAnswer) -> Result<EtcdNode, DiscoveryError> {
         if matches!(response.status, 200 | 201)
             && let Ok(parsed) = serde_json::from_slice::<NodeResponse>(&response.body)
@@ -169,6 +173,7 @@ fn is_token_unknown(response: &PlainAnswer) -> bool {
     }
 }
 
+/// Parses an etcd error. If the body is not one, the code is 0.
 fn parse_error(response: &PlainAnswer) -> ErrorResponse {
     serde_json::from_slice(&response.body).unwrap_or_default()
 }

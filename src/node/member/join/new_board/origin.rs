@@ -56,6 +56,7 @@ impl KeyOrigin {
 
     /// Warns if a member's data came from another board, and returns the URLs of the other boards that registered.
     /// Errors with this file never stop a member.
+    /// It also records the current hardware in the file, so that the warning is not repeated at the next start.
     pub fn check_member_data(dir: &Path, hardware: &Hardware) -> Vec<PeerUrl> {
         let stored = KeyOrigin::read(dir).unwrap_or_else(|error| {
             log::warn!("cannot tell whether this board's data was copied from another board: {error}");

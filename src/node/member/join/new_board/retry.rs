@@ -1,5 +1,9 @@
 //! The retry loop that gets a member ID for a board without data. Joining through a discovery service is in
 //! `discovery`.
+//!
+//! The join URL selects how each attempt finds members: through a discovery service, at the hosts that the URL lists,
+//! or by mDNS. In the second case the board also tries the *callers*: hosts that connect to its peer port, as members
+//! do if this board was a member and has lost its data.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -18,7 +22,8 @@ use crate::peer::{JoinClient, PeerUrl, TlsIdentity};
 
 /// The initial and the later retry delay. The first is short, so that boards that are powered on together form a
 /// cluster quickly.
-const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// A board that wants to become a member.
 pub struct JoinOptions<'a> {
@@ -61,7 +66,7 @@ pub async fn join_cluster(
         _ => CallerListener::default(),
     };
     let mut state = JoinState { service, client: JoinClient::new()?, options: &options, origin, callers };
-    let (started_at, mut reminder) = (Instant::now(), Reminder::after(RETRY_DELAYS[1]));
+    let (started_at, mut reminder) = (Instant::now(), Reminder::after(RETRY_DELAY));
     loop {
         let (reason, message) = match state.attempt(identity).await? {
             AttemptResult::Done(outcome) => return Ok(outcome),
@@ -72,8 +77,8 @@ pub async fn join_cluster(
         if reminder.is_due(reason, waited) {
             log::warn!("waiting to join the cluster{}: {message}", format_waited(waited));
         }
-        let is_early = waited < 10 * RETRY_DELAYS[1];
-        Timer::after(RETRY_DELAYS[usize::from(!is_early)]).await;
+        let is_early = waited < 10 * RETRY_DELAY;
+        Timer::after(if is_early { FIRST_RETRY_DELAY } else { RETRY_DELAY }).await;
     }
 }
 
@@ -157,6 +162,8 @@ impl JoinState<'_> {
         Ok(AttemptResult::Retry(reason, message))
     }
 
+    /// Asks the candidates to admit this board, and decides whether a failure is worth another attempt. A *trust error*
+    /// means that a host whose URL was given, not guessed, was reached but the join protocol failed with it.
     pub(super) async fn join_candidates(
         &self,
         candidates: Vec<Candidate>,

@@ -91,6 +91,8 @@ struct Search<'a> {
 impl JoinState<'_> {
     /// Tries the candidates in turn until a member admits this board. The outer error means that an authenticated
     /// member rejected the board permanently.
+    /// The inner error means that no candidate admitted the board in this pass. On success, the board's new
+    /// certificates are stored in `identity`.
     pub(super) async fn search(
         &self,
         candidates: Vec<Candidate>,
@@ -188,10 +190,13 @@ impl Search<'_> {
     }
 
     /// Builds the join request, with this board's address as the connected member sees it.
+    /// If that address cannot be advertised, uses the primary address. Returns `None` if the board has neither an
+    /// address nor configured URLs.
     fn build_request(&self, connection: &JoinConnection) -> Option<JoinRequest> {
         let options = self.options;
         let local_ip = connection.local_ip().filter(|ip| !ip.is_loopback() && is_advertisable(ip));
         let local_ip = local_ip.or_else(primary_address);
+        // Configured URLs do not depend on the address, so loopback serves as a placeholder.
         let loopback = options.network.has_fixed_urls().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
         Some(JoinRequest {
             name: options.name.into(),
@@ -207,6 +212,8 @@ impl Search<'_> {
 }
 
 impl SearchErrors {
+    /// Files an error by its kind and by whether the URL was guessed. Any error other than `Unreachable` counts as a
+    /// trust error.
     fn record(&mut self, candidate: &Candidate, error: &JoinError) {
         match error {
             JoinError::Unreachable(_) if candidate.is_guess => log::debug!("asking to join: {error}"),

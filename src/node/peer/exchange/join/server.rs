@@ -1,4 +1,12 @@
 //! The server side of the join protocol, run by the member that admits a board.
+//!
+//! 1. Both sides exchange greetings, the first message of every peer connection. TLS is required.
+//! 2. The board names a *token* (an invitation's ID) and proves that it knows the token's secret.
+//! 3. This member verifies the proof, and sends its own.
+//! 4. The board sends its request, and this member responds with the decision of the `JoinHandler`.
+//!
+//! Both proofs cover the TLS *exporter*, a value that only the two ends of this connection know. So they cannot be
+//! replayed on another connection.
 
 use std::{io, net::SocketAddr, rc::Rc};
 
@@ -107,6 +115,8 @@ impl JoinSession<'_> {
             )
         })?;
         let verifier = verifier.map_err(|why| reject(ProofRejection::Token, &why))?;
+        // The proof is a signature if both sides support that, and otherwise an HMAC. `key` is the HMAC key for this
+        // member's own proof.
         let (is_valid, key) = if stream.joins_by_signature() {
             (verifier.verify_signature(token, &exporter, mac), verifier.public_key().to_vec())
         } else {

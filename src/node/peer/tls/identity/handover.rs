@@ -37,6 +37,8 @@ pub(crate) struct PresentedKeys(Arc<[KeyHash]>);
 
 impl PresentedKeys {
     /// Reads the certificates as received. The first is known to be signed by the CA; the rest are not checked yet.
+    /// Each valid handover that names the oldest key so far adds its signer to the list. Other certificates are
+    /// skipped. Returns `None` for an empty chain.
     pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Option<PresentedKeys>, rustls::Error> {
         let Some((first, rest)) = chain.split_first() else { return Ok(None) };
         let mut keys = vec![subject_key_hash(first)?];
