@@ -105,6 +105,8 @@ struct QueueGuard<'a> {
 }
 
 impl QueueGuard<'_> {
+    /// Ready once no other task is ahead in the queue and `bytes` fit. Otherwise joins the queue, or updates this
+    /// task's waker there.
     fn poll(&mut self, bytes: usize, context: &mut Context<'_>) -> Poll<()> {
         let mut waiting = self.budget.waiters.borrow_mut();
         let is_first = waiting.front().is_none_or(|first| Some(first.ticket) == self.ticket);
@@ -112,6 +114,7 @@ impl QueueGuard<'_> {
             return Poll::Ready(());
         }
         let waker = context.waker().clone();
+        // The old waker is dropped only after the queue is released (see `wake_first`).
         let old_waker = match self.ticket {
             Some(ticket) => {
                 let entry = waiting.iter_mut().find(|waiter| waiter.ticket == ticket);

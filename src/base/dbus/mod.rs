@@ -17,6 +17,10 @@
 //! Each number is aligned to its size.
 //!
 //! No crate is used, because `zbus` adds 1.4 MB to the binary, and the smaller crates block a thread or need libdbus.
+//!
+//! The field codes are 1 path, 2 interface, 3 method or signal name, 4 error name, 5 reply serial, 6 destination and 8
+//! the body's signature. A *signature* lists types as letters: `s` string, `o` object path, `g` signature, `u` u32, `i`
+//! i32, `q` u16, `b` boolean, `y` byte, `a` array of the next type. A *variant* is a signature followed by a value.
 
 use std::{collections::VecDeque, env, io, os::unix::net::UnixStream, time::Duration};
 
@@ -111,6 +115,8 @@ impl Bus {
         Bus::authenticate(Async::<UnixStream>::connect(path).await?).await
     }
 
+    /// Logs in, then sends the `Hello` call that the bus requires first. The bus may send `DATA` lines before its `OK`
+    /// line. Any other line is a rejection.
     async fn authenticate(mut socket: Async<UnixStream>) -> io::Result<Bus> {
         socket.write_all(b"\0AUTH EXTERNAL\r\nDATA\r\n").await?;
         let (mut line, mut byte) = (Vec::new(), [0]);
@@ -150,9 +156,11 @@ impl Bus {
 
     /// Starts a service unless it is running. Other calls never do that.
     pub async fn start_service(&mut self, name: &str) -> Result<(), Error> {
+        // The second argument is for flags, which D-Bus does not use.
         self.call(bus_method("StartServiceByName"), Body::default().text(name).u32(0)).await.map(drop)
     }
 
+    /// Calls a method and waits for its reply. Signals that arrive meanwhile are queued for `next_signal`.
     pub async fn call(&mut self, method: Method<'_>, body: Body) -> Result<Message, Error> {
         self.serial += 1;
         let (message, serial) = (encode_call(self.serial, method, &body), self.serial);
@@ -290,6 +298,7 @@ fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
     let mut message = vec![b'l', CALL, NO_AUTO_START, 1];
     message.extend_from_slice(&length_prefix(body.bytes.len()));
     message.extend_from_slice(&serial.to_le_bytes());
+    // The length of the fields, which is filled in below.
     message.extend_from_slice(&[0; 4]);
     let fields = [
         (1, b'o', method.path),
@@ -299,6 +308,7 @@ fn encode_call(serial: u32, method: Method<'_>, body: &Body) -> Vec<u8> {
     ];
     for (code, kind, text) in fields {
         align(&mut message, 8);
+        // The code, then the variant's signature: its length, one type letter and a terminating zero.
         message.extend_from_slice(&[code, 1, kind, 0]);
         put_text(&mut message, text);
     }

@@ -19,6 +19,7 @@ const SIZE_DIGITS_MAX: u8 = 15;
 /// The most bytes of extensions and trailers in a whole body.
 const IGNORED_BYTES_MAX: u32 = 16 * 1024;
 
+/// What the decoder is reading. A name that ends in `Cr` or `Lf` means that this byte of a line end must come next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Reading the chunk size. Holds the number of hex digits so far.
@@ -124,7 +125,7 @@ impl ChunkedDecoder {
             b'\r' if digits > 0 => return Ok(State::SizeLf),
             _ => char::from(byte).to_digit(16).filter(|_| digits < SIZE_DIGITS_MAX).ok_or(BadChunk)?,
         };
-        // `remaining` is 0 here, because the previous chunk was read completely.
+        // `remaining` is 0 before the first digit, because the previous chunk was read completely.
         self.remaining = self.remaining * 16 + u64::from(digit);
         Ok(State::Size(digits + 1))
     }

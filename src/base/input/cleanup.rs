@@ -88,6 +88,9 @@ pub fn straighten_quotes(line: &str) -> Cow<'_, str> {
 }
 
 /// If `rest` starts with quoted text, returns that text with ASCII quotation marks, and the remainder.
+///
+/// Text in ASCII quotes is returned unchanged. It ends at the next such mark, and a backslash escapes only within
+/// `"..."`. Text in typographic quotes ends at the first closing mark that also ends a word.
 fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let first = rest.chars().next()?;
     let inner = &rest[first.len_utf8()..];
@@ -98,6 +101,7 @@ fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
             is_escaped = char == '\\' && !is_escaped && first == '"';
             ends
         })?;
+        // Include both quotation marks, which are one byte each.
         let (quoted, after) = rest.split_at(end + 2);
         return Some((Cow::Borrowed(quoted), after));
     }

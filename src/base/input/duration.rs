@@ -37,6 +37,8 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
     }
     let lower = text.to_lowercase();
     let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
+    // Each round of the loop adds one number with its unit. Only the last number may lack a unit, and only if
+    // everything before it adds up to zero.
     let mut nanos = 0_u128;
     loop {
         let (number, after) = split_at_first(rest, |char| !char.is_ascii_digit() && char != '.');
@@ -113,6 +115,7 @@ pub enum Rounding {
 
 /// Formats seconds for people, in one unit: `90 s`, `5 min`, `24 h`, `3 days`. A rounded number is at least 2.
 pub fn format_duration(seconds: u64, rounding: Rounding) -> String {
+    // The largest unit that fits is used. An exact single day is written as `24 h`, which avoids `1 days`.
     let fits = |&(scale, _): &(u64, &str)| match rounding {
         Rounding::Exact => {
             seconds.is_multiple_of(scale) && seconds >= scale && (seconds, scale) != (86_400, 86_400)

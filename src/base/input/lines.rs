@@ -50,6 +50,8 @@ impl<R: BufRead> LineReader<R> {
                 }
                 _ => format!("cannot read the input: {error}"),
             })?;
+            // A line ends at LF (0x0a) or CR (0x0d). An LF directly after a CR is skipped, since that line has already
+            // ended.
             let after_cr = std::mem::replace(&mut self.after_cr, unit == Some(u16::from(b'\r')));
             match unit {
                 None => break true,

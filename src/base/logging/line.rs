@@ -1,4 +1,8 @@
 //! Formats one event as one line.
+//!
+//! The line is JSON or plain text. For systemd's journal, it starts with a syslog priority such as `<6>`, and plain
+//! text omits the time, which the journal adds itself. Control characters are escaped, long messages are cut, and
+//! member ids get their names.
 
 use std::fmt::{self, Write};
 use std::time::SystemTime;

@@ -14,7 +14,7 @@ const ID_PREFIX: &str = "member ";
 /// Ids in hexadecimal, and names.
 static NAMES: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
-/// Replaces the table. Members without a name are left out.
+/// Replaces the table with these pairs of a hexadecimal id and a name. Members without a name are left out.
 pub fn set_member_names(members: impl Iterator<Item = (String, String)>) {
     let sanitize = |name: String| {
         name.chars().filter(|c| !c.is_control() && !"\"\\".contains(*c)).take(NAME_CHARS_MAX).collect()
@@ -42,6 +42,7 @@ fn insert_from_table(names: &[(String, String)], line: &mut String, mut start: u
         start += offset + ID_PREFIX.len();
         let rest = &line[start..];
         let id = &rest[..rest.find(|c: char| !c.is_ascii_hexdigit()).unwrap_or(rest.len())];
+        // An id that is followed by a parenthesis is taken to have its name already.
         let is_named = rest[id.len()..].starts_with(" (");
         let Some((id, name)) = names.iter().find(|(member_id, _)| member_id == id && !is_named) else {
             continue;

@@ -52,6 +52,7 @@ pub fn find() -> Vec<SocketAddr> {
 
 /// Extracts the announced addresses from the contents of `/proc/net/unix`.
 fn parse_table(table: &str) -> Vec<SocketAddr> {
+    // The socket's name is in the eighth column.
     let name = |line: &str| {
         line.split_ascii_whitespace().nth(7)?.strip_prefix('@')?.strip_prefix(PREFIX)?.parse().ok()
     };

@@ -20,6 +20,8 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Like `listen`, but can also bind an address that this board does not have yet. Connections are accepted as soon as
 /// the address is assigned.
+///
+/// If the second attempt fails too, returns the first error, unless the second one is that the address is in use.
 pub fn listen_freebind(address: SocketAddr) -> io::Result<TcpListener> {
     match listen(address) {
         Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => bind_unassigned(address)

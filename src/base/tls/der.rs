@@ -28,7 +28,8 @@ const AUTHORITY_KEY_ID: [u8; 3] = [0x55, 29, 35];
 pub(super) struct DerReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> DerReader<'a> {
-    /// The content of the next element, if it has this tag.
+    /// Consumes the next element, and returns its content if it has this tag. An element is a tag, a length and the
+    /// content.
     pub(super) fn take(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&[actual_tag, first], rest) = self.0.split_first_chunk()?;
         let (length, rest) = match first {
@@ -54,6 +55,7 @@ pub(super) fn split_at_subject(der: &[u8]) -> Option<(DerReader<'_>, DerReader<'
     if fields.0.first() == Some(&VERSION) {
         fields.take(VERSION)?;
     }
+    // Skip the serial number, the signature algorithm and the issuer.
     fields.take(INTEGER)?;
     fields.take(SEQUENCE)?;
     fields.take(SEQUENCE)?;
@@ -97,6 +99,7 @@ fn extension(der: &[u8], wanted: [u8; 3]) -> Option<DerReader<'_>> {
     while !extensions.0.is_empty() {
         let mut entry = DerReader(extensions.take(SEQUENCE)?);
         let id = entry.take(OID)?;
+        // Skip the optional `critical` flag.
         if entry.0.first() == Some(&BOOLEAN) {
             entry.take(BOOLEAN)?;
         }
@@ -121,7 +124,8 @@ pub fn authority_key_id(der: &[u8]) -> Option<&[u8]> {
 pub fn public_key(der: &[u8]) -> Option<&[u8]> {
     let mut fields = DerReader(DerReader(der).take(SEQUENCE)?);
     fields.take(SEQUENCE)?;
-    // The first byte counts unused bits at the end, of which a key has none.
+    // The sequence before the key names its algorithm. The key's first byte counts unused bits at the end, of which a
+    // key has none.
     fields.take(BIT_STRING)?.strip_prefix(&[0])
 }
 

@@ -155,8 +155,8 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
 pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let bytes = read(path)?;
     let shown = path.display();
-    let is_encrypted = |mark: &str| bytes.windows(mark.len()).any(|part| part == mark.as_bytes());
-    if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].into_iter().any(is_encrypted) {
+    let contains = |mark: &str| bytes.windows(mark.len()).any(|part| part == mark.as_bytes());
+    if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].into_iter().any(contains) {
         return Err(format!(
             "the key in {shown} has a password, which a server that starts by itself cannot ask for: write it without one by `openssl \
              pkey -in {shown} -out NEW`"
@@ -196,6 +196,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
              -out NEW`"
         ));
     }
+    // A byte-order mark of UTF-16: convert the text to UTF-8 for the PEM parser.
     if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
         input::decode_text(&bytes).map(String::into_bytes).map_err(|error| format!("{shown}: {error}"))
     } else {

@@ -99,6 +99,9 @@ impl ServerVerifier {
 }
 
 impl ServerCertVerifier for ServerVerifier {
+    /// Applies the `TrustRule`. Every rule returns from the `match`, except for a pin that is not the server's own
+    /// certificate. That pin must be a CA in the server's chain, and that CA must have signed the server's certificate
+    /// for `BOARD_NAME` or for the host.
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,

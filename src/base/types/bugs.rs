@@ -1,6 +1,15 @@
 //! Deliberate bugs, which prove that the simulator can find such bugs. Each is a line of code that a test can enable
 //! with the `testing` feature. Without that feature `Bugs` is empty, `has` is always false, and the compiler removes
 //! the line.
+//!
+//! Terms used below:
+//!
+//! - A *commit mark* is a note in the WAL that entries up to some index are committed.
+//! - A *transfer* copies the store to a board that is too far behind.
+//! - A *source* is a member that relays entries to a learner in place of the leader.
+//! - The *autopilot* chooses the voters automatically.
+//! - A *wire* makes an output device follow an input device.
+//! - An *interlock* keeps two outputs from being on at the same time.
 
 /// A deliberate bug, named after what goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

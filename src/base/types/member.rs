@@ -7,6 +7,9 @@
 //!
 //! A member's row is stored under its id. No member has id 0, and that row holds the cluster's settings. A row that
 //! uses none of the version 2 fields is written as version 1, so that members at level 1 can read it.
+//!
+//! A *level* is a version of the cluster's protocol. The *autopilot* chooses the voters automatically. A member has
+//! *served* once it has started and published its name and incarnation.
 
 use serde::{Deserialize, Serialize};
 

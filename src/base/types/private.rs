@@ -38,6 +38,7 @@ impl KeyRange {
         if self.is_single() {
             return if is_private(&self.key) { Err(Error::PrivateKeys) } else { Ok(VisibleRange::All) };
         }
+        // `ends_after`: the range extends beyond the private keys. `ends_before`: it ends before the first of them.
         let ends_after = match self.end() {
             RangeEnd::Before(end) => end > PRIVATE_END,
             RangeEnd::Single | RangeEnd::Open => true,
@@ -48,7 +49,8 @@ impl KeyRange {
         }
         let before = || KeyRange::new(self.key.clone(), PRIVATE_PREFIX);
         let after = || KeyRange::new(PRIVATE_END, self.range_end.clone());
-        match (&self.key[..] < PRIVATE_PREFIX, ends_after) {
+        let starts_before = &self.key[..] < PRIVATE_PREFIX;
+        match (starts_before, ends_after) {
             (true, true) => Ok(VisibleRange::Split(before(), after())),
             (true, false) => Ok(VisibleRange::Trimmed(before())),
             (false, true) => Ok(VisibleRange::Trimmed(after())),

@@ -54,6 +54,8 @@ impl KeyRange {
 
     /// All keys that start with `prefix`. An empty prefix means all keys.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
+        // The end is the prefix with its last byte below 0xff incremented, and the rest cut off. If all bytes are 0xff,
+        // the range is open-ended.
         match prefix.iter().rposition(|&byte| byte != 0xff) {
             None if prefix.is_empty() => KeyRange::all(),
             None => KeyRange::new(prefix, b"\0"),

@@ -1,7 +1,7 @@
 //! etcd's users and roles, replicated on all members.
 //!
 //! They are stored in one row of the `members` table, under the reserved id `USERS_ROW`. That makes them part of
-//! snapshots, of the state hash, and of the data that a board receives when it catches up.
+//! snapshots, of the state hash, and of the copy of the store that a board receives when it is too far behind.
 //!
 //! ```text
 //! | 0       | 1 ..                                                |
@@ -10,6 +10,9 @@
 //!
 //! The rules and the order of checks are etcd's (server/auth/store.go). Every change increments the auth revision,
 //! except for enabling authentication.
+//!
+//! `AuthState` applies changes, and answers whether a login is still valid and which keys a user may read or write. A
+//! `since` field is set to `revision + 1`, the revision that the current change is about to create.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,9 @@
 //!
 //! A snapshot that was saved without the CA lacks these keys. A snapshot that has them misses all later revocations. So
 //! a restore can take them from the store that it replaces.
+//!
+//! The file also has the general readers for offline use: `read_prefix` and `count_keys` for a store, and `extract` for
+//! a snapshot file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -82,7 +85,8 @@ pub struct SnapshotExtract {
 
 /// Reads and checks the whole snapshot, and keeps the present values of the keys that are wanted.
 pub fn extract(path: &Path, is_wanted: impl Fn(&[u8]) -> bool) -> Result<SnapshotExtract, SnapshotError> {
-    let mut reader = BlockReader::open(path, false)?;
+    let skip_hash_check = false;
+    let mut reader = BlockReader::open(path, skip_hash_check)?;
     let head = *reader.head()?;
     let mut content =
         SnapshotExtract { head, members: Vec::new(), leases: Vec::new(), keys: BTreeMap::new() };

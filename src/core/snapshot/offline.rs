@@ -3,6 +3,9 @@
 //! The directory is not changed, so its disk may be mounted read-only. Entries that are only in the WAL are applied in
 //! memory, up to the limit for pending changes. A command that changes more than that was applied in parts, which are
 //! in the database. If such a command did not finish, its client never got a response, and it is left out.
+//!
+//! A store is *catching up* while it receives a copy of another board's store. Such a store is incomplete and cannot be
+//! saved.
 
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -59,7 +62,8 @@ impl SnapshotFile {
     /// Syncs the file, verifies it by reading it back, and renames it to its final name.
     pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotError> {
         self.file.sync_all().map_err(|error| SnapshotError::io(&self.partial, "cannot be synced", error))?;
-        let summary = verify(&self.partial, false)?;
+        let skip_hash_check = false;
+        let summary = verify(&self.partial, skip_hash_check)?;
         rename_durably(&self.partial, &self.path)
             .map_err(|error| SnapshotError::io(&self.path, "cannot be written", error))?;
         self.done = true;
@@ -122,6 +126,9 @@ pub fn open_read_only(dir: &Path) -> Result<Option<Store>, SnapshotError> {
 
 /// Applies the entries that only the log has, as far as they are known to be committed. Returns false if some were left
 /// out.
+///
+/// An entry is known to be committed if the WAL has recorded a commit index at or after it, or if this member is the
+/// only voter. `dir` is the WAL's directory.
 pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     let disk = WalDirectory::open_read_only(dir);
     let mut disk = disk.map_err(|error| SnapshotError::io(dir, "cannot be read", error))?;
@@ -139,9 +146,10 @@ pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     if recovered.start != applied {
         return Ok(true);
     }
-    let marked = recovered.committed.map_or(Index(0), |committed| committed.index);
+    let commit_index = recovered.committed.map_or(Index(0), |committed| committed.index);
     for entry in &recovered.entries {
-        let is_committed = entry.index() <= marked || is_committed(entry, store.membership(), header.member);
+        let is_committed =
+            entry.index() <= commit_index || is_committed(entry, store.membership(), header.member);
         if !is_committed || !apply(store, entry)? {
             return Ok(false);
         }

@@ -1,4 +1,8 @@
 //! Reads and verifies a snapshot file, one block at a time.
+//!
+//! A file consists of a magic number and a version, the blocks, zero padding, and a SHA-256 of everything before it.
+//! The blocks are the head, members, leases and records, and an end block with the number of items. Each block's CRC
+//! continues the previous one.
 
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
@@ -120,7 +124,7 @@ impl BlockReader {
         }))
     }
 
-    /// Checks the order: the head comes first, and only once.
+    /// Checks the order: the head comes first, and only once. The other kinds follow in the order of `BlockKind`.
     fn check_order(&mut self, at: u64, kind: BlockKind) -> Result<(), SnapshotError> {
         let follows = match self.last {
             None => kind == BlockKind::Head,
@@ -130,6 +134,7 @@ impl BlockReader {
         if follows { Ok(()) } else { Err(self.corrupt_at(at, "a block is in the wrong place")) }
     }
 
+    /// Decodes the items of the block at offset `at`, and adds their number to the counter that `count` selects.
     fn items<T: DeserializeOwned>(
         &mut self,
         at: u64,
@@ -146,6 +151,7 @@ impl BlockReader {
         items.map(|[item]| item).ok_or_else(|| self.corrupt_at(at, "a block holds something else"))
     }
 
+    /// Checks the counts in the end block, then the padding and the SHA-256, and that nothing follows.
     fn read_trailer(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
         let counts: Counts = self.single_item(at, items)?;
         if counts != self.counts {
@@ -154,6 +160,7 @@ impl BlockReader {
         }
         let padding = padding_bytes(self.offset);
         let mut rest = Vec::new();
+        // Read one byte more than expected, to detect trailing data.
         let read = self.file.by_ref().take((padding + SHA_BYTES) as u64 + 1).read_to_end(&mut rest);
         read.map_err(|error| SnapshotError::io(&self.path, "cannot be read", error))?;
         // Version 0.1 writes no padding. If the rest is exactly as long as a sha256, there is none to skip.
@@ -220,7 +227,8 @@ impl BlockReader {
 
 /// The rows of the snapshot's members; row 0 is the cluster's. Reads no further.
 pub fn members(path: &Path) -> Result<Vec<(NodeId, Bytes)>, SnapshotError> {
-    let mut reader = BlockReader::open(path, false)?;
+    let skip_hash_check = false;
+    let mut reader = BlockReader::open(path, skip_hash_check)?;
     reader.head()?;
     let mut all = Vec::new();
     while let Some(Block::Members(members)) = reader.next_block()? {

@@ -18,6 +18,9 @@
 //!
 //! A restore creates a new cluster, which members of the old cluster must not mistake for theirs. It continues the
 //! snapshot's history and has the same users and roles. Alarms are dropped, since they concerned the old boards.
+//!
+//! *Internal keys* hold the cluster's own data, such as access tokens and invitations. The caller may replace them, and
+//! the users, with newer ones.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -92,7 +95,8 @@ pub fn restore(
     let mut reader = BlockReader::open(snapshot, options.skip_hash_check)?;
     let head = reader.head()?;
     let options = &options.with_old_members_removed(&head, snapshot)?;
-    let staging = StagingDir::create(dir, check_empty(dir)?)?;
+    let dir_exists = check_empty(dir)?;
+    let staging = StagingDir::create(dir, dir_exists)?;
     let staged = staging.data_dir();
     add_files(&staged).map_err(|error| SnapshotError::io(&staged, "cannot be begun", error))?;
     let restored = fill_store(&mut reader, &head, &staged.join("db"), options)?;
@@ -124,7 +128,8 @@ impl RestoreOptions {
     }
 }
 
-/// Returns whether the directory already exists. Fails if it is not empty.
+/// Returns whether the directory already exists. Fails if it is not empty. `lost+found`, `LOCK` and the remains of an
+/// interrupted restore do not count.
 fn check_empty(dir: &Path) -> Result<bool, SnapshotError> {
     let failed = |error| SnapshotError::io(dir, "cannot be read", error);
     let taken = || Err(SnapshotError::Exists { path: dir.to_path_buf() });
@@ -134,11 +139,11 @@ fn check_empty(dir: &Path) -> Result<bool, SnapshotError> {
         Err(error) if error.kind() == ErrorKind::NotADirectory => return taken(),
         Err(error) => return Err(failed(error)),
     };
-    let begun = moved_files(&dir.join(STAGING_DIR));
+    let leftovers = moved_files(&dir.join(STAGING_DIR));
     for file in files {
         let name = file.map_err(failed)?.file_name();
-        let is_free = name == LOST_AND_FOUND || name == STAGING_DIR || name == LOCK;
-        if !is_free && !begun.iter().any(|begun| **begun == *name) {
+        let is_ignored = name == LOST_AND_FOUND || name == STAGING_DIR || name == LOCK;
+        if !is_ignored && !leftovers.iter().any(|leftover| **leftover == *name) {
             return taken();
         }
     }
@@ -177,10 +182,12 @@ pub fn clean_up_unfinished(dir: &Path, is_complete: bool) -> bool {
 /// The staging directory of a restore. It is removed on drop, unless the next attempt needs its marker file.
 struct StagingDir {
     path: PathBuf,
+    /// The staging directory is inside the data directory, which already exists, rather than next to it.
     is_inside: bool,
 }
 
 impl StagingDir {
+    /// Removes the remains of an interrupted attempt, then creates the staging directory with an empty marker file.
     fn create(dir: &Path, is_inside: bool) -> Result<StagingDir, SnapshotError> {
         let mut name = dir.file_name().unwrap_or_default().to_os_string();
         name.push(".partial");
@@ -222,6 +229,8 @@ impl StagingDir {
         sync_directory(dir.parent().unwrap_or(dir))
     }
 
+    /// Moves the staged files into `dir`. Their names are first synced to the marker file, so that the next attempt can
+    /// remove them after a crash.
     fn move_out(&self, dir: &Path) -> io::Result<()> {
         let mut staged = Vec::new();
         for file in fs::read_dir(self.data_dir())? {
@@ -245,8 +254,8 @@ impl StagingDir {
 impl Drop for StagingDir {
     fn drop(&mut self) {
         // If only some files have been moved, the next attempt needs the mark to remove them.
-        let is_left = fs::read_dir(self.data_dir()).is_ok_and(|mut files| files.next().is_some());
-        if !is_left || moved_files(&self.path).is_empty() {
+        let has_staged_files = fs::read_dir(self.data_dir()).is_ok_and(|mut files| files.next().is_some());
+        if !has_staged_files || moved_files(&self.path).is_empty() {
             // If this fails, too, the remains are marked, and the next attempt removes them.
             let _ = fs::remove_dir_all(&self.path);
         }
@@ -291,7 +300,8 @@ fn fill_store(
     builder.finish(head, options)?.ok_or_else(|| reader.corrupt("no store is like this"))
 }
 
-/// A store that is being restored. It uses the catch-up mechanism, with the snapshot file as the sender.
+/// A store that is being restored. It is filled like a store that receives a copy from another board, with the snapshot
+/// file as the sender: first slices of records, then a tail with the remaining state.
 struct StoreBuilder {
     store: Store,
     cursor: KeyRev,
@@ -330,6 +340,7 @@ impl StoreBuilder {
         })
     }
 
+    /// Like `add_records`, but leaves out the internal keys and notes their leases in `dropped_leases`.
     fn add_client_records(&mut self, records: Vec<RevRecord>) -> Result<bool, SnapshotError> {
         let (internal, others): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|record| is_private(&record.key));
@@ -349,6 +360,8 @@ impl StoreBuilder {
         Ok(true)
     }
 
+    /// Writes the buffered records. Returns false if they are invalid, which the store signals by not moving its
+    /// cursor.
     fn flush(&mut self) -> Result<bool, SnapshotError> {
         let records = std::mem::take(&mut self.buffer);
         self.buffer_bytes = 0;
@@ -391,6 +404,7 @@ impl StoreBuilder {
         self.leases.extend(internal.leases.iter().copied());
         self.leases.sort_by_key(|(id, _)| *id);
         self.leases.dedup_by_key(|(id, _)| *id);
+        // The internal keys take one more revision, unless there are none.
         let newest = bumped.and_then(|bumped| bumped.checked_add(i64::from(!internal.rows.is_empty())));
         let Some(revision) = newest.map(Revision) else { return Ok(None) };
         let record = |(sub, row): (u32, &InternalKey)| RevRecord {

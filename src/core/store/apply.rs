@@ -8,6 +8,13 @@
 //! - Every row change goes through `Applier::set_with_gap`, which adds it to the state hash.
 //! - A command may pause between two changes (see `partial_apply`). When it resumes, it skips the changes already made.
 //! - Later operations of a command see its earlier changes, because they read at `position()`.
+//!
+//! Changes go into the active layer, an in-memory buffer that is later sealed and flushed to the database. All changes
+//! of one command share one revision. The state hash is a running checksum, with which members can detect that they
+//! have diverged.
+//!
+//! This file has the dispatch, puts, compaction, lease grants and checkpoints, and alarms. `txn`, `delete` and
+//! `members` have the other commands.
 
 use crc32fast::Hasher;
 use solder_base::types::{
@@ -102,6 +109,8 @@ impl<'a> Applier<'a> {
         View { pending: self.pending, base: self.base }
     }
 
+    /// A `Corrupt` alarm rejects all writes to keys, grants, revocations and compactions. A `NoSpace` alarm rejects
+    /// only puts and grants, so that clients can still free space.
     fn check_alarms(&self, command: &Command) -> Result<(), Error> {
         let (puts, writes) = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => (true, true),
@@ -130,12 +139,13 @@ impl<'a> Applier<'a> {
             Command::Alarm(alarm) => self.alarm(alarm),
             Command::Publish { member, name, client_urls, level, incarnation } => {
                 self.change_member(*member, |row| {
-                    let is_other = row.incarnation != 0 && row.incarnation != *incarnation;
+                    let has_other_incarnation = row.incarnation != 0 && row.incarnation != *incarnation;
                     (row.name, row.client_urls) = (name.clone(), client_urls.clone());
                     (row.level, row.incarnation) = (*level, *incarnation);
-                    // A different incarnation means that the member has lost its data, including its votes. No board
-                    // may use its id again.
-                    if is_other { Err(Error::MemberNotFound) } else { Ok(()) }
+                    // The incarnation is a random id of the member's data directory, or 0 before its first publish. A
+                    // different one means that the member has lost its data, including its votes. No board may use its
+                    // id again. On an error, the changed row is discarded.
+                    if has_other_incarnation { Err(Error::MemberNotFound) } else { Ok(()) }
                 })
             }
             Command::UpdateMember { member, peer_urls } => self.change_member(*member, |row| {
@@ -180,6 +190,7 @@ impl<'a> Applier<'a> {
         self.put_with_prev(put, prev)
     }
 
+    /// Puts a key whose current version is `prev`. A put that was already applied before a pause is only counted.
     fn put_with_prev(
         &mut self,
         put: &PutRequest,
@@ -272,6 +283,9 @@ impl<'a> Applier<'a> {
         self.set_with_gap(table, key, value, PAGE_GAP_BYTES);
     }
 
+    /// Sets a row, or deletes it if `value` is `None`, and adds the change to the state hash. `gap_bytes` is the
+    /// distance from the previously changed row, which is only used to estimate the cost of the flush. `PAGE_GAP_BYTES`
+    /// means that the row is assumed to be on a page of its own.
     fn set_with_gap(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
         let value_len = value.as_ref().map_or(u32::MAX, |value| value.len() as u32);
         self.hasher.update(&[table as u8]);
@@ -309,7 +323,7 @@ impl<'a> Applier<'a> {
         self.set(Table::Leases, format::lease_key(id).to_vec(), Some(format::encode_plain(lease)));
     }
 
-    /// Leases that no longer exist are skipped.
+    /// Stores the remaining time of leases. Leases that no longer exist are skipped.
     fn checkpoint(
         &mut self,
         leases: &[LeaseRemaining],
@@ -339,6 +353,7 @@ impl<'a> Applier<'a> {
         Ok(Outcome::Alarm { revision: self.state.revision, touched: touched.then_some(*alarm) })
     }
 
+    /// At the limit, only an alarm that is already active or that names a current member is accepted.
     fn check_alarm_limit(&self, alarm: (NodeId, AlarmKind)) -> Result<(), Error> {
         let StoreState { alarms, membership, .. } = &*self.state;
         let fits =

@@ -1,4 +1,8 @@
 //! Applies log entries in order, and resumes commands that have paused.
+//!
+//! Changes collect in an in-memory layer, and are *pending* until a flush writes them to the database. *Sealing* closes
+//! the current layer for flushing and starts a new one. A store is *catching up* while it receives a copy of another
+//! board's store. It applies no entries during that time.
 
 use crc32fast::Hasher;
 use solder_base::types::{Command, Entry, EntryId, Outcome, Payload};
@@ -37,6 +41,7 @@ impl Store {
         assert!(self.receive_mark.is_none(), "entry {} while catching up: {:?}", entry.id, self.receive_mark);
         assert_eq!(entry.index(), applied.index.next(), "entry {} after {applied}", entry.id);
         assert!(entry.term() >= applied.term, "entry {} after {applied}", entry.id);
+        // The flag stays set if an error returns early, because the layer may then hold part of the entry.
         self.poisoned = true;
         self.check_resumes(entry.id)?;
         let status = self.apply_next(entry)?;

@@ -14,6 +14,8 @@
 //! are exact for the current revision. Reads of older revisions scan the range.
 //!
 //! The cache stores no keys except the boundaries, and does not survive a restart.
+//!
+//! Boundaries and keys are passed in the encoded form that the `keys` table uses, which is called a *prefix*.
 
 use std::{collections::BTreeMap, ops::Bound};
 
@@ -92,6 +94,8 @@ impl CountCache {
     }
 
     /// Adds a boundary. The counts of both resulting segments are unknown.
+    ///
+    /// If the boundaries would exceed `BYTES_MAX`, clears the whole cache and doubles the stride instead.
     pub(super) fn split(&mut self, at: &[u8]) {
         self.bytes += at.len() + OVERHEAD_BYTES;
         if self.bytes > BYTES_MAX {

@@ -45,7 +45,8 @@ impl DefragmentJob {
 }
 
 impl Store {
-    /// Creates the job. Returns `None` if another job is running or the store is catching up.
+    /// Creates the job. Returns `None` if another job is running or the store is not usable, for example while it
+    /// receives a copy of another board's store.
     pub fn start_defragment(&mut self) -> Option<DefragmentJob> {
         if !self.may_start_job() {
             return None;

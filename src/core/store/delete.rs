@@ -1,6 +1,12 @@
 //! Commands that can delete many keys: range deletes and lease revocations.
 //!
 //! The number of keys is unlimited, so they are read in batches, and the command may pause between any two keys.
+//!
+//! A paused command is executed again from the start. `execution` remembers the finished deletes and the last deleted
+//! key, so that work is only added to `changes`, the command's count of changed keys, and not repeated.
+//!
+//! Each delete passes a *gap*: the distance in bytes from the previously deleted row. It only serves to estimate how
+//! many pages the next flush writes. 0 means adjacent, and `PAGE_GAP_BYTES` means on another page.
 
 use solder_base::types::{
     Bytes, DeleteOutcome, DeleteRangeRequest, Error, KeyRange, KeyRev, LeaseId, Outcome, RangeAt,
@@ -83,6 +89,8 @@ impl Applier<'_> {
 
     /// Deletes a lease's keys, then the lease itself. While the command is paused, the lease still exists and holds the
     /// remaining keys.
+    ///
+    /// If `only_in` is set, the command is rejected unless its entry has that term.
     pub(super) fn revoke(
         &mut self,
         id: LeaseId,
@@ -104,15 +112,17 @@ impl Applier<'_> {
         self.changes = self.execution.prior_changes();
         let mut after = self.execution.current_delete().map(|DeleteProgress { after, .. }| after);
         // The first key has no known predecessor, so it normally counts as far apart.
-        let mut before = Vec::new();
+        let mut prev_prefix = Vec::new();
         loop {
             let keys = self.view().lease_keys(id, after.as_deref(), BATCH_KEYS)?;
             let keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();
             for key in &keys {
                 let prefix = format::key_prefix(key);
-                let gap_bytes = walk::gap_bytes(&self.view(), &before, &prefix)?;
-                before = prefix;
-                self.delete(key, id, gap_bytes, 0);
+                let gap_bytes = walk::gap_bytes(&self.view(), &prev_prefix, &prefix)?;
+                prev_prefix = prefix;
+                // The keys of one lease have adjacent rows in `lease_keys`.
+                let lease_gap = 0;
+                self.delete(key, id, gap_bytes, lease_gap);
                 self.maybe_pause(Some((key, self.changes)))?;
             }
             match keys.into_iter().next_back() {

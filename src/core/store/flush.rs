@@ -13,6 +13,9 @@
 //! - The layer stays readable until `finish_flush`. Readers find its rows in the layer, in the database, or in both.
 //! - A failed job leaves the state unchanged, but may leave rows that are newer than the state (see `orphans`). The
 //!   next job repeats the work.
+//!
+//! A *layer* holds applied changes in memory. Once *sealed*, it takes no more changes and can be flushed. A *record* is
+//! one change with its value (table `revs`), and a *version* is its entry in the index by key (table `keys`).
 
 use std::{iter::Peekable, sync::Arc};
 
@@ -206,10 +209,12 @@ impl Store {
             return None;
         }
         if let Some(gc) = &gc {
+            // From now on, reads of older revisions could miss records, so they must fail.
             self.removed = self.removed.max(gc.target());
         }
         self.job = Some(Job::Flush { removes: gc.is_some() });
         let mut as_of = layer.as_ref().map_or(self.flushed_as_of(), |layer| layer.as_of()).clone();
+        // A deliberate bug that tests can enable: the stored applied index lags behind the data.
         if self.options.bugs.has(Bug::AppliedTwice) {
             as_of.state.applied = self.flushed();
         }
@@ -232,7 +237,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether a flush or defragmentation job may start.
+    /// Returns whether a flush or defragmentation job may start: no job is running, no entry has failed to apply, no
+    /// copy of another board's store is being received, and the store is initialised.
     pub(super) fn may_start_job(&self) -> bool {
         self.job.is_none() && !self.poisoned && self.receive_mark.is_none() && self.state.is_some()
     }
@@ -250,6 +256,7 @@ impl Store {
         is_unflushed || self.plan_gc(1).is_some()
     }
 
+    /// Plans a GC slice that uses `1 / share` of the page budget. Returns `None` if nothing can be removed now.
     fn plan_gc(&self, share: u32) -> Option<GcPlan> {
         let compacted = self.flushed.as_ref()?.state.compacted;
         let pages_max = self.options.flush_pages_max / share;

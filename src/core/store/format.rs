@@ -163,6 +163,7 @@ fn prefix_len(row: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {
         at += row[at..].iter().position(|&byte| byte == 0)? + 2;
+        // `at` is now past a zero byte and its code. A code below 127 ends the key.
         if usize::from(*row.get(at - 1)?) < ZEROS_MAX {
             return Some(at);
         }

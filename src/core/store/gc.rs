@@ -10,6 +10,9 @@
 //! - GC only starts once the database has everything up to the target revision, and the compaction itself.
 //! - The walk never passes a pin, which is either a revision being read or the cursor of a transfer. If a tombstone
 //!   were removed between two slices of a transfer, the receiver would keep the deleted put.
+//!
+//! `revs` holds one record per change, in order of revision. `keys` lists each key's versions under the encoded key,
+//! its *prefix*. A *transfer* copies the records to another board in slices.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +54,8 @@ impl GcProgress {
         self.cursor > KeyRev::end_of(revision)
     }
 
+    /// Moves the walk to the position `walk`. `done` follows, but not beyond the start of the target revision, whose
+    /// own changes are kept.
     fn advance(&mut self, walk: KeyRev) {
         self.cursor = walk;
         self.done = self.done.max(walk.min(KeyRev { main: self.target, sub: 0 }));
@@ -110,6 +115,10 @@ pub(super) struct GcPlan {
 
 impl GcPlan {
     /// Plans the next slice, if anything can be removed now. `compacted` is the compacted revision in the database.
+    ///
+    /// The target is the compacted revision, or the lowest pinned revision if that is lower. A higher target than
+    /// before restarts the walk at `done`. The slice ends after the target revision, or after the lowest transfer
+    /// cursor if that comes first.
     pub(super) fn next(
         progress: &GcProgress,
         compacted: Revision,
@@ -124,6 +133,7 @@ impl GcPlan {
             from.cursor = from.done;
         }
         let mut until = KeyRev::end_of(from.target).next();
+        // Tests can enable a deliberate bug that ignores transfers.
         if !bugs.has(Bug::CompactPastTransfer) {
             until = pins.transfers.values().map(|cursor| cursor.next()).fold(until, Ord::min);
         }
@@ -181,6 +191,8 @@ impl GcPlan {
             for found in Versions::parse(first, versions)? {
                 let rev = found?.rev;
                 let older = rev < record.rev;
+                // Before the target revision, a version is obsolete if `record` replaces it, or if it is `record`
+                // itself and a tombstone.
                 if rev.main < target && (older || (rev == record.rev && record.tombstone)) {
                     obsolete.push(rev);
                 }

@@ -74,6 +74,9 @@ impl Store {
 }
 
 /// Returns whether a read at the compacted revision or later can return this record.
+///
+/// All records from the compacted revision on are readable. An older record is readable only if it is a put that was
+/// still its key's newest version at the compacted revision.
 pub(super) fn is_readable(
     view: &View<'_>,
     compacted: Revision,

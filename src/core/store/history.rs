@@ -42,6 +42,8 @@ impl Store {
         Ok(self.read_history(from, range, limits)?)
     }
 
+    /// Scans the records of all keys from `from` on, and keeps those in `range`. `limits.rows` counts every record
+    /// scanned, and `limits.bytes` only those kept. Even limits of 0 allow one record.
     fn read_history(
         &self,
         from: KeyRev,

@@ -9,6 +9,9 @@
 //!   there is one (see `partial_apply`).
 //! - A deleted row is stored as a marker, which hides that row in older layers.
 //! - Rows of `keys` and `revs` are only ever added. A new row is newer than all rows in older layers.
+//!
+//! `revs` holds one record per change, and `keys` indexes those records by key. Each layer also estimates how many
+//! database pages its changes will touch, so that a flush can limit the size of its transactions.
 
 use std::{collections::BTreeMap, collections::VecDeque, ops::Bound, sync::Arc};
 
@@ -75,6 +78,7 @@ impl Layer {
     pub(super) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
         let bytes = (key.len() + value.as_ref().map_or(0, Vec::len)) as u64;
         match table {
+            // Records are appended in order, so the flush measures them by their bytes and needs no estimate.
             Table::Revs => {}
             Table::Keys => self.keys.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
             _ => self.small_tables.add(bytes + ROW_OVERHEAD_BYTES, gap_bytes),
@@ -83,6 +87,7 @@ impl Layer {
         self.tables[table as usize].insert(key.into_boxed_slice(), value.map(Vec::into_boxed_slice));
     }
 
+    /// Returns `None` if this layer has not changed the row, and `Some(None)` if it has deleted the row.
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<Option<&[u8]>> {
         self.tables[table as usize].get(key).map(Option::as_deref)
     }
@@ -110,6 +115,7 @@ impl Layer {
     /// Estimates the average page bytes written per change to `keys`, given that the table has `table_pages` pages.
     pub(super) fn key_weight_bytes(&self, page_bytes: u64, table_pages: u64) -> u64 {
         let rows = self.tables[Table::Keys as usize].len() as u64;
+        // A flush cannot touch more pages than the table has, plus the pages that the new rows fill.
         let pages_max = table_pages + PAGE_FILL_FACTOR * self.keys.bytes / page_bytes;
         self.keys.pages(page_bytes).min(pages_max) * page_bytes / rows.max(1)
     }

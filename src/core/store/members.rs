@@ -13,6 +13,8 @@ use super::{Store, StoreError, Table, format};
 const CLUSTER: NodeId = NodeId(0);
 
 impl Applier<'_> {
+    /// Applies a membership change. For a new member, `info` is its encoded row. For a promotion or demotion, it may be
+    /// an encoded `RoleChange`, which has the time of the change.
     pub(super) fn membership(&mut self, change: MembershipChange, info: &[u8]) -> Result<(), StoreError> {
         let next = self.state.membership.with_change(change);
         let next = next.unwrap_or_else(|| panic!("{change:?} does not fit {:?}", self.state.membership));
@@ -35,6 +37,7 @@ impl Applier<'_> {
         Ok(())
     }
 
+    /// Edits a member's row. Nothing is stored if the member is unknown or `change` fails.
     pub(super) fn change_member(
         &mut self,
         id: NodeId,
@@ -49,6 +52,8 @@ impl Applier<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
+    /// Fills in the details of members, skipping those that have left. `since_s`, the time at which a member got its
+    /// role, is only set if it is still unknown (0). `board`, the id of its hardware, replaces the stored one if given.
     pub(super) fn amend(
         &mut self,
         members: &[NodeId],
@@ -70,6 +75,7 @@ impl Applier<'_> {
         Ok(Outcome::ClusterChanged { revision: self.state.revision })
     }
 
+    /// Sets the Raft timeouts, and raises the cluster's protocol level. The level never decreases.
     pub(super) fn update_cluster(&mut self, change: &ClusterChange) -> Result<Outcome, ApplyError> {
         self.change_cluster(|row| {
             if let Some(timeouts) = change.timeouts_ms {
@@ -79,6 +85,7 @@ impl Applier<'_> {
         })
     }
 
+    /// Changes the given settings of the autopilot, which chooses the voters automatically.
     pub(super) fn set_autopilot(&mut self, change: &AutopilotChange) -> Result<Outcome, ApplyError> {
         self.change_cluster(|row| {
             row.voters_max = change.voters_max.unwrap_or(row.voters_max);
@@ -97,15 +104,16 @@ impl Applier<'_> {
 
     /// Rejects a client's write if users or roles have changed since it was authorized at auth revision `at`.
     pub(super) fn check_auth_revision(&mut self, at: u64) -> Result<(), ApplyError> {
-        let gate = match self.caches.auth {
-            Some(gate) => gate,
+        // A pair: whether authentication is enabled, and the current auth revision.
+        let auth_header = match self.caches.auth {
+            Some(auth_header) => auth_header,
             None => match self.view().get(Table::Members, &format::member_key(USERS_ROW))? {
                 Some(row) => AuthState::decode_header(row).map_err(unreadable)?,
                 None => (false, AuthState::default().revision),
             },
         };
-        self.caches.auth = Some(gate);
-        Ok(AuthState::check_revision(gate, at).map_err(Error::from)?)
+        self.caches.auth = Some(auth_header);
+        Ok(AuthState::check_revision(auth_header, at).map_err(Error::from)?)
     }
 
     pub(super) fn change_auth(&mut self, change: &AuthChange) -> Result<Outcome, ApplyError> {
@@ -113,6 +121,7 @@ impl Applier<'_> {
             Some(row) => AuthState::decode(row).map_err(unreadable)?,
             None => AuthState::default(),
         };
+        // `apply` returns whether anything changed.
         if state.apply(change).map_err(Error::from)? {
             let row = state.encode();
             check_users_size(&row).map_err(Error::from)?;

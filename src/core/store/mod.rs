@@ -25,6 +25,9 @@
 //! implements the sender and `receive` the receiver.
 //!
 //! Threads, clocks, randomness, the WAL and access control are outside this module.
+//!
+//! This file defines `Store`, opens and initialises it, and has its accessors, the checks that reads share, and the
+//! lease queries. The submodules add the other methods.
 
 mod apply;
 mod apply_entry;
@@ -117,6 +120,7 @@ impl Default for Options {
 /// A background job on the database. Only one job runs at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Job {
+    /// `removes`: the flush also deletes compacted records.
     Flush { removes: bool },
     Defragment,
 }
@@ -138,12 +142,16 @@ pub struct Store {
     orphans: Option<OrphanRows>,
     gc_progress: GcProgress,
     /// Reads at revisions below this may miss records that were removed, or are being removed.
+    ///
+    /// It is -1 if the store was never compacted.
     removed: Revision,
+    /// The revisions and transfer cursors whose records must not be removed yet.
     pins: Pins,
     /// The job that is working on the database.
     job: Option<Job>,
     /// The size of the database after the last job.
     usage: Usage,
+    /// Set while the store is catching up, which means receiving a copy of another board's store.
     receive_mark: Option<ReceiveMark>,
     /// Applying an entry failed, so the pending data may hold part of it.
     poisoned: bool,

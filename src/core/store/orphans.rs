@@ -18,6 +18,9 @@
 //! layers. The next flush starts by deleting the hidden rows.
 //!
 //! Records are written before versions, so every leftover version has its record in the database.
+//!
+//! `receive_mark` is set while a transfer is being received. Rows beyond the recorded state are then the received data,
+//! and must be kept.
 
 use solder_base::types::KeyRev;
 
@@ -86,6 +89,8 @@ impl Store {
         Ok(())
     }
 
+    /// Describes where orphans would be: after the last flushed change. It does not check that any exist. Returns
+    /// `None` if the store is not initialised.
     fn orphan_rows(&self) -> Option<OrphanRows> {
         let batch_records = (self.options.flush_pages_max / PAGES_PER_RECORD).max(1) as usize;
         self.flushed.as_ref().map(|as_of| OrphanRows { state: as_of.last_change(), batch_records })

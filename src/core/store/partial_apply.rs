@@ -20,6 +20,9 @@
 //!
 //! The outcome and the state hash therefore do not depend on when a board paused, flushed or lost power. Splitting adds
 //! no work either, because the results of finished deletes and compares are remembered.
+//!
+//! A *layer* holds applied changes in memory until a flush writes them to the database. The *pending limit* bounds the
+//! size of all layers together.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{Bytes, EntryId};
@@ -105,6 +108,8 @@ impl Execution {
     }
 
     /// The saved result of the next transaction's compares, or `None` if they must be evaluated.
+    ///
+    /// Each call moves on to the next transaction.
     pub(super) fn saved_branch(&mut self) -> Option<bool> {
         self.next_branch += 1;
         self.progress.branches.get(self.next_branch - 1).copied()
@@ -115,6 +120,8 @@ impl Execution {
     }
 
     /// The saved key count of the next delete, or `None` if that delete has not finished.
+    ///
+    /// Each call moves on to the next delete.
     pub(super) fn saved_delete(&mut self) -> Option<u32> {
         self.next_delete += 1;
         self.progress.deletes.get(self.next_delete - 1).copied()
@@ -152,6 +159,9 @@ impl ApplyLimits {
     }
 
     /// Returns whether to pause, given the number of changes that this part has made.
+    ///
+    /// A command pauses after `CHANGES_PER_PART` changes. It also pauses at the pending limit, but only once this part
+    /// has added its minimum share of that limit.
     pub(super) fn should_pause(&self, pending: &PendingLayers, changes: u32) -> bool {
         let (bytes, max) = (pending.bytes(), self.pending_bytes_max);
         changes >= CHANGES_PER_PART || (bytes >= max && bytes - self.pending_before >= max / PART_SHARE)

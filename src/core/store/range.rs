@@ -6,6 +6,15 @@
 //!
 //! A single key needs one lookup. A range in ascending or descending key order needs one walk, which collects rows up
 //! to the limit and then only counts keys. Other sort orders are implemented in `sorted`.
+//!
+//! Reads of the current revision use and fill two caches. The row cache holds blocks of adjacent rows. The count cache
+//! divides the key space into *segments* at keys called *boundaries*, and holds the number of keys in each segment. It
+//! matters because a response reports the number of all keys in the range, whatever the limit.
+//!
+//! A key's *prefix* is its encoded form, with which all its rows in the `keys` table start (see `format`). Bounds and
+//! cache positions use this encoding. *Private keys* hold the cluster's internal data, which clients must not see.
+//!
+//! The file also has the point lookups `get`, `get_pinned` and `record`.
 
 use std::cell::RefMut;
 
@@ -40,6 +49,7 @@ pub struct RangeCursor {
     second: Option<KeyRange>,
 }
 
+/// How a range is read. `Bounds` is the part that is still unread, and the `u64` is the number of rows returned so far.
 #[derive(Clone)]
 enum ScanMode {
     /// A single key, which needs no walk.
@@ -128,7 +138,7 @@ impl ScanMode {
     }
 }
 
-/// Returns whether a row passes the request's revision filters.
+/// Returns whether a row passes the request's revision filters. A filter of 0 is not set.
 pub(super) fn passes_filters(request: &RangeRequest, found: &KeyVersion) -> bool {
     let (create, modified) = (found.version.create, found.rev.main);
     (request.min_mod_revision.0 == 0 || modified >= request.min_mod_revision)
@@ -155,6 +165,8 @@ impl Store {
         let snapshot = self.db_snapshot()?;
         let view = self.view(&*snapshot);
         let RangeCursor { range: RangeAt { request, at }, totals, order, second } = cursor;
+        // The caches describe the end of the current revision (`sub` is `u32::MAX` there). They cannot serve an earlier
+        // position, and they already include the changes of a partly applied command, which readers must not see.
         let is_newest = at.main >= self.revision() && at.sub == u32::MAX && self.partial_apply.is_none();
         let caches = is_newest.then(|| self.caches.borrow_mut());
         let (rows, bytes, examined) = (RecordBuffer::default(), 0, 0);
@@ -206,6 +218,7 @@ struct CountSegment {
 }
 
 impl CountSegment {
+    /// Starts a segment at the start of `bounds`. A segment whose count is already cached is never split.
     fn at(counts: &CountCache, bounds: &Bounds) -> CountSegment {
         let from = bounds.from().to_vec();
         let end = counts.boundary_after(&from).to_vec();
@@ -222,6 +235,10 @@ impl CountSegment {
         }
     }
 
+    /// Records that the walk counted `count` keys before `stop`.
+    ///
+    /// If the walk stopped at `keys_max`, `stop` becomes a new boundary. The count is only cached if it covers a whole
+    /// segment, from one boundary to the next.
     fn cache_count(&self, counts: &mut CountCache, stop: &[u8], count: u32) {
         let is_split = count >= self.keys_max && stop < &self.end[..];
         if is_split {
@@ -253,6 +270,7 @@ pub(super) struct SliceReader<'a> {
 const EXPECTED_ROWS: u64 = 16;
 
 impl SliceReader<'_> {
+    /// Reads until the range is finished (true) or the slice is full (false).
     fn advance(&mut self, order: &mut ScanMode) -> Result<bool, StoreError> {
         match order {
             ScanMode::Single => self.single(),
@@ -270,11 +288,13 @@ impl SliceReader<'_> {
         let from = format::with_rev(prefix, self.at);
         let found = self.view.newest_from(&from, prefix_len, self.at)?;
         if let Some(found) = found.filter(|found| !found.version.tombstone) {
+            // No row has been returned before this one.
             self.visit(&from[..prefix_len], &found, &mut 0)?;
         }
         Ok(true)
     }
 
+    /// Returns rows, from the row cache where possible, until the limit is exceeded. Then counts the remaining keys.
     fn ascending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
         // Only the start of a range is worth caching. A client that reads further reads everything, and only once.
         let fills_cache = *returned == 0 && !self.request.keys_only && !self.request.has_filters();
@@ -323,6 +343,7 @@ impl SliceReader<'_> {
         let until = block.map_or(bounds.until(), |start| start.min(bounds.until())).to_vec();
         let mut builder = (fills_cache && self.caches.is_some()).then(|| BlockBuilder::starting_at(&start));
         let mut walk = KeyWalk::new(self.view, &bounds.up_to(&until), self.at)?;
+        // `end` is where the new cache block ends: the builder has every row before it.
         let mut end = start;
         while !self.totals.more && self.has_budget() {
             let Some(found) = walk.next()? else {
@@ -351,6 +372,7 @@ impl SliceReader<'_> {
         Ok(())
     }
 
+    /// Returns whether the slice may examine another key.
     fn has_budget(&self) -> bool {
         self.examined < self.limits.rows.max(1) && self.bytes < self.limits.bytes.max(1)
     }
@@ -409,6 +431,7 @@ impl SliceReader<'_> {
         Ok(false)
     }
 
+    /// Like `ascending`, but from the last key backwards, and without the row cache.
     fn descending(&mut self, bounds: &mut Bounds, returned: &mut u64) -> Result<bool, StoreError> {
         while self.has_budget() {
             if self.totals.more {
@@ -416,16 +439,21 @@ impl SliceReader<'_> {
             }
             let Some(found) = walk::last_key(&self.view, bounds, self.at)? else { return Ok(true) };
             self.examined += 1;
+            // `last_key` has moved `until` to the prefix of the key that it found.
             self.visit(bounds.until(), &found, returned)?;
         }
         Ok(false)
     }
 
+    /// Counts a key, and adds its row to the slice if it belongs in the response.
     fn visit(&mut self, prefix: &[u8], found: &KeyVersion, returned: &mut u64) -> Result<(), StoreError> {
         if self.count_and_filter(found, returned) { self.emit(prefix, found) } else { Ok(()) }
     }
 
     /// Counts one more key, and returns whether it belongs in the response.
+    ///
+    /// A key that passes the filters increments `returned`. If the limit was already reached, it sets `totals.more`
+    /// instead.
     fn count_and_filter(&mut self, found: &KeyVersion, returned: &mut u64) -> bool {
         self.totals.count += 1;
         if self.totals.more || !passes_filters(self.request, found) {
@@ -445,6 +473,7 @@ impl SliceReader<'_> {
         Ok(())
     }
 
+    /// Adds a row to the slice, and reserves memory for the rows that are likely to follow.
     fn push(&mut self, row: &RecordRef<'_>) {
         let weight_bytes = row.weight_bytes();
         self.bytes += weight_bytes;

@@ -14,6 +14,10 @@
 //! So the sender's `reach` must be at or before the position that follows c. When a transfer resumes, it may instead
 //! be at or before the lowest `done` of the boards that the records came from. Otherwise the receiver starts from
 //! scratch.
+//!
+//! `done` and `reach` are positions in history that describe a board's garbage collection. It is complete before
+//! `done`, and no tombstone at or after `reach` has been removed. A *slice* is a batch of records. The *tail* is the
+//! last message, with everything else: the applied entry, the members, leases and alarms.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{EntryId, KeyRev, LeaseId};
@@ -52,7 +56,7 @@ pub enum ReceiveResult {
 }
 
 impl Store {
-    /// Set while this store is catching up.
+    /// Set while this store is catching up, which means that a transfer has begun and not finished.
     pub fn receive_mark(&self) -> Option<ReceiveMark> {
         self.receive_mark
     }
@@ -71,6 +75,7 @@ impl Store {
             committed: self.flushed_as_of().last(),
         });
         let committed = later_entry(before.committed, sender.applied);
+        // The two cases from the module header in which the existing records can be kept.
         let can_extend = sender.reach <= before.cursor.next();
         let resumes = self.receive_mark.is_some() && sender.reach <= before.base.done;
         let mark = if can_extend || resumes {
@@ -152,6 +157,7 @@ impl Store {
         let is_newer = tail.at.index > self.flushed().index || self.membership().is_unknown();
         !is_newer
             || tail.revision < mark.cursor.main
+            // Tombstones were removed up to `reach`, but the sender has not compacted that far.
             || (reach > KeyRev::default() && tail.compacted < reach.main)
     }
 }

@@ -13,6 +13,9 @@
 //! - Only small rows are cached, and their total size is limited.
 //!
 //! The cache holds no older revisions and does not survive a restart.
+//!
+//! A *position* is a byte string in the order of the `keys` table. A key's position is its encoded form, which is
+//! called its *prefix*.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
@@ -138,6 +141,7 @@ impl BlockBuilder {
             *self = BlockBuilder::starting_at(&format::after_prefix(prefix));
             return;
         }
+        // The second argument is a capacity hint: the rows that still fit into the block after this one.
         self.rows.push(row, BLOCK_ROWS - 1 - self.rows.len());
         if self.rows.len() == BLOCK_ROWS {
             let end = format::after_prefix(prefix);

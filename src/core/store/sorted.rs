@@ -24,8 +24,10 @@ const ROW_OVERHEAD_BYTES: u64 = 160;
 #[derive(Clone, Default)]
 pub(super) struct SortState {
     bounds: Bounds,
-    /// The second part of the range, which each pass reads after the first.
+    /// The second part of a range that was split to skip the cluster's private keys. Each pass reads it after the
+    /// first.
     second: Option<KeyRange>,
+    /// This pass has reached `second`.
     in_second: bool,
     /// Only this many rows at the start of the range are sorted. The rest are only counted. This copies a quirk of
     /// etcd: with a sort target but no sort order or filters, it fetches only `limit + 1` keys before it sorts.
@@ -36,6 +38,7 @@ pub(super) struct SortState {
     matching: u64,
     returned: u64,
     first_pass: bool,
+    /// The pass has walked all keys, and is now returning the buffered rows.
     is_emitting: bool,
     /// The first row that did not fit into this pass. It and all later rows are left for later passes.
     first_dropped: Option<SortRow>,
@@ -50,6 +53,7 @@ pub(super) struct SortState {
 struct SortRow {
     sort_key: SortKey,
     descending: bool,
+    /// The encoded key, which sorts like the key itself.
     prefix: Vec<u8>,
     found: KeyVersion,
 }
@@ -89,6 +93,8 @@ impl SortState {
         SortState { bounds, second, window, first_pass: true, ..SortState::default() }
     }
 
+    /// Buffers a row, then drops the last rows in sort order until the buffer fits into `bytes_max` or has one row
+    /// left.
     fn push(&mut self, row: SortRow, bytes_max: u64) {
         if self.first_dropped.as_ref().is_some_and(|first| row > *first) {
             return;
@@ -113,6 +119,8 @@ impl SortState {
 }
 
 impl SliceReader<'_> {
+    /// Does one slice of work: either walks keys or returns buffered rows. Returns true when the range is finished,
+    /// which is when the buffer is empty and no row was left for a later pass.
     pub(super) fn sorted(&mut self, sorted: &mut SortState) -> Result<bool, StoreError> {
         if !sorted.is_emitting {
             self.select(sorted)?;
@@ -123,6 +131,7 @@ impl SliceReader<'_> {
             self.emit(&row.prefix, &row.found)?;
             sorted.returned += 1;
             sorted.last = Some(row);
+            // At the request's limit, discard the remaining rows so that no further pass follows.
             if self.request.rows_max() == Some(sorted.returned) {
                 sorted.buffer.clear();
                 sorted.first_dropped = None;
@@ -140,6 +149,8 @@ impl SliceReader<'_> {
     }
 
     /// Continues the current pass for one slice, buffering the rows that come next in sort order.
+    ///
+    /// Only the first pass counts keys, so only it walks beyond the window.
     fn select(&mut self, sorted: &mut SortState) -> Result<(), StoreError> {
         let mut walk = KeyWalk::new(self.view, &sorted.bounds, self.at)?;
         for _ in 0..self.limits.rows.max(1) {

@@ -2,6 +2,14 @@
 //!
 //! The `state` row is always written in the same transaction as the data that it describes. If the data were behind the
 //! applied index, entries would be lost. If it were ahead, entries would be applied twice.
+//!
+//! The rows are:
+//!
+//! - `layout`: the format version, page size and word size of the file.
+//! - `state`: the `StoreState` after the last fully applied entry.
+//! - `unfinished`: the progress of the next entry, only if that entry is partly applied.
+//! - `progress`: how far garbage collection has deleted compacted records.
+//! - `receive`: the progress of an incoming copy of another board's store, only until that copy is complete.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +75,8 @@ impl AppliedState {
         self.partial_apply.as_ref().map_or(self.state.applied, |partial_apply| partial_apply.entry)
     }
 
-    /// The last change in this state.
+    /// The position of the last change in this state. A partly applied entry has made its changes in the next revision,
+    /// with sub-revisions counted from 0.
     pub(super) fn last_change(&self) -> KeyRev {
         let revision = self.state.revision;
         match &self.partial_apply {
@@ -87,6 +96,7 @@ struct Layout {
 
 /// The whole content of `meta`.
 pub(super) struct Meta {
+    /// `None` if the store was never initialised.
     pub(super) as_of: Option<AppliedState>,
     pub(super) progress: GcProgress,
     pub(super) mark: Option<ReceiveMark>,

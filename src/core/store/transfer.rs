@@ -16,6 +16,9 @@
 //! Invariant: the sender removes no tombstone after the cursor, because the tombstone may delete a put that the
 //! receiver has. GC therefore never passes the cursor of an active transfer. If GC has already passed the
 //! receiver's cursor, the receiver starts from the beginning.
+//!
+//! A *record* is one change of a key, and the `revs` table holds them in order of revision. GC (garbage collection)
+//! deletes the records that a compaction has made unreachable. *Pinning* a transfer makes GC stop at its cursor.
 
 use serde::{Deserialize, Serialize};
 use solder_base::types::{

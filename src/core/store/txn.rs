@@ -3,6 +3,10 @@
 //! 1. All compares, including nested ones, read the state before the transaction and choose the branches to run.
 //! 2. Every operation in the chosen branches is checked, puts first.
 //! 3. The operations are executed. The transaction can no longer be rejected at this point.
+//!
+//! A large transaction may pause in phase 3, and is then executed again from the start (see `partial_apply`). It reuses
+//! the saved results of phase 1 and skips phase 2. A range operation reads no rows here: its outcome names the position
+//! in history at which they are read later.
 
 use solder_base::types::{
     Bytes, Compare, CompareValue, DeleteRangeRequest, Error, KeyRev, OpOutcome, PutRequest, RangeAt,
@@ -74,6 +78,7 @@ impl Applier<'_> {
         Ok(true)
     }
 
+    /// A compare holds if it holds for every key in its range. For a range without keys, `holds_without_key` decides.
     fn evaluate(&self, compare: &Compare) -> Result<bool, StoreError> {
         let mut walk = KeyWalk::new(self.view(), &Bounds::from_range(&compare.range), self.position())?;
         let Some(first) = walk.next()? else { return Ok(compare.holds_without_key()) };

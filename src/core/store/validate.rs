@@ -125,11 +125,13 @@ struct BranchWrites<'a> {
 #[derive(Default)]
 struct RangeSet<'a>(BTreeMap<&'a [u8], RangeLimit<'a>>);
 
-/// The end of a range: a key, and whether that key belongs to the range.
+/// The end of a range: a key, and whether that key belongs to the range (`true`) or not (`false`). For the same key,
+/// the inclusive end sorts after the exclusive one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RangeLimit<'a>(&'a [u8], bool);
 
 impl<'a> RangeSet<'a> {
+    /// Adds the keys of a delete. Empty and open-ended ranges add nothing.
     fn add(&mut self, range: &'a KeyRange) {
         let until = match range.end() {
             RangeEnd::Single => RangeLimit(&range.key, true),

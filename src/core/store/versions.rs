@@ -18,6 +18,13 @@
 //! - If no version in that row is old enough, the key did not exist at that position: its tombstone was removed,
 //!   together with all the versions that it hid.
 //! - In format 1, every row holds a single version. Such rows are still valid, and later versions are added to them.
+//!
+//! In the diagram, `main ahead` is the newest version's revision minus the revision in the row's key, and `sub` numbers
+//! the changes within a revision. The short form of `older` is used if the version differs from the next newer one only
+//! by a version number that is one lower.
+//!
+//! `Versions` decodes a row, `VersionWriter` adds versions, and `remove` deletes them. A key's *prefix* is its encoded
+//! form, with which all its row keys start.
 
 use serde::de::DeserializeOwned;
 use solder_base::types::{KeyRev, Revision};
@@ -32,7 +39,9 @@ const ROW_BYTES_MAX: usize = 384;
 pub(super) struct Versions<'a> {
     /// The revision in the row's key.
     first: KeyRev,
+    /// The version that was decoded last. At first, this is the newest version.
     last: KeyVersion,
+    /// `last` is the newest version, and the iterator has not returned it yet.
     is_newest: bool,
     /// The versions before `last`.
     older: &'a [u8],
@@ -60,6 +69,8 @@ impl<'a> Versions<'a> {
         self.find(|found| found.as_ref().is_ok_and(|found| found.rev <= at) || found.is_err()).transpose()
     }
 
+    /// Decodes the version before `last`. An odd code means that its fields follow, and an even code that they are as
+    /// predicted.
     fn take_older(&mut self) -> Result<KeyVersion, StoreError> {
         let (code, mut rest) = take::<u64>(self.older)?;
         let main = Revision(self.last.rev.main.0.checked_sub_unsigned(code / 2).ok_or_else(bad_row)?);
@@ -187,7 +198,7 @@ impl PackedRow {
         .transpose()
     }
 
-    /// Adds a version to the row. Returns false if it does not fit.
+    /// Adds a version to the row, unless the row's newest version is at least as new. Returns false if it does not fit.
     fn add(&mut self, new: &KeyVersion) -> Result<bool, StoreError> {
         let Versions { last, older, .. } = Versions::parse(self.first, &self.versions)?;
         if last.rev >= new.rev {
@@ -215,14 +226,14 @@ pub(super) fn remove(
         let row = txn.seek(Table::Keys, &from)?.filter(|(key, _)| key.starts_with(prefix));
         let Some((key, versions)) = row else { return Ok(()) };
         let first = format::decode_version_rev(key, prefix.len())?;
-        let here = revs.iter().take_while(|&&rev| rev >= first).count();
-        let left = without(first, versions, &revs[..here])?;
+        let revs_in_row = revs.iter().take_while(|&&rev| rev >= first).count();
+        let left = without(first, versions, &revs[..revs_in_row])?;
         let key = key.to_vec();
         match left {
             Some(left) => txn.put(Table::Keys, &key, &left)?,
             None => txn.delete(Table::Keys, &key)?,
         }
-        revs = &revs[here..];
+        revs = &revs[revs_in_row..];
     }
     Ok(())
 }

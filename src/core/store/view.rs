@@ -1,4 +1,11 @@
 //! A merged view of the pending layers and the database. The newest layer wins, and deletion markers hide older rows.
+//!
+//! The pending layers are in-memory changes that have not been flushed yet. Besides plain row lookups and scans, the
+//! view finds the version of a key at a position in history, and reads leases.
+//!
+//! The `revs` table holds one record, with the value, per change. The `keys` table lists each key's versions, newest
+//! first. Its row key is the encoded user key (the *prefix*), followed by a revision. A row in the database may pack
+//! several versions, none older than that revision.
 
 use solder_base::types::{KeyRev, LeaseId};
 
@@ -9,6 +16,7 @@ use super::{Lease, RecordRef, Row, Rows, Snapshot, StoreError, Table, versions::
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
     pub(super) pending: &'a PendingLayers,
+    /// A snapshot of the database.
     pub(super) base: &'a dyn Snapshot,
 }
 
@@ -28,6 +36,8 @@ impl<'a> View<'a> {
     }
 
     /// The last row before `key`.
+    ///
+    /// If that row is a deletion marker, the search continues before it.
     pub(super) fn seek_before(&self, table: Table, key: &[u8]) -> Result<Option<Row<'a>>, StoreError> {
         let mut before = key;
         loop {
@@ -103,8 +113,9 @@ impl<'a> View<'a> {
         versions: &[u8],
         at: KeyRev,
     ) -> Result<Option<KeyVersion>, StoreError> {
-        // Pending versions are newer than the database's state. A row that starts at or before that state comes from
-        // the database, and any versions in it after the state must be ignored.
+        // `state` is the last change that readers may see in the database. An interrupted flush can leave newer
+        // versions there. Pending versions are newer than `state`, so a row that starts at or before it comes from the
+        // database, and any versions in it after `state` must be ignored.
         let state = self.base.state();
         Versions::parse(first, versions)?.at(if first <= state { at.min(state) } else { at })
     }
@@ -141,6 +152,7 @@ impl<'a> View<'a> {
         let lease = format::lease_key(id);
         let mut from = format::lease_keys_row(id, after.unwrap_or_default());
         if after.is_some() {
+            // Appending a zero byte gives the smallest key after `after`.
             from.push(0);
         }
         let mut keys = Vec::new();

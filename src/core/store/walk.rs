@@ -1,4 +1,11 @@
 //! Iterates over the keys of a range as of one position in history, in either direction.
+//!
+//! In the `keys` table, a row key is the encoded user key (its *prefix*), followed by a revision. A key can have
+//! several rows, newest first, and a row holds versions from its revision on. For each key, a walk skips the rows that
+//! are newer than the position, takes the version from the next row, and skips the older rows. Keys whose version is a
+//! tombstone are left out.
+//!
+//! A walk also measures the distance between keys. Deletes use it to estimate how many pages a flush will write.
 
 use solder_base::types::{KeyRange, KeyRev, RangeEnd};
 
@@ -61,6 +68,7 @@ impl Bounds {
 /// many.
 pub(super) struct KeyWalk<'a> {
     view: View<'a>,
+    /// The open scan while the walk steps. `None` while it seeks.
     stepping: Option<MergedRows<'a>>,
     /// The next row is at or after this one. Used only while seeking.
     from: Vec<u8>,
@@ -68,6 +76,7 @@ pub(super) struct KeyWalk<'a> {
     at: KeyRev,
     /// The prefix of the last key handled. Its remaining rows are older versions and are skipped.
     last_prefix: Vec<u8>,
+    /// The number of keys handled since the walk last began to step.
     keys: u32,
     /// The number of rows that were stepped over without a result.
     wasted: u32,
@@ -138,8 +147,12 @@ impl<'a> KeyWalk<'a> {
     }
 
     /// Skips a row that is too new or too old. If stepping wastes too much, seeks past all such rows of this key.
+    ///
+    /// For a row that is too new, `at` is the position to seek to within the same key. For a row that is too old, it is
+    /// `None`, and the seek goes to the next key.
     fn skip_row(&mut self, prefix: &[u8], at: Option<KeyRev>) {
         self.wasted += 1;
+        // The allowance of two extra keys keeps the first few skipped rows from ending the stepping.
         if self.stepping.is_some() && self.wasted <= STEPS_PER_SEEK * (self.keys + 2) {
             return;
         }

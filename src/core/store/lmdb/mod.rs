@@ -146,7 +146,8 @@ impl Lmdb {
         [dir, &data_path(dir)].into_iter().for_each(restrict_to_owner);
         let map_bytes_max = options.map_bytes_max.min(MAP_BYTES_MAX);
         let options = LmdbOptions { map_bytes_max, ..options.clone() };
-        let lmdb = Lmdb::new(dir, OpenEnv::new(dir, &options)?, options, false, Some(lock));
+        let read_only = false;
+        let lmdb = Lmdb::new(dir, OpenEnv::new(dir, &options)?, options, read_only, Some(lock));
         if is_copy_on_write(&data_path(dir)) {
             lmdb.rewrite_without_cow()?;
         }
@@ -177,7 +178,8 @@ impl Lmdb {
         }
         let open = OpenEnv::read_only(dir, file.len())?;
         let options = LmdbOptions { headroom_bytes: 0, ..LmdbOptions::default() };
-        Ok(open.map(|open| Lmdb::new(dir, open, options, true, lock)))
+        let read_only = true;
+        Ok(open.map(|open| Lmdb::new(dir, open, options, read_only, lock)))
     }
 
     fn new(dir: &Path, open: OpenEnv, options: LmdbOptions, read_only: bool, lock: Option<FileLock>) -> Self {
@@ -194,6 +196,8 @@ impl Lmdb {
         self.open.write().expect("no panic while it is held")
     }
 
+    /// Runs `work` in one write transaction and commits it. A commit that fails with EIO on a nearly full disk is
+    /// reported as `Full`, which the caller may retry.
     fn try_write(&self, work: &mut TxnBody<'_>) -> Result<(), TxnError> {
         let open = self.lock_shared();
         // If no more space can be allocated, the transaction may still find enough in free pages.
@@ -293,6 +297,8 @@ impl Backend for Lmdb {
         self.is_read_only
     }
 
+    /// Runs `work` in a transaction. If the map is full, doubles the map and runs `work` again, until the map has its
+    /// maximum size.
     fn write(&self, work: &mut TxnBody<'_>) -> Result<(), StoreError> {
         loop {
             match self.try_write(work) {
@@ -307,6 +313,7 @@ impl Backend for Lmdb {
         }
     }
 
+    /// Fails with `Full` unless both the disk and the largest allowed map have space for the headroom.
     fn reserve_space(&self) -> Result<(), StoreError> {
         self.allocate(&self.lock_shared())?;
         let Usage { used_bytes, capacity_bytes, .. } = self.usage()?;
@@ -489,6 +496,7 @@ struct WriteTxn<'a> {
 }
 
 impl WriteTxn<'_> {
+    /// Converts the result of a change, and remembers whether it failed because the map is full.
     fn check<T>(&mut self, result: heed::Result<T>) -> Result<(), StoreError> {
         result.map(|_| ()).map_err(|error| {
             self.map_is_full = is_map_full(&error);

@@ -39,6 +39,7 @@ struct GateState {
 }
 
 impl GateState {
+    /// Returns whether a reader from two commits ago is still open. Modulo 3, `commits + 1` equals `commits - 2`.
     fn has_stale_reader(&self) -> bool {
         self.open[(self.commits + 1) % GENERATIONS] > 0
     }
