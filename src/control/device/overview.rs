@@ -1,4 +1,7 @@
 //! A summary of all boards and devices in one response, for the CLI and other programs. Also validates automations.
+//!
+//! An *automation* switches an output by an input (a *wire*), a sensor's threshold or a schedule. A *free line* is a
+//! GPIO line that is not a device yet.
 
 use std::collections::BTreeMap;
 
@@ -82,6 +85,8 @@ impl Overview {
         }
     }
 
+    /// Checks that the boards' versions support the automation. Protocol 1 has `if-unknown`. Protocol 2 adds gestures,
+    /// pausing, thresholds and schedules.
     fn check_boards(
         &self,
         output: &DeviceName,

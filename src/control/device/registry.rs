@@ -10,6 +10,10 @@
 //! | is from a board that is not a member | | removed |
 //!
 //! A command is pending until a report or the key `reason` has caught up with the revision of `set`.
+//!
+//! A board's *list* is the key `devices/<board>`, which has no lease. A device's *report* is its key `info`, which
+//! expires when the board goes offline. Clients write commands to `set`, and the board acknowledges them in `reason`. A
+//! *wire* is a rule that lets an input switch an output.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -171,6 +175,7 @@ impl DeviceRegistry {
             (KeyPart::Schedule, text) => entry.schedule = text.map(String::from),
             (KeyPart::Wire(input), Some(text)) => drop(entry.wires.insert(input.to_string(), text.into())),
             (KeyPart::Wire(input), None) => drop(entry.wires.remove(&input.to_string())),
+            // Only `KeyPart::Reason` is left.
             _ => entry.reason = revision,
         }
         self.changed.devices.insert(device.clone());
@@ -211,6 +216,8 @@ impl DeviceRegistry {
         }
     }
 
+    /// Tells whether a board belongs to the cluster: by the member ID in its list, or else by its name. While the
+    /// members are unknown, every board does.
     fn is_member(&self, name: &str, board: &BoardEntry) -> bool {
         let id = board.list.as_ref().map_or("", |list| &list.member);
         // A member publishes its name soon after its start.
@@ -283,15 +290,19 @@ impl DeviceRegistry {
         let is_local = self.is_local(&name.board);
         let empty = DeviceEntry::default();
         let device = board.devices.get(&name.name).unwrap_or(&empty);
+        // A report without a line only carries the error about an unknown device name.
         let report = device.report.as_ref().filter(|report| !report.device.line.is_empty());
         let last = device.last_report.as_ref().filter(|report| !report.device.line.is_empty());
+        // `None`: there is no list that names devices. `Some(None)`: the list does not include this device.
         let listed = board.listed().map(|listed| listed.get(&name.name));
         let from_v0_1 = board.v0_1_device(&name.name);
         let exists = match listed {
             _ if is_local => report.is_some(),
             Some(listed) => listed.is_some(),
             None if from_v0_1.is_some() => true,
+            // The list was deleted, so a report that was seen earlier proves nothing.
             None if board.had_list && board.list.is_none() => report.is_some(),
+            // If all reports of the board are missing, it is offline. If only this one is, the device was removed.
             None => report.is_some() || last.is_some() && !board.has_reports(),
         };
         if !exists {

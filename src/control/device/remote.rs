@@ -81,6 +81,7 @@ impl RemoteCommand {
         report.wanted.is_empty().then(|| if differs { replaced() } else { Outcome::Done })
     }
 
+    /// After the first timeout, the command is withdrawn. After the second, the client gives up.
     pub fn timed_out(&mut self) -> NextStep {
         let has_tried = std::mem::replace(&mut self.has_tried_withdrawal, true);
         if has_tried { self.give_up() } else { NextStep::Withdraw }

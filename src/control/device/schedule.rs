@@ -230,6 +230,8 @@ impl Calendar {
     /// Tells whether one of the windows is open at this Unix time, and when that changes. Windows that touch count as
     /// one.
     pub fn state_at(&self, windows: &[Window], now_s: i64) -> (bool, Option<i64>) {
+        // A window that is open now may have started on an earlier date. Dates are added until the next change is
+        // certain.
         let Ok(first) = Timestamp::from_second(now_s - 2 * DAY_S) else { return (false, None) };
         let mut spans = Vec::new();
         let mut state = (false, None);
@@ -238,6 +240,8 @@ impl Calendar {
         for (day_index, date) in dates.take(SEARCH_DAYS).enumerate() {
             spans.extend(windows.iter().filter_map(|window| window.span_on(date, self)));
             spans.sort_unstable();
+            // Follow the spans that overlap or touch, from now on. If that gets beyond now, a window is open until
+            // `end`.
             let extend = |end: i64, span: &(i64, i64)| if span.0 <= end { end.max(span.1) } else { end };
             let end = spans.iter().fold(now_s, extend);
             let next_start = spans.iter().map(|span| span.0).find(|start| *start > now_s);

@@ -3,6 +3,10 @@
 //!
 //! The agent makes no decisions, and never blocks on a single operation. Slow work runs as jobs, concurrently with its
 //! loop.
+//!
+//! The *agent* is this task. The *controller* is the state machine, without I/O, that decides what this board's devices
+//! do. A *free line* is a GPIO line that the config does not name. A command can turn it into a device. pigpio is a
+//! GPIO daemon whose protocol Solder also serves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
@@ -264,6 +268,7 @@ impl DeviceAgent {
 
     /// Waits for the next event, and returns its handler.
     async fn next_event(&mut self, requests: &AgentInbox) -> AgentRequest {
+        // Completes when the quorum is gained or lost, that is, when it differs from `has_quorum`.
         let quorum = handle_with(self.cluster.wait_current(!self.has_quorum), |agent, now, ()| {
             agent.has_quorum = !agent.has_quorum;
             agent.controller.set_quorum(now, agent.has_quorum);
@@ -363,7 +368,8 @@ impl DeviceAgent {
         self.waiters.stopping = Some(stopped);
     }
 
-    /// Notifies the other parts of this process of changes.
+    /// Notifies the other parts of this process of changes. Once the controller has stopped, this also records for
+    /// `solder fail-safe` whether all outputs are free of errors, and then releases the caller of `stop`.
     fn notify(&mut self, requests: &AgentInbox) {
         requests.reported.update(|old| super::ReportStats { bytes: self.controller.written_bytes(), ..old });
         self.notify_listeners();

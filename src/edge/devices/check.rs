@@ -26,6 +26,7 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<String> {
             _ => hardware.locate(device),
         };
         let address = found.map_err(|fault| faults.push(format!("device {name}: {fault}"))).ok().flatten();
+        // `insert` returns the earlier device that has the same line, if any.
         let (own_line, other) =
             (&device.line, address.and_then(|address| users.insert(address, (name, &device.line))));
         // If both devices spell the line the same way, the config parser already reports the conflict.

@@ -1,4 +1,11 @@
 //! Sends commands to devices of any board, and waits for the result. `device::remote` explains the protocol.
+//!
+//! A command for this board goes to the *agent*, the task that runs its devices. A command for another board is written
+//! to the device's key `set`, with the client's name in `asked`. That board *claims* the command by rewriting `set`,
+//! acknowledges it in `reason`, and publishes the result in `info`. If the board does not respond, this server
+//! withdraws the command by restoring the previous value of `set`.
+//!
+//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -126,6 +133,8 @@ impl View {
         Ok((registry, set))
     }
 
+    /// Checks that the board can take the command, chooses a delivery that its version supports, and sends the command.
+    /// With `IfOffline::Wait`, a command for a board that is offline or does not respond is left in `set`.
     async fn send_through_cluster(
         &self,
         device: &DeviceName,
@@ -213,6 +222,8 @@ impl View {
     async fn try_send(&self, outgoing: &OutgoingCommand<'_>) -> Result<(Outcome, String), CommandError> {
         let (&OutgoingCommand { device, text, delivery, .. }, revision) =
             (outgoing, self.write_command(outgoing).await?);
+        // A board that claims commands answers them explicitly. Otherwise the result is inferred by comparing the
+        // reported state with `expected`. A press has no state to expect, so it uses the empty text.
         let expected = if delivery == Delivery::Press { "" } else { text };
         let expected = (delivery != Delivery::Claimed).then(|| expected.to_owned());
         let (mut command, mut step) = RemoteCommand::new(&device.board, revision, expected);
@@ -272,6 +283,7 @@ impl View {
         Ok(lease)
     }
 
+    /// Takes back the command of this revision, and tells whether the board may have claimed it first.
     async fn withdraw(&self, command: &OutgoingCommand<'_>, revision: Revision) -> Result<Withdrawal, Error> {
         let (device, key) = (command.device, command.device.key(&KeyPart::Press));
         if command.delivery == Delivery::Press {

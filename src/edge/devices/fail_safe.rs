@@ -1,4 +1,14 @@
 //! Drives outputs to their safe level after the server has died. The systemd unit runs this as `ExecStopPost`.
+//!
+//! An output's safe level is its `failsafe` level, or else "off". The server records the state of its outputs in the
+//! file `devices.live`, and marks that file as safe when it stops cleanly. In that case nothing is driven. Otherwise an
+//! output is driven if either rule applies:
+//!
+//! 1. It was *timed*: a deadline or an automation of the dead server would have switched it off.
+//! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`. The exception is an output with
+//!    `run-at-startup = false` that is recorded at its safe level already.
+//!
+//! All other outputs are left alone. If the file is missing, only rule 2 can apply.
 
 use std::{collections::BTreeMap, path::Path, thread};
 
@@ -13,20 +23,24 @@ pub fn drive_to_safe_levels(
     settings: &DeviceSettings,
     data_dir: &Path,
 ) -> Vec<(String, Result<Level, String>)> {
-    let live = StateFiles::new(data_dir, "").read_live().unwrap_or_default();
-    if live.is_safe {
+    // `read_live` does not check which member wrote the file.
+    let any_member = "";
+    let recorded = StateFiles::new(data_dir, any_member).read_live().unwrap_or_default();
+    if recorded.is_safe {
         return Vec::new();
     }
-    let is_needed = |(name, device): &(&String, &DeviceConfig)| {
-        let saved = live.outputs.get(*name);
+    let must_drive = |(name, device): &(&String, &DeviceConfig)| {
+        let saved = recorded.outputs.get(*name);
         let is_timed = saved.is_some_and(|saved| saved.timed);
-        // With `run-at-startup = false`, the program is not run if its output is known to be safe already.
-        let is_safe = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
-        is_timed || device.rules.needs_supervision() && (device.rules.runs_at_startup || !is_safe)
+        let is_at_safe_level = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
+        let is_exempt = !device.rules.runs_at_startup && is_at_safe_level;
+        is_timed || (device.rules.needs_supervision() && !is_exempt)
     };
-    let free_lines = live.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
+    // A recorded output that the config does not name is a *free line*: a GPIO line that a command has made an output.
+    // It has the default rules. The config comes second, so it replaces the entries of the same name.
+    let free_lines = recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
     let devices: BTreeMap<String, DeviceConfig> = free_lines.chain(settings.devices.clone()).collect();
-    let outputs = devices.iter().filter(|(_, device)| device.is_output()).filter(is_needed);
+    let outputs = devices.iter().filter(|(_, device)| device.is_output()).filter(must_drive);
     // One thread each, so that a program that hangs delays no other output.
     thread::scope(|scope| {
         let start = |(name, device): (&String, &DeviceConfig)| {
@@ -38,6 +52,7 @@ pub fn drive_to_safe_levels(
     })
 }
 
+/// Sets one output to its safe level: runs its program, or opens its line with that level.
 fn drive(settings: &DeviceSettings, name: &str, device: &DeviceConfig) -> Result<Level, String> {
     let level = device.rules.safe_level();
     if let HardwareKind::Program(program) = &device.kind {

@@ -2,6 +2,9 @@
 //!
 //! A free line becomes a device that is named after the line, such as `GPIO17`. A device from the config keeps its
 //! direction and its rules, regardless of what a client requests.
+//!
+//! pigpio is a GPIO daemon whose protocol Solder serves. A line is *free* if no device in the config uses it. A call
+//! that has no result returns `Ok(0)`.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -57,6 +60,7 @@ impl DeviceAgent {
                 self.configure_line(line, |device| !device.is_output(), |device| device.kind = kind)
             }
             PinCall::Read(line) => {
+                // Change nothing, but open a free line as an input.
                 self.configure_line(line, |_| false, |_| ())?;
                 let level = self.device_on_line(line).and_then(|name| self.controller.level(&name));
                 Ok(level.is_some_and(Level::is_on).into())

@@ -2,6 +2,8 @@
 //!
 //! The cluster sees only a device's level, while clients specify a duty cycle or a pulse width.
 //! The line's PWM channel converts between the two, using its period and its servo limits.
+//!
+//! pigpio is a GPIO daemon whose protocol Solder serves. A call that has no result returns `Ok(0)`.
 
 use std::time::Duration;
 
@@ -55,6 +57,8 @@ impl DeviceAgent {
             }
             _ => return None,
         };
+        // A configured servo keeps its period for servo pulses, and any other channel gets `SERVO_PERIOD`. In the other
+        // modes, a period that a client has chosen replaces the configured period.
         channel.period = match (config.mode, config.period, channel.servo_range) {
             (PulseMode::Servo, _, None) => SERVO_PERIOD,
             (PulseMode::Servo, ..) | (_, None, _) => channel.period,
@@ -164,7 +168,8 @@ impl DeviceAgent {
         self.set_pulse_config(now, line, config)
     }
 
-    /// Records a line's pulse config. If the period changes, the channel is reopened at its current level.
+    /// Records a line's pulse config. If the period changes, the channel is reopened at its current level. If the
+    /// hardware refuses the new period, the old config is restored.
     fn set_pulse_config(&mut self, now: Duration, line: u32, config: PulseConfig) -> Result<u32, PinError> {
         let before = self.pulse_config(line);
         let channels = (self.pwm_channel(line, before), self.pwm_channel(line, config));

@@ -15,6 +15,9 @@
 //!   and plan again.
 //! - The transaction replaces the lists that it was planned from, so it cannot be applied twice.
 //!
+//! A device's key `set` holds its latest command, and the board acknowledges that command by writing `reason`. A *wire*
+//! is a rule that lets an input switch an output. Its key names both devices, so renaming either of them moves it.
+//!
 //! This module does no I/O and reads no clock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,6 +110,8 @@ struct NameMapping<'a> {
 type MovedRows<'a> = BTreeMap<Bytes, &'a RevRecord>;
 
 impl<'a> NameMapping<'a> {
+    /// Finds the board names under which this member has keys, and the renamed devices under each. A former name that
+    /// another member has taken is skipped. Adds messages and warnings to `renaming`.
     fn find(identity: &'a BoardIdentity<'a>, rows: &'a [RevRecord], renaming: &mut RenamePlan) -> Self {
         let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
         let lists = rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
@@ -147,7 +152,8 @@ impl<'a> NameMapping<'a> {
         mapping
     }
 
-    /// Returns the old and new names of the renamed devices in this list.
+    /// Returns the old and new names of the renamed devices in this list. `known` has the names that have keys worth
+    /// moving, and only those are logged.
     fn renames_in_list(
         &self,
         board: &str,
@@ -159,8 +165,12 @@ impl<'a> NameMapping<'a> {
         let locations_now =
             now.iter().map(|(name, new)| (name.clone(), (line_address(list, &new.line), new.is_output())));
         let (old, new) = (by_location(before.clone()), by_location(locations_now));
+        // Maps each old name to the name that its line has now, and to that line.
         let next = old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
         let mut next = BTreeMap::from_iter(next.filter(|(old, (new, _))| old != new));
+        // Follow each chain of renames, such as a -> b -> c. It is unambiguous if its first name is no longer in use
+        // and its last name was not in use before. Otherwise the whole chain is dropped. A swap has no first name, so
+        // it always stays.
         let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
         let chain_starts: Vec<_> = next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
         for first in chain_starts {
@@ -206,6 +216,7 @@ impl<'a> NameMapping<'a> {
         DeviceName::new(self.identity.board, names.get(&device.name).unwrap_or(&device.name))
     }
 
+    /// Returns the rows under their new keys. If several rows get the same key, the newest wins.
     fn apply<'r>(&self, rows: &'r [RevRecord]) -> MovedRows<'r> {
         // A device may have commands under several of its names. The newest one is inserted last.
         let commands = rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::from_key(&row.key)?)));
@@ -223,7 +234,8 @@ impl<'a> NameMapping<'a> {
         after
     }
 
-    /// Returns the row's key after the move, or `None` if the row is deleted.
+    /// Returns the row's key after the move, or `None` if the row is deleted. `commanded` maps a device's current name
+    /// to the name under which its newest command is stored.
     fn new_key(&self, row: &RevRecord, commanded: &BTreeMap<DeviceName, DeviceName>) -> Option<Bytes> {
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
             let is_former = |board| board != self.identity.board && self.names.contains_key(board);
@@ -269,6 +281,7 @@ impl<'a> NameMapping<'a> {
         BoardList { member: self.identity.member.to_string(), devices: Some(devices), ..list }
     }
 
+    /// Builds the transaction that turns `rows` into `after`, and that writes `list` to `devices/<board>`.
     fn request(&self, rows: &[RevRecord], after: &MovedRows<'_>, list: Bytes) -> TxnRequest {
         let own_board = self.identity.board;
         let exists = |key: &&Bytes| rows.iter().any(|row| row.key == **key);

@@ -97,12 +97,15 @@ impl StateFiles {
         Ok(durable.outputs)
     }
 
+    /// Reads `devices.live`. `None`: it is missing, damaged, or from before the last reboot.
     pub(super) fn read_live(&self) -> Option<LiveFile> {
         let live: LiveFile =
             serde_json::from_str(fs::read_to_string(&self.live).ok()?.lines().next()?).ok()?;
         (live.boot == self.boot && !live.boot.is_empty()).then_some(live)
     }
 
+    /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty `durable` deletes that
+    /// file. Only errors of `devices.toml` are returned.
     pub(super) fn write(&self, all: SavedOutputs, durable: Option<SavedOutputs>) -> Result<(), String> {
         self.write_live(all, false);
         let Some(outputs) = durable else { return Ok(()) };

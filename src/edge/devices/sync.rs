@@ -23,6 +23,7 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     let (mut reminder, started) = (Reminder::after(scaled_timeout(WARN_AFTER)), std::time::Instant::now());
     loop {
+        // Wait until this board receives the cluster's changes.
         cluster.wait_current(true).await;
         let error = match read(&cluster, &migration).await {
             Ok(snapshot) => {
@@ -40,6 +41,8 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
     }
 }
 
+/// Reads this board's keys at the latest revision (`Revision(0)`), and at the same revision the reports of the other
+/// boards' devices that its automations read. Keys of renamed devices are moved first.
 async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
     migration.finish(cluster).await?;
     cluster.read_barrier().await?;

@@ -7,6 +7,9 @@
 //! ```
 //!
 //! While there are no subscribers, the view caches nothing and runs no watch.
+//!
+//! The *agent* is the task that runs this board's devices. The *registry* combines keys and reports into one state per
+//! device. `is_current` means that this server receives and applies the cluster's changes.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
@@ -181,9 +184,12 @@ impl View {
             };
             let cluster_changed = or(cluster.wait_current(!is_current), cluster.members_changed(&members));
             let other = returning(or(agent_changed, or(cluster_changed, wake.notified())), None);
+            // `Some`: the watch has delivered changed keys. `None`: the agent, the cluster or the subscribers have
+            // changed.
             let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
             let reports = if message.is_none() { self.local_reports().await } else { BTreeMap::new() };
             let mut borrowed = registry.borrow_mut();
+            // Drop the cache and return if nobody is subscribed.
             borrowed.take_if(|_| !self.has_subscribers());
             let Some(cached) = &mut *borrowed else { return Ok(()) };
             if let Some(message) = message {

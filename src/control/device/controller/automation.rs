@@ -1,4 +1,13 @@
 //! Thresholds and schedules. Each computes the level that it wants now, and acts when that level changes.
+//!
+//! - A *threshold* switches an output by a sensor's value, and a *schedule* by windows of time. Either may have a
+//!   *gate* (the option `while`): another device that must have a given level for the output to be on.
+//! - An *override* is a command or an input that has switched the output since. It lasts until the automation's level
+//!   changes. For a threshold, it ends after `OVERRIDE_MAX` at the latest.
+//! - To *catch up* is to act on a change of unknown age. Outputs with safety settings never switch on that way.
+//!
+//! The *intent* is the level that an output should keep, and an *attempt* is a command that the hardware has not
+//! confirmed yet. `timer.is_due` also schedules a wakeup if its time is still ahead.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -102,6 +111,8 @@ impl AutomationRunner {
         matches!(self.automation.rule, Rule::Threshold(_))
     }
 
+    /// Continues from the state before a restart. `restores`: the output resumes its level.
+    ///
     /// A threshold always takes over after a restart, because the board cannot tell how old an override is.
     pub(super) fn restore(&mut self, part: &KeyPart, saved: &SavedState, restores: bool) {
         let value = saved.wires.get(&part.automation_id()).copied();
@@ -122,7 +133,13 @@ impl AutomationRunner {
         self.last_level = Some(false);
     }
 
-    /// Returns the level to act on, if it has changed.
+    /// Returns the level to act on, if it has changed. Does nothing until its inputs have been read. In order:
+    ///
+    /// 1. If the gate is closed or the rule says "off", the level is "off".
+    /// 2. If the rule or the gate is unknown, a threshold follows its `if_unknown`, and a schedule wants "off".
+    /// 3. Otherwise the level is "on".
+    ///
+    /// A threshold then delays the change until the output has had its level for `min-on` or `min-off`.
     fn poll(
         &mut self,
         part: &KeyPart,
@@ -144,6 +161,7 @@ impl AutomationRunner {
             (Rule::Schedule(windows), _) => (self.evaluate_schedule(&windows, &inputs.clock, timer)?, None),
             _ => return None,
         };
+        // `Err` holds the reason why a value is unknown.
         let (wanted, is_known, mut note) = match (&rule_result, &gate, &self.automation.gate) {
             (Ok(true) | Err(_), Ok(false), Some(gate)) => {
                 (false, true, format!("{} is {}", gate.device, Level::from(!gate.is_on)))
@@ -175,6 +193,8 @@ impl AutomationRunner {
         if is_waiting {
             return None;
         }
+        // A new automation and an unknown input give a fallback. Any other change is timely if the previous poll knew
+        // the inputs too, and no reading was late.
         let origin = match (std::mem::take(&mut self.is_requested), is_known, is_timely) {
             (false, true, true) => Origin::Timely,
             (false, true, false) => Origin::CatchUp,
@@ -251,7 +271,10 @@ impl Output {
                 || self.runners.values().any(AutomationRunner::is_threshold))
     }
 
-    /// Replaces the thresholds and the schedule. Returns the devices that must be read for them.
+    /// Replaces the thresholds and the schedule. Returns the devices that must be read for them. An unchanged
+    /// automation keeps its runner.
+    ///
+    /// `saved` supplies the hysteresis just after a restart. `is_requested`: a client has just made this change.
     pub(super) fn set_automations(
         &mut self,
         automations: BTreeMap<KeyPart, Automation>,
@@ -293,6 +316,8 @@ impl Output {
             && self.runners.contains_key(&KeyPart::Schedule)
     }
 
+    /// Applies the changes of all runners. An output whose automation was removed or paused after switching it goes
+    /// off.
     pub(super) fn poll_automations(&mut self, inputs: &AutomationInputs, timer: &mut Deadlines) {
         let is_orphan =
             matches!(&self.intent.cause, Cause::Automation(part) if !self.runners.contains_key(part));
@@ -313,6 +338,9 @@ impl Output {
     }
 
     /// Lets automations act again when a timer ends, and thresholds also after [`OVERRIDE_MAX`].
+    ///
+    /// First this notes whether the output has a new intent, and whether that is an override. To end an override, it
+    /// clears a runner's `last_level`, so that the runner acts on its next level.
     fn end_override(&mut self, timer: &mut Deadlines) {
         let is_new = std::mem::replace(&mut self.decisions_seen, self.decisions) != self.decisions;
         let has_ended = is_new && self.has_timer_ended();
@@ -338,6 +366,8 @@ impl Output {
         }
     }
 
+    /// The status of each automation for the report. If the output differs from what an automation wants, a note says
+    /// why.
     pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
         let progress = |(part, runner): (&KeyPart, &AutomationRunner)| {
             let mut progress = runner.progress.clone();

@@ -1,4 +1,9 @@
 //! One device of this board: its configuration, its state, and its report.
+//!
+//! A *report* is the state that the board publishes in the cluster. Clients write commands to the device's key `set`.
+//! The board *claims* a command by rewriting that key, so that the client can no longer withdraw it. A *wire* is a rule
+//! that lets an input switch an output. A *free line* is a GPIO line that the config does not name. A command can turn
+//! it into a device.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -241,6 +246,8 @@ impl Device {
         self.is_changed = true;
     }
 
+    /// Records a level that the hardware has confirmed, and clears a fault. `by` names the cause, and is empty for
+    /// inputs.
     pub(super) fn set_level(&mut self, now: Duration, level: Level, by: &str) {
         let status = &mut self.status;
         let before = status.level.replace(level);

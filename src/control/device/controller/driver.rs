@@ -49,6 +49,7 @@ impl DriverState {
         self.running.is_none() && self.retry.is_some_and(|(failed, _)| failed == level)
     }
 
+    /// Tells whether the driver is free. Only the level that failed last has to wait for its retry time.
     pub(super) fn may_start(&self, level: Level, timer: &mut Deadlines) -> bool {
         self.running.is_none() && self.retry.is_none_or(|(failed, at)| failed != level || timer.is_due(at))
     }
@@ -57,7 +58,8 @@ impl DriverState {
         self.retry = None;
     }
 
-    /// Ends the running operation, and returns its level.
+    /// Ends the running operation, and returns its level. A failed "on" may have switched the hardware, so it counts as
+    /// on. After a failure, a line has no confirmed level, while a program keeps its last.
     pub(super) fn finish(&mut self, now: Duration, is_ok: bool) -> Option<Level> {
         let level = self.running.take()?;
         if level.is_on() {

@@ -102,7 +102,9 @@ impl Controller {
             let is_open = device.status.level.is_some();
             let mut is_due =
                 || self.is_stopping || counter.written_at.is_none_or(|at| timer.is_due(at + *interval));
-            if !(is_open && device.status.measurement.is_none() || saved != device.saved && is_due()) {
+            let lacks_first_value = is_open && device.status.measurement.is_none();
+            let must_publish = lacks_first_value || (saved != device.saved && is_due());
+            if !must_publish {
                 continue;
             }
             let value = rounded(saved.count as f64 * scale + offset);

@@ -1,4 +1,11 @@
 //! Follows the keys under `devices/`, and passes their changes on to commands, wires and reports.
+//!
+//! `synced` takes a complete snapshot, and `keys_changed` takes the changes that follow it. The keys of a device are:
+//!
+//! - `set`: the latest command. `asked` names its client, and the board acknowledges it by writing `reason`.
+//! - `press`: a simulated press of an input.
+//! - `info`: the board's report. `saved`: the state that survives a restart.
+//! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,7 +50,7 @@ impl KeyCache {
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
-    /// How urgent a change of an input or a sensor is.
+    /// How urgent a change of an input or a sensor is. It is urgent if an output of another board is wired to it.
     pub(super) fn urgency_of(&self, input: &str) -> Urgency {
         let is_awaited = self.consumers_of(input).any(|consumer| consumer.is_remote);
         if is_awaited { Urgency::Control } else { Urgency::Telemetry }
@@ -115,7 +122,8 @@ pub fn remote_inputs_of(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName>
 }
 
 impl Controller {
-    /// Updates `keys`. Returns the device and part, unless the row needs no further attention.
+    /// Updates `keys`. Returns the device and part, unless the row needs no further attention. Of other boards, only
+    /// reports are returned, and only the wires that read this board's inputs are remembered.
     fn cache_row(&mut self, row: &RevRecord) -> Option<(DeviceName, KeyPart)> {
         let (keys, board) = (&mut self.keys, &self.config.board);
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
@@ -160,7 +168,8 @@ impl Controller {
         self.device_names().iter().for_each(|name| self.load_automations(now, name));
     }
 
-    /// Loads a device's wires, thresholds and schedule from its keys.
+    /// Loads a device's wires, thresholds and schedule from its keys. Unchanged automations keep their running state.
+    /// An invalid automation becomes a note in the device's report.
     pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
         let (keys, mut wires, mut runners, mut notes) =
@@ -185,23 +194,27 @@ impl Controller {
             device.mark_changed(Urgency::Control);
         }
         let Some(output) = &mut device.output else { return };
+        // Drop the running wires that were deleted or edited. Afterwards `wires` holds only those that must be started.
         output.wires.retain(|input, source| wires.get(input).is_some_and(|(wire, _)| *wire == source.wire));
         wires.retain(|input, _| !output.wires.contains_key(*input));
-        let mut added: Vec<DeviceName> = wires.keys().copied().cloned().collect();
+        let mut inputs_to_read: Vec<DeviceName> = wires.keys().copied().cloned().collect();
         // Just after a start, this board's own store may have lacked a threshold.
         let saved = Some(&device.saved).filter(|_| !self.link.has_synced);
         let new_inputs = output.set_automations(runners, saved, self.link.sync == SyncState::Done);
-        added.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
+        inputs_to_read.extend(new_inputs.into_iter().filter(|input| input.board != self.config.board));
         for (input, (wire, revision)) in wires {
             // Just after a start, this board's own store may have lacked the wire.
             let value = device.saved.wires.get(&input.to_string()).copied().filter(|_| !self.link.has_synced);
+            // A new wire must not undo a command that is newer than the wire. `set` counts as a command unless the
+            // board wrote it only to show the level from its startup or from this wire.
             let own_reasons =
                 [Cause::Start(None), Cause::Wire(input.clone())].map(|cause| Some(cause.name()));
             let is_command = keys.has_new_command() || !own_reasons.contains(&keys.text(KeyPart::Reason));
             let is_overridden = is_command && revision < keys.revision(KeyPart::Set);
             output.wires.insert(input.clone(), WireRunner::new(wire, value, is_overridden));
         }
-        for input in added {
+        for input in inputs_to_read {
+            // An input that is about to be opened passes on its state then.
             let is_opening =
                 self.devices.get(&input.name).is_some_and(|other| other.input.open_at == Some(now));
             if input.board == self.config.board && !is_opening {
@@ -222,7 +235,10 @@ impl Controller {
         }
     }
 
-    /// The result of [`Effect::Sync`](super::Effect::Sync).
+    /// The result of [`Effect::Sync`](super::Effect::Sync): a snapshot of all relevant keys, which replaces the cache.
+    ///
+    /// The snapshot is *late* after a restart or a gap in the watch. Its changes then have an unknown age, so presses
+    /// in it are not acted on.
     pub fn synced(&mut self, now: Duration, rows: &[RevRecord]) {
         self.detect_stall(now);
         if self.link.sync != SyncState::Running || self.is_stopping {
@@ -237,13 +253,13 @@ impl Controller {
         // Changes apply in the order in which they were made, so that the latest one wins.
         let mut changes: Vec<&RevRecord> = rows.iter().collect();
         changes.sort_by_key(|row| row.rev);
-        let mut unknown = self.remote_inputs();
+        let mut unreported_inputs = self.remote_inputs();
         for row in changes {
             let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };
             let is_new_press =
                 !is_late && before.device(&device.name).revision(KeyPart::Press) != row.rev.main;
             match part {
-                KeyPart::Info if unknown.remove(&device) => {
+                KeyPart::Info if unreported_inputs.remove(&device) => {
                     self.observe_remote(now, &device, Some(row), !is_late)
                 }
                 _ if device.board != self.config.board => {}
@@ -252,11 +268,12 @@ impl Controller {
                 _ => {}
             }
         }
-        unknown.iter().for_each(|input| self.observe_remote(now, input, None, false));
+        unreported_inputs.iter().for_each(|input| self.observe_remote(now, input, None, false));
         self.link.sync = SyncState::Done;
         self.retry_writes();
         for name in self.device_names() {
             self.handle_set_key(now, &name, is_late);
+            // A snapshot does not show deletions, so end a simulated press whose key is missing or "off".
             let press = self.keys.device(&name).text(KeyPart::Press);
             if press.is_none_or(|text| parse_level(&text) == Ok(Level::OFF)) {
                 self.release_press(&name);
@@ -268,12 +285,16 @@ impl Controller {
     /// Changes that the watch has delivered, in order. Rows that are not relevant are ignored.
     pub fn keys_changed(&mut self, now: Duration, rows: &[RevRecord]) {
         self.detect_stall(now);
+        // The watch delivers changes as they happen.
+        let is_late = false;
         for (index, row) in rows.iter().enumerate() {
             if self.link.sync != SyncState::Done {
                 return;
             }
             let Some((device, part)) = self.cache_row(row) else { continue };
+            // A later row of this batch deletes the same key.
             let is_withdrawn = || rows[index..].iter().any(|later| later.tombstone && later.key == row.key);
+            // `later` changes an automation of the same output in the same transaction.
             let is_same_change = |later: &RevRecord| {
                 let is_sibling =
                     |(output, part): (DeviceName, KeyPart)| output == device && part.is_automation();
@@ -283,11 +304,11 @@ impl Controller {
             match part {
                 _ if device.board != self.config.board => {
                     if self.outputs().flat_map(Output::inputs).any(|input| *input == device) {
-                        self.observe_remote(now, &device, Some(row), true);
+                        self.observe_remote(now, &device, Some(row), !is_late);
                     }
                     continue;
                 }
-                KeyPart::Set => self.handle_set_key(now, name, false),
+                KeyPart::Set => self.handle_set_key(now, name, is_late),
                 KeyPart::Press if row.tombstone => self.release_press(name),
                 KeyPart::Press if !is_withdrawn() => self.handle_press_key(now, name),
                 // A rename deletes a key and puts another, and both must apply together.

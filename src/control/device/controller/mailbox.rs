@@ -1,4 +1,16 @@
 //! Commands that arrive in the keys `set` and `press`. `device::remote` describes the client's side.
+//!
+//! A client writes a command to `set`, usually on a lease, and withdraws it if the board does not respond. `press`
+//! simulates a press of an input. The board handles a new command in one of two ways:
+//!
+//! - A plain level without a lease starts immediately, if executing it twice would be harmless.
+//! - Any other command is *claimed* first. The board rewrites `set` on condition that it is unchanged, and records the
+//!   command's revision in the key `saved`. The command starts when the watch delivers that write. So it cannot run
+//!   twice, or after its client has withdrawn it.
+//!
+//! `is_late` means that the keys were read after a restart or an outage, so a command in them has an unknown age.
+//!
+//! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
 use std::time::Duration;
 
@@ -42,7 +54,12 @@ impl Controller {
         }
     }
 
-    /// Ends a claim if `set` has changed. Returns the commands that an identical new command has overwritten.
+    /// Ends a pending claim if `set` has changed. There are three cases:
+    ///
+    /// - The claim has succeeded. The command starts, unless it is too old and would switch the output on.
+    /// - A client has overwritten it with the same plain level. This returns the revisions of the overwritten commands,
+    ///   which then share the result of the new command.
+    /// - Anything else has overwritten it, so the command fails.
     fn resolve_claim(&mut self, now: Duration, name: &str, is_late: bool) -> Option<Vec<Revision>> {
         let (keys, claim) = (self.keys.device(name), &mut self.devices.get_mut(name)?.mailbox.claim);
         let claim = claim.take_if(|claim| claim.revision != keys.revision(KeyPart::Set))?;
@@ -118,6 +135,8 @@ impl Controller {
         self.devices[name].interpret(action)
     }
 
+    /// Returns the device. For an unknown name, this adds a placeholder whose report can carry the error, within
+    /// limits.
     fn device_or_missing(&mut self, now: Duration, name: &str) -> Option<&mut Device> {
         let missing = self.devices.values().filter(|device| !device.exists()).count();
         if !self.devices.contains_key(name) && missing < MISSING_MAX && name.len() <= MISSING_NAME_BYTES_MAX {
@@ -126,6 +145,7 @@ impl Controller {
         self.devices.get_mut(name)
     }
 
+    /// Presses or releases a simulated input as its key `press` says, and records the outcome for the client.
     pub(super) fn handle_press_key(&mut self, now: Duration, name: &str) {
         let keys = self.keys.device(name);
         let (revision, level) =
@@ -167,7 +187,8 @@ impl Controller {
         })
     }
 
-    /// Makes a free line an input with this bias, or else an output.
+    /// Makes a free line an input with this bias, or else an output. A configured device cannot be changed: asking a
+    /// configured input to be an input does nothing, and all other requests fail.
     pub(super) fn use_free_line(
         &mut self,
         now: Duration,

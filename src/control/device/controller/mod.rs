@@ -22,6 +22,14 @@
 //! | `publish`, `budget` | what is written to the cluster, and when |
 //! | `saved`, `startup` | what survives a restart |
 //! | `sensor` | when sensors are read, and when their values expire |
+//!
+//! Terms:
+//!
+//! - A *wire* is a rule that lets an input switch an output. The input may be on another board.
+//! - A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
+//! - A *report* is the state of a device, as its board publishes it in the key `info`.
+//! - A change of an input is *live* if it has just happened. It is *late* if it is only discovered afterwards, such as
+//!   after an outage. Wires follow the level of a late change, but do not count it as a press.
 
 mod automation;
 mod budget;
@@ -148,6 +156,8 @@ enum SyncState {
 
 impl Controller {
     /// Starts at time zero, without a quorum. `rows` come from this board's own store, which may be out of date.
+    /// `local` is the newest state in its state files, and `durable` is the content of the file that survives a power
+    /// cut.
     pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
         let mut controller = Controller {
             devices: BTreeMap::new(),
@@ -219,6 +229,8 @@ impl Controller {
         }
     }
 
+    /// Requests the keys when they are needed and there is a quorum. If this board has been without a quorum or without
+    /// current keys for too long, the inputs of other boards become unknown.
     fn poll_link(&mut self, timer: &mut Deadlines) {
         let link = &mut self.link;
         link.unsynced_since =
@@ -285,6 +297,7 @@ impl Controller {
         };
         let Some(device) = self.devices.get_mut(name) else { return };
         device.backoff.reset();
+        // An input that starts as "on" has come on once. Wires derive the number of releases from this count.
         device.status.presses += u64::from(is_on && device.status.presses == 0);
         device.set_level(now, is_on.into(), "");
         device.mark_changed(Urgency::Control);
@@ -295,6 +308,7 @@ impl Controller {
     pub fn input_changed(&mut self, now: Duration, name: &str, is_on: bool, edges: u32) {
         let (urgency, needs_gestures) = (self.keys.urgency_of(name), self.keys.needs_gestures(name));
         let Some(device) = self.devices.get_mut(name) else { return };
+        // Edges alternate, so every second edge is a press. With an odd number, the last edge decides.
         let presses = u64::from(if is_on { edges.div_ceil(2) } else { edges / 2 });
         if let Some(counter) = &mut device.counter {
             counter.pulses += presses;
@@ -328,6 +342,8 @@ impl Controller {
         self.observe_local(now, name, false);
     }
 
+    /// Passes the state of an input of this board to its wires. Its counts never pass through a report, so the epoch is
+    /// constant.
     fn observe_local(&mut self, now: Duration, name: &str, is_live: bool) {
         let Some(device) = self.devices.get(name).filter(|device| device.is_input()) else { return };
         let (name, status) = (device.name.clone(), &device.status);
@@ -336,7 +352,8 @@ impl Controller {
         self.observe(now, &name, state, is_live);
     }
 
-    /// Passes the report of another board's device to the automations that read it.
+    /// Passes the report of another board's device to the automations that read it. Without `row`, the state is
+    /// unknown.
     fn observe_remote(&mut self, now: Duration, input: &DeviceName, row: Option<&RevRecord>, is_live: bool) {
         let report =
             row.filter(|row| !row.tombstone).and_then(|row| Some((Report::parse(&row.value)?, row.lease)));

@@ -4,6 +4,16 @@
 //! succeeds. A command first becomes an *attempt*, which takes precedence over the intent. It replaces the intent only
 //! when the hardware has confirmed it. So a command that fails leaves nothing behind that could take effect later. The
 //! exception is a command for the safe level, which replaces the intent immediately.
+//!
+//! The level passes through these stages:
+//!
+//! 1. `requested`: the level of the attempt, or else of the intent.
+//! 2. `wanted`: the same, unless the *failsafe* holds the output at its safe level because the board has no quorum.
+//! 3. `next_drive`: what the driver sets, after interlocks, `longest-on` and the rate limit.
+//!
+//! A *wire* lets an input switch the output: it toggles it, follows the input, or *holds* it on for a time after a
+//! press. *Runners* evaluate thresholds and schedules. An output *resumes its level* after a restart unless its config
+//! forbids that or sets `longest-on`, an interlock or `pulse`. `bugs` enables deliberate faults for tests.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -164,7 +174,7 @@ impl Output {
         has_synced: bool,
         bugs: Bugs,
     ) -> Self {
-        let is_safe = rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
+        let starts_safe = rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
         Output {
             driver: DriverState::new(is_program),
             wires: BTreeMap::new(),
@@ -175,7 +185,7 @@ impl Output {
             attempt: None,
             pulse_waiters: Vec::new(),
             results: Vec::new(),
-            failsafe: if is_safe { FailsafeState::Starting } else { FailsafeState::Inactive },
+            failsafe: if starts_safe { FailsafeState::Starting } else { FailsafeState::Inactive },
             commanded_at: now,
             switched_at: now,
             is_decided: false,
@@ -197,10 +207,13 @@ impl Output {
         }
         self.runners.iter_mut().for_each(|(part, runner)| runner.restore(part, saved, restores));
         for (input, source) in &mut self.wires {
+            // A wire acts when its level differs from `last_level`, so this value decides what it does when it first
+            // sees its input after the restart ("catching up").
             let value = match source.wire.trigger {
                 Trigger::Toggle => None,
-                // Catching up may only switch this output off.
+                // Only "off" is then a change, so catching up cannot switch this output on.
                 Trigger::Follow if !restores => Some(true),
+                // The hold time did not survive the restart.
                 Trigger::Hold(_) if !restores || saved.timed => Some(false),
                 _ => saved.wires.get(&input.to_string()).copied(),
             };
@@ -226,6 +239,7 @@ impl Output {
         self.wires.keys().chain(runner_inputs)
     }
 
+    /// Tells whether the output relies on this process to switch it off: by a timer, a hold wire or an automation.
     pub(super) fn has_deadline(&self) -> bool {
         let is_timed = |action| !matches!(action, Action::Level(_));
         self.depends_on_automation()
@@ -282,7 +296,8 @@ impl Output {
         self.decisions += 1;
     }
 
-    /// Ends the attempt without success.
+    /// Ends the attempt without success. Its outcome is unknown if it may still take effect: the driver is running, or
+    /// the command is for the safe level and has already become the intent.
     pub(super) fn abort_attempt(&mut self, reason: &str) {
         let Some(attempt) = self.attempt.take() else { return };
         let may_act = self.driver.running.is_some() || self.is_safe(attempt.action);
@@ -293,6 +308,7 @@ impl Output {
         }
     }
 
+    /// Tells whether an action leaves the output at its safe level. A timed "on" never does, because it ends in "off".
     fn is_safe(&self, action: Action) -> bool {
         action.level() == self.rules.safe_level()
             && (matches!(action, Action::Level(_)) || !action.level().is_on())
@@ -308,7 +324,8 @@ impl Output {
         }
     }
 
-    /// Starts a command that `interpret` has accepted.
+    /// Starts a command that `interpret` has accepted. A pulse is rejected while another runs. A command that equals
+    /// the running attempt shares its result, and any other command replaces that attempt.
     pub(super) fn start_command(
         &mut self,
         now: Duration,
@@ -346,6 +363,7 @@ impl Output {
         };
         let action = match self.wires[input].wire.trigger {
             Trigger::Hold(time) if is_on => Action::Timed(Level::ON, time),
+            // The output stays on until the last hold wire lets go.
             Trigger::Hold(_) if self.wires.values().any(WireRunner::is_holding) => return,
             _ => Action::Level(is_on.into()),
         };
@@ -353,6 +371,13 @@ impl Output {
     }
 
     /// Acts on a change of a wire, a threshold or a schedule.
+    ///
+    /// A change is *fresh* if an input has just changed (`Live`). It is never fresh if it happened at an unknown time
+    /// (`CatchUp`). Other changes are fresh unless the failsafe is active.
+    ///
+    /// - A momentary output pulses on a fresh "on", unless that is only a fallback or the rate limit is reached.
+    /// - An output that does not resume its level ignores an "on" that is not fresh.
+    /// - Every other change becomes the intent. A `Live` change also ends the failsafe, as a command does.
     pub(super) fn apply_change(&mut self, now: Duration, action: Action, cause: Cause, origin: Origin) {
         let is_on = action.level().is_on();
         let is_fresh = origin == Origin::Live || origin != Origin::CatchUp && !self.is_in_failsafe();
@@ -403,6 +428,8 @@ impl Output {
         self.poll_failsafe(timer, has_quorum, since);
     }
 
+    /// The failsafe starts when there has been neither a quorum nor a command for `failsafe.after`. It ends when the
+    /// quorum has been back for the same time.
     fn poll_failsafe(&mut self, timer: &mut Deadlines, has_quorum: bool, since: Duration) {
         let Some(failsafe) = self.rules.failsafe else { return };
         if self.failsafe == FailsafeState::Active && has_quorum && timer.is_due(since + failsafe.after) {
@@ -419,6 +446,7 @@ impl Output {
         }
     }
 
+    /// The board has reached the cluster, so the failsafe that it started with ends.
     pub(super) fn end_startup(&mut self) {
         if self.failsafe == FailsafeState::Starting {
             self.failsafe = FailsafeState::Inactive;
@@ -426,7 +454,8 @@ impl Output {
         self.is_idle &= self.driver.confirmed == Some(self.wanted());
     }
 
-    /// Turns a confirmed attempt into the intent, and answers its waiters.
+    /// Turns a confirmed attempt into the intent, and answers its waiters. The time of a timed level starts now. An
+    /// attempt that takes too long continues, but its waiters are told that the outcome is unknown.
     fn confirm_attempt(&mut self, timer: &mut Deadlines) {
         if self.driver.is_settled_at(Level::OFF) {
             self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Outcome::Done)));
@@ -458,6 +487,7 @@ impl Output {
         }
     }
 
+    /// When the rate limit allows the next change. Each change moves `burst_refilled_at` one interval further ahead.
     fn wire_ready_at(&self) -> Duration {
         self.burst_refilled_at.saturating_sub(WIRE_INTERVAL * (WIRE_BURST - 1))
     }
@@ -471,7 +501,8 @@ impl Output {
             && self.wire_ready_at() > now
     }
 
-    /// Returns the level to drive now, if any. `may_switch_on` is the verdict of the interlock.
+    /// Returns the level to drive now, if any, and records it as running. `may_switch_on` is the verdict of the
+    /// interlock.
     pub(super) fn next_drive(&mut self, timer: &mut Deadlines, may_switch_on: bool) -> Option<Level> {
         let has_latched = self.bugs.has(Bug::ThrottleLatches) && self.wire_ready_at() > timer.now;
         if has_latched {

@@ -13,6 +13,14 @@
 //!
 //! A write counts as done when the watch delivers it. Whenever the keys differ from what the board wants, it writes
 //! them again.
+//!
+//! `info` is the device's report, `set` is its latest command, `reason` acknowledges that command, and `saved` is the
+//! state that survives a restart. The *intent* is the level that an output should keep. To *claim* a command is to
+//! rewrite `set` before executing it, so that its client can no longer withdraw it.
+//!
+//! Two budgets limit the wear on SD cards: one for all reports, and an extra allowance for *control* traffic, on which
+//! other devices or a restart depend. This module also renews the lease of the reports, writes the board's device list,
+//! and deletes the keys of removed devices. `timer.is_due` also schedules a wakeup if its time is still ahead.
 
 use std::time::Duration;
 
@@ -109,7 +117,8 @@ impl ReportPublisher {
         self.list = None;
     }
 
-    /// Charges a write of the durable file to the allowance for control traffic, unless that is used up.
+    /// Charges a write of the durable file to the allowance for control traffic, unless that is used up. Budgets are
+    /// kept by device name, and the file uses the empty name.
     pub(super) fn may_write_file(&mut self, timer: &mut Deadlines) -> bool {
         let is_allowed = timer.is_due(self.control_budget.available_at(timer.now, ""));
         if is_allowed {
@@ -226,7 +235,8 @@ impl Controller {
         self.device_names().iter().for_each(|name| self.report_arrived(name));
     }
 
-    /// The key `info` has changed, so the write in flight has either succeeded or can no longer succeed.
+    /// The key `info` has changed, so the write in flight has either succeeded or can no longer succeed. If `info`
+    /// holds what was sent, forget what that report has delivered. Otherwise the report is due again.
     pub(super) fn report_arrived(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let (outbox, stored) = (&mut device.outbox, self.keys.device(name).rows.get(&KeyPart::Info));
@@ -242,7 +252,8 @@ impl Controller {
         device.input.unpublished_since = has_more.then_some(device.status.since);
     }
 
-    /// Schedules a report if the keys of a device are not as they should be.
+    /// Schedules a report if the keys of a device are not as they should be. Also removes the placeholder for an
+    /// unknown device name once its command is gone and its error has been reported.
     pub(super) fn check_report(&mut self, now: Duration, name: &str) {
         let (keys, device) = (self.keys.device(name), self.devices.get_mut(name));
         let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else { return };
@@ -322,6 +333,9 @@ impl Controller {
     }
 
     /// The devices to report now, each with the class of traffic that pays for it.
+    ///
+    /// An immediate report is free. Any other report uses the report budget first, and a control report then falls back
+    /// to the control allowance. A device that can use neither is throttled.
     fn due_reports(&mut self, timer: &mut Deadlines) -> Vec<(String, Urgency)> {
         let (publisher, now, mut due) = (&mut self.publisher, timer.now, Vec::new());
         for (name, device) in self.devices.iter_mut().filter(|(_, entry)| entry.outbox.in_flight.is_none()) {
@@ -354,6 +368,7 @@ impl Controller {
         due
     }
 
+    /// Builds the transaction in the module comment for one device, and marks its report as in flight.
     fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
         let (device, keys, lease) =
             (self.devices.get_mut(name)?, self.keys.device(name), self.publisher.lease?);

@@ -8,6 +8,10 @@
 //!
 //! The last file exists because a board's own store may lack its latest writes just after a crash. It also tells the
 //! systemd unit which outputs had a running deadline.
+//!
+//! A *version* is a counter in each output's state. A *decision* is a change of what the output should do, such as a
+//! command. State is *unreplicated* while the key `saved` has a lower version. `timer.is_due` also schedules a wakeup
+//! if its time is still ahead.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -35,12 +39,13 @@ pub struct SavedState {
     /// A deadline is running, or the output is on until an automation switches it off.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub timed: bool,
-    /// The last revision of `set` that has a result.
+    /// The last revision of the command key `set` that has a result.
     pub seen: i64,
-    /// Increases with each change. Files written by version 0.2.0 do not have this field.
+    /// Increases with each change. It is 0 in files written by Solder 0.2.0, which lack this field.
     pub version: u64,
     /// The revision of `set` that this write has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
+    /// The revision of `set` that this write has claimed: the board has taken that command, and will execute it.
     pub claimed: Option<i64>,
     /// The Unix time of the schedule's next change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,6 +91,9 @@ impl Persistence {
         Persistence { start_number, durable: versions(durable), is_dirty: true, ..Persistence::default() }
     }
 
+    /// Returns the first version of a later epoch than that of `version`. The epoch is at least the number of times
+    /// that the board has started.
+    ///
     /// A decision made before the board has reached the cluster must outrank all versions of earlier starts, even those
     /// that this board's store lacks. The epoch is capped, because TOML has only signed integers.
     pub(super) fn next_epoch(&self, version: u64) -> u64 {
@@ -96,7 +104,8 @@ impl Persistence {
         self.running.is_some()
     }
 
-    /// Gives the state of an output a new version if it has changed.
+    /// Gives the state of an output a new version if it has changed. `has_synced`: the board has read its keys from the
+    /// cluster since it started.
     pub(super) fn update(&mut self, now: Duration, device: &mut Device, has_synced: bool) {
         let Some(output) = &device.output else { return };
         let is_first_decision = device.saved_decisions == 0 && output.decisions > 0;
@@ -162,17 +171,25 @@ impl Controller {
         self.effects.push(Effect::Save { all, durable });
     }
 
-    /// Returns the new content of the durable file, if it must be written now.
+    /// Returns the new content of the durable file, if it must be written now. The file holds only the unreplicated
+    /// state of counters and of outputs that resume their level. If that content has changed, it is written:
+    ///
+    /// - immediately, if a client waits, the process is stopping, or the file can be emptied;
+    /// - otherwise only without a quorum, after `UNREPLICATED_TIMEOUT` and within the write budget.
+    ///
+    /// After a failed write, only a waiting client skips `RETRY_INTERVAL`.
     fn next_durable(&mut self, timer: &mut Deadlines) -> Option<SavedOutputs> {
         if self.persistence.changed_at.is_none() && self.persistence.durable.is_empty() {
             return None;
         }
         let is_unreplicated = |(name, device): &(&String, &Device)| {
+            // Until the cluster has been read, an entry of the file must stay in it.
             let was_unreplicated = !self.link.has_synced && self.persistence.durable.contains_key(*name);
             (self.resumes_level(name) || device.counter.is_some())
                 && (device.saved.version > self.keys.device(name).saved_version() || was_unreplicated)
         };
         let unreplicated = self.devices.iter().filter(is_unreplicated);
+        // All of these devices are holding back their reports, as an output does while a pigpio client blinks it.
         let is_blinking = unreplicated.clone().all(|(_, device)| !timer.is_due(device.outbox.quiet_until));
         let unreplicated: SavedOutputs =
             unreplicated.map(|(name, entry)| (name.clone(), entry.saved.clone())).collect();

@@ -93,6 +93,8 @@ impl Controller {
         }
     }
 
+    /// Takes the result of a read. A value is published if it is the first, or if it differs from the published value
+    /// by at least `min_change`.
     pub fn measured(&mut self, now: Duration, name: &str, result: Result<f64, String>) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(sensor) = &mut device.sensor else { return };

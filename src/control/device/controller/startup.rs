@@ -1,4 +1,19 @@
 //! Restores outputs after a restart: first from this board's own store and files, and then from the cluster.
+//!
+//! `restore_at_startup` runs immediately, so outputs need no quorum. This board's store may be out of date, so
+//! `finish_startup` corrects the result after the first read from the cluster. Both also restore pulse counters and
+//! *free lines*: GPIO lines that the config does not name, but that a command has turned into devices.
+//!
+//! These keys of an output matter here:
+//!
+//! - `set` holds the latest command. The command is *new* until the board acknowledges it by writing `reason`.
+//! - `reason` names what switched the output last, such as a client or a *wire* (a rule that links it to an input).
+//! - `saved` holds a `SavedState`, as the local state files do. It has the level (`millionths`), whether a deadline was
+//!   running (`timed`), the last revision of `set` that has a result (`seen`), and a `version`.
+//! - `info` holds the board's last report.
+//!
+//! "Version" always means `SavedState::version`, a counter that grows with each change. Solder 0.2.0 and older are
+//! called "releases". The files and keys that they leave behind have no version, which reads as 0.
 
 use std::time::Duration;
 
@@ -10,32 +25,47 @@ use super::{Controller, output::Output};
 use crate::device::{Action, Bias, BoardList, KeyPart, Level, Report};
 
 impl Controller {
-    /// Gives each output the level that it had before the restart, according to this board's own files and store.
-    pub(super) fn restore_at_startup(&mut self, rows: &[RevRecord], mut local: SavedOutputs) {
+    /// Gives each output the level that it had before the restart. `rows` are the keys in this board's own store, and
+    /// `files` is the content of its state files. For each output:
+    ///
+    /// 1. The state with the higher version wins: the file's or the keys'. The keys win a tie.
+    /// 2. A pending command for a plain level replaces that level, if the output's rules let it resume a level after a
+    ///    restart. Other commands wait for the cluster, because most must be *claimed* first: the board rewrites `set`,
+    ///    so that the command cannot run twice.
+    pub(super) fn restore_at_startup(&mut self, rows: &[RevRecord], mut files: SavedOutputs) {
         self.load_keys(Duration::ZERO, rows);
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
-        self.restore_counters(&local);
+        self.restore_counters(&files);
         for name in self.device_names() {
-            let (keys, (stored, is_known)) = (self.keys.device(&name), self.stored_state(&name));
-            let (set, is_new) = (keys.revision(KeyPart::Set).0, keys.has_new_command());
-            let mut local = local.remove(&name);
-            // A file written by version 0.2.0 counts as newer than the store, unless a later command has arrived.
-            let is_newer_0_2_0 = |file: &SavedState| file.version == 0 && (file.seen >= set || !is_new);
-            if let Some(local) = local.as_mut().filter(|file| is_newer_0_2_0(file)) {
-                local.version = self.persistence.next_epoch(stored.version);
+            let keys = self.keys.device(&name);
+            let (stored, is_from_saved_key) = self.stored_state(&name);
+            let (set_revision, has_new_command) = (keys.revision(KeyPart::Set).0, keys.has_new_command());
+
+            // Rule 1. A file of release 0.2.0 has no version to compare. It gets a version above that of the keys,
+            // unless `set` holds a new command that the file has not seen.
+            let mut file = files.remove(&name);
+            let is_current_0_2_0 =
+                |file: &SavedState| file.version == 0 && (file.seen >= set_revision || !has_new_command);
+            if let Some(file) = file.as_mut().filter(|file| is_current_0_2_0(file)) {
+                file.version = self.persistence.next_epoch(stored.version);
             }
-            let local = local.filter(|local| local.version > stored.version);
-            let is_known = is_known || local.is_some();
-            let mut saved = local.unwrap_or(stored);
-            // A plain level in `set` applies from the first moment. All other commands must be claimed first.
-            match keys.action().filter(|action| self.devices[&name].interpret(*action).is_ok()) {
-                _ if keys.is_leased() || !is_new || set <= saved.seen => {}
+            let newer_file = file.filter(|file| file.version > stored.version);
+            let is_seen_recorded = is_from_saved_key || newer_file.is_some();
+            let mut saved = newer_file.unwrap_or(stored);
+
+            // Rule 2. A command on a lease does not count, because its client may have given up long ago.
+            let is_pending = has_new_command && !keys.is_leased() && set_revision > saved.seen;
+            let valid_action = keys.action().filter(|action| self.devices[&name].interpret(*action).is_ok());
+            match valid_action {
+                _ if !is_pending => {}
                 Some(Action::Level(level)) if self.resumes_level(&name) => {
-                    (saved.millionths, saved.timed, saved.seen) = (level.as_millionths(), false, set);
+                    (saved.millionths, saved.timed, saved.seen) =
+                        (level.as_millionths(), false, set_revision);
                 }
-                // Version 0.2.0 or older may have executed it.
-                _ if !is_known => saved.seen = set,
+                // Nothing records whether release 0.2.0 or older has executed the command, so mark it as done.
+                _ if !is_seen_recorded => saved.seen = set_revision,
+                // The command stays pending until the keys have been read from the cluster.
                 _ => {}
             }
             self.restore(&name, saved);
@@ -43,18 +73,26 @@ impl Controller {
         }
     }
 
-    fn restore_counters(&mut self, local: &SavedOutputs) {
+    /// Offers each counter the count in the files and the count in `saved`. A counter keeps the highest.
+    fn restore_counters(&mut self, files: &SavedOutputs) {
         for (name, device) in &mut self.devices {
             let Some(counter) = &mut device.counter else { continue };
-            counter.restore(local.get(name));
+            counter.restore(files.get(name));
             counter.restore(self.keys.device(name).saved.as_ref());
         }
     }
 
     /// The state of an output according to its keys, and whether that comes from the key `saved`.
+    ///
+    /// Without a usable `saved`, the level is inferred:
+    ///
+    /// - from the command in `set`, where a timed command or a pulse counts as "off";
+    /// - from the last report, if that command is on a lease or invalid;
+    /// - otherwise from the config's `initial`.
     fn stored_state(&self, name: &str) -> (SavedState, bool) {
         let (keys, list) = (self.keys.device(name), self.keys.list.as_deref().and_then(BoardList::parse));
-        // Version 0.2.0 and older do not update `saved`.
+        // `list` is the device list that this board published last. If it shows release 0.2.0 or older, which neither
+        // claims commands nor updates `saved`, then `saved` may be stale.
         if let Some(saved) = keys.saved.clone().filter(|_| list.is_none_or(|list| list.claims_commands())) {
             return (SavedState { claimed: None, ..saved }, true);
         }
@@ -65,6 +103,7 @@ impl Controller {
             None => keys.rows.get(&KeyPart::Set).and_then(|_| reported()),
         };
         let level = level.or(self.output(name).map(|output| output.rules.initial)).unwrap_or_default();
+        // If a wire switched the output last, this level is also what that wire wanted last.
         let reason = keys.text(KeyPart::Reason).filter(|_| !keys.has_new_command());
         let wire = reason.as_deref().and_then(|reason| reason.strip_prefix("wire from "));
         let wires = wire.map(|input| (input.to_owned(), level.is_on())).into_iter().collect();
@@ -72,18 +111,21 @@ impl Controller {
         (SavedState { millionths, version, wires, ..SavedState::default() }, false)
     }
 
+    /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
     fn restore(&mut self, name: &str, saved: SavedState) {
         let keys = self.keys.device(name);
-        let is_current = keys.text(KeyPart::Set) == Some(saved.level().to_string());
+        // The keys tell who switched the output only if `set` shows the restored level.
+        let set_shows_level = keys.text(KeyPart::Set) == Some(saved.level().to_string());
         let by = if keys.has_new_command() { Some(keys.client()) } else { keys.text(KeyPart::Reason) };
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
-        output.restore(&saved, by.filter(|_| is_current));
+        output.restore(&saved, by.filter(|_| set_shows_level));
         (device.mailbox.received, device.mailbox.completed) = (Revision(saved.seen), Revision(saved.seen));
         device.saved = saved;
     }
 
-    /// Applies `run-at-startup = false`, unless the output must have another level than before the restart.
+    /// Applies `run-at-startup = false`: the hardware is assumed to have its level still, so it is not driven. That
+    /// does not hold if a deadline was running, or if the output must have another level than before the restart.
     fn skip_startup_run(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
@@ -102,36 +144,44 @@ impl Controller {
         for name in names.cloned().collect::<Vec<_>>() {
             let keys = self.keys.device(&name);
             let bias = Bias::from_command(&keys.text(KeyPart::Set).unwrap_or_default());
-            if bias.is_some() || if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() }
-            {
+            // Only the command that makes a line an input has a bias. A command on a lease may never have run, so then
+            // only `saved` proves that the line was an output.
+            let was_output = if keys.is_leased() { keys.saved.is_some() } else { keys.action().is_some() };
+            if bias.is_some() || was_output {
                 // The config may no longer allow it.
                 _ = self.use_free_line(now, &name, bias);
             }
         }
     }
 
-    /// Applies the cluster's state if it is newer than this board's own store was. Outputs that have changed since the
-    /// start keep their level.
+    /// Runs once the keys have been read from the cluster. An output takes the cluster's state if that is newer, unless
+    /// something has switched the output since the restart or a command is running. A free line that only the cluster
+    /// knew about always takes it.
     pub(super) fn finish_startup(&mut self, now: Duration) {
         let existing = self.device_names();
         self.restore_free_lines(now);
         self.restore_counters(&SavedOutputs::new());
         self.link.has_synced = true;
         for name in self.device_names() {
-            let (device, (stored, is_saved)) = (&self.devices[&name], self.stored_state(&name));
+            let (device, (stored, is_from_saved_key)) = (&self.devices[&name], self.stored_state(&name));
             let Some(output) = &device.output else { continue };
-            let is_newer = match is_saved {
+            // An inferred state has no version of its own. It counts as newer if the board has nothing beyond the
+            // version in the keys, and if it was not inferred from a command that has yet to run.
+            let is_newer = match is_from_saved_key {
                 true => stored.version > device.saved.version,
                 false => stored.version == device.saved.version && !self.keys.device(&name).has_new_command(),
             };
             let local_inputs = output.wires.keys().filter(|input| input.board == self.config.board);
             let local_inputs: Vec<_> = local_inputs.cloned().collect();
             let version = device.saved.version.max(stored.version);
-            if !existing.contains(&name) || is_newer && !output.is_decided && !output.has_attempt() {
+            let is_untouched = !output.is_decided && !output.has_attempt();
+            if !existing.contains(&name) || (is_newer && is_untouched) {
                 self.restore(&name, stored);
             }
+            // Let the wires act on the current state of this board's inputs.
             local_inputs.iter().for_each(|input| self.observe_local_input(now, input));
             let Some(device) = self.devices.get_mut(&name) else { continue };
+            // The result outranks both the files and the cluster's state.
             device.saved.version = version.saturating_add(1);
             device.output.iter_mut().for_each(Output::end_startup);
         }

@@ -1,4 +1,8 @@
 //! Switches outputs: local commands, interlocks, the results of drivers, and shutdown.
+//!
+//! A *local* command is given on this board and needs no quorum. It is answered when the hardware has confirmed it and
+//! the new state is stored. An *interlock* is a group of outputs of which only one may be on. `timer.is_due` also
+//! schedules a wakeup if its time is still ahead. `bugs` enables deliberate faults for tests.
 
 use std::time::Duration;
 
@@ -128,6 +132,8 @@ impl Controller {
         others.filter(|other| group(other).as_ref() == Some(&own_group)).for_each(visit);
     }
 
+    /// Decides which outputs to drive, in three passes: apply each output's timers and automations, resolve the
+    /// interlocks, and emit a `Drive` effect for each output that needs one.
     pub(super) fn poll_outputs(&mut self, timer: &mut Deadlines) {
         if self.config.bugs.has(Bug::ControlWaitsForDisk) && self.persistence.is_busy() {
             return;
@@ -149,8 +155,8 @@ impl Controller {
         interlocked.sort_by(|a, b| b.cmp(a));
         interlocked.retain(|(_, name)| self.acquire_interlock(timer, name));
         for (name, device) in &mut self.devices {
-            // A free line is not opened while its first command is being claimed, so that it starts with the right
-            // level.
+            // A free line (a device that the config does not name) is not opened while the board is still claiming its
+            // first command in the cluster, so that it starts with the right level.
             let is_unopened = device.status.level.is_none() && !self.config.devices.contains_key(name);
             let is_waiting = is_unopened && device.mailbox.claim.is_some();
             let is_ready = |output: &&mut Output| !is_waiting && !output.awaits_clock(&self.inputs);
@@ -269,7 +275,11 @@ impl Controller {
         }
     }
 
-    /// Returns the outcome, and whether the cluster has the command. `None`: it would not survive a power cut yet.
+    /// Returns the outcome, and whether the cluster has the command. `None`: keep waiting. In order:
+    ///
+    /// 1. The command is done once the cluster has its state. With a quorum, wait `REPLICATION_TIMEOUT` for that.
+    /// 2. It is done once the durable file has its state, or if the output would not resume its level anyway.
+    /// 3. The outcome is unknown if that file cannot be written in time.
     fn durable_outcome(&mut self, timer: &mut Deadlines, reply: &PendingReply) -> Option<(Outcome, bool)> {
         if self.keys.device(&reply.name).saved_version() >= reply.version && self.link.has_synced {
             return Some((Outcome::Done, true));

@@ -1,9 +1,21 @@
 //! Runs one wire. The wire computes an output level from the state of its input, and acts when that level changes.
+//!
+//! A wire links an input to an output. Its trigger is one of:
+//!
+//! - `Toggle`: each press inverts the output.
+//! - `Follow`: the output has the level of the input.
+//! - `Hold`: the output is on while the input is pressed, and for a time after its release.
+//!
+//! The input may be on another board, whose reports can merge several edges. So presses are detected by comparing
+//! counters, not levels. `timer.is_due` also schedules a wakeup if its time is still ahead.
 
 use std::time::Duration;
 
 use super::timer::Deadlines;
 use crate::device::{Gesture, IfUnknown, Trigger, Wire};
+
+/// The argument of `update` and `request_level` for a change that no new press has caused.
+const NO_NEW_PRESS: bool = false;
 
 /// The state of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +76,10 @@ impl WireRunner {
         matches!(self.wire.trigger, Trigger::Hold(_)) && self.last_level == Some(true)
     }
 
+    /// Takes the new state of the input, or `None` if it is unknown. `is_live`: the change has just happened.
+    ///
+    /// Presses count only if the change is live and continues the previous observation. Otherwise the wire only catches
+    /// up with the level. Changes within the debounce time are left to `poll`.
     pub(super) fn observe(
         &mut self,
         now: Duration,
@@ -78,7 +94,7 @@ impl WireRunner {
         let is_pressed = current.is_on != self.wire.inverts;
         let continues = |last: &Observation| last.epoch == current.epoch && last.presses <= current.presses;
         let Some(previous) = previous.filter(|last| is_live && continues(last)) else {
-            return self.update(now, is_pressed, false, Origin::CatchUp);
+            return self.update(now, is_pressed, NO_NEW_PRESS, Origin::CatchUp);
         };
         // The input has been released as often as pressed, unless it is on now. An inverted wire counts releases.
         let releases = |at: Observation| at.presses.saturating_sub(at.is_on.into());
@@ -93,6 +109,7 @@ impl WireRunner {
         if is_bouncing || presses == 0 && is_pressed == self.is_pressed {
             return None;
         }
+        // A wire for plain presses debounces releases too. Other wires debounce only the gesture that they count.
         let is_counted = presses > 0 || self.wire.gesture == Gesture::Press;
         self.debounce_until = (is_counted && !self.wire.debounce.is_zero()).then(|| now + self.wire.debounce);
         let change = self.update(now, is_pressed, presses > 0, Origin::Live);
@@ -100,6 +117,7 @@ impl WireRunner {
         change.or((self.wire.trigger == Trigger::Toggle && presses % 2 == 1).then_some(WireRequest::Toggle))
     }
 
+    /// Acts on a change that the debounce time has hidden, and ends a hold time.
     pub(super) fn poll(&mut self, timer: &mut Deadlines) -> Option<WireRequest> {
         if self.is_frozen {
             return None;
@@ -117,23 +135,23 @@ impl WireRunner {
             self.debounce_until.inspect(|until| _ = timer.is_due(*until));
         }
         self.release_at.take_if(|at| timer.is_due(*at))?;
-        self.request_level(false, false, Origin::CatchUp)
+        self.request_level(false, NO_NEW_PRESS, Origin::CatchUp)
     }
 
     /// Applies `if_unknown`, because the state of the input is unknown.
     fn fall_back(&mut self, now: Duration) -> Option<WireRequest> {
         match (self.wire.if_unknown, self.wire.trigger) {
-            (Some(IfUnknown::On), _) => self.update(now, true, false, Origin::Fallback),
+            (Some(IfUnknown::On), _) => self.update(now, true, NO_NEW_PRESS, Origin::Fallback),
             (Some(IfUnknown::Off), _) => {
                 (self.is_pressed, self.release_at) = (false, None);
-                self.request_level(false, false, Origin::Fallback)
+                self.request_level(false, NO_NEW_PRESS, Origin::Fallback)
             }
-            (None, Trigger::Hold(_)) => self.update(now, false, false, Origin::Fallback),
+            (None, Trigger::Hold(_)) => self.update(now, false, NO_NEW_PRESS, Origin::Fallback),
             _ => None,
         }
     }
 
-    /// `is_new`: there was a new press, which may already have ended.
+    /// Applies the trigger to the state of the input. `is_new`: there was a new press, which may already have ended.
     fn update(
         &mut self,
         now: Duration,
@@ -156,7 +174,8 @@ impl WireRunner {
         }
     }
 
-    /// Records the level that the wire wants, and returns a request if the output must act on it.
+    /// Records the level that the wire wants, and returns a request if the output must act on it: after a new press, or
+    /// if the level has changed. The first level of a wire does not undo a newer command.
     fn request_level(&mut self, value: bool, is_new_press: bool, origin: Origin) -> Option<WireRequest> {
         let previous = self.last_level.replace(value);
         let differs = previous != Some(value);

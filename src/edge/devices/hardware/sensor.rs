@@ -154,6 +154,8 @@ fn read_number(file: &Path, previous: Option<f64>) -> Result<f64, String> {
     read.and_then(|text| parse(file, &text, previous)).map_err(|error| format!("{} {error}", file.display()))
 }
 
+/// Parses the content of a sensor's file, and rejects the known failures of 1-Wire thermometers. An error is the rest
+/// of a sentence that starts with the file's name.
 fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, String> {
     let one_wire = text.split_once("crc=");
     // A grounded data line passes the checksum test, because the checksum of zeros is zero.

@@ -7,6 +7,8 @@
 //! | `bme280@1-0077/humidity` | the chip at this bus address, if there are several |
 //! | `28-0316a2790dd1` | `bus/w1/devices/28-0316a2790dd1/w1_slave` |
 //! | `cpu/temperature` | the processor's thermal zone or hwmon chip |
+//!
+//! Paths are relative to `/sys`. IIO (Industrial I/O) and hwmon are the kernel's two subsystems for sensor chips.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,6 +84,7 @@ fn names(all: &[SensorChannel]) -> Vec<String> {
     names
 }
 
+/// Lists all sensors: 1-Wire thermometers, the processor's temperature, and the channels of IIO and hwmon chips.
 fn channels(sys: &Path) -> Vec<SensorChannel> {
     let thermometer =
         |name: &str, file| SensorChannel { names: vec![name.to_owned()], file, offset: 0.0, scale: 1e-3 };
@@ -105,6 +108,10 @@ fn channels(sys: &Path) -> Vec<SensorChannel> {
     all
 }
 
+/// Lists the channels in one chip's directory. `subsystem` is an index into `SUBSYSTEMS`.
+///
+/// A channel is a file `<prefix><type><number>_input`, or else `..._raw` with its offset and scale. It gets four names:
+/// with and without the chip's address, and with and without the channel's number.
 fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorChannel> {
     let (name, files) = (text(&dir.join("name")), entries(dir));
     // An IIO device is a child of its chip. An hwmon device links to it.
@@ -141,6 +148,7 @@ fn channels_of_chip(dir: &Path, subsystem: usize, prefix: &str) -> Vec<SensorCha
     channels
 }
 
+/// Tells whether `text` is `start` followed by any number of digits, including none.
 fn is_numbered(text: &str, start: &str) -> bool {
     text.strip_prefix(start).is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()))
 }

@@ -62,6 +62,8 @@ pub(super) struct HistoryBuffer {
 }
 
 impl HistoryBuffer {
+    /// Takes the current reports of all devices. A sensor updates its summary, and any other device gets an entry if it
+    /// has changed. A report without a line belongs to no real device. Devices without a report are forgotten.
     pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
         let (sensors, states) = (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
         for (name, report) in reports.iter().filter(|(_, report)| !report.device.line.is_empty()) {

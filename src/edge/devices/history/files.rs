@@ -57,6 +57,7 @@ fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
     Ok(days)
 }
 
+/// Deletes the oldest days until both limits hold. The newest day always stays.
 fn prune(folder: &Path) -> io::Result<()> {
     let mut days = days(folder)?;
     while days.len() > DAYS_MAX || days.len() > 1 && days.values().sum::<u64>() > BYTES_MAX {
@@ -112,6 +113,7 @@ fn line(HistoryEntry { at_s, device, event }: &HistoryEntry) -> String {
     format!("{line}\n")
 }
 
+/// Parses one line. It is a sample if its third element is a number, and otherwise a state change.
 fn point(line: &[u8]) -> Option<HistoryEntry> {
     let line: Vec<Value> = serde_json::from_slice(line).ok()?;
     let text = |index: usize| line.get(index)?.as_str().map(str::to_owned);

@@ -72,6 +72,8 @@ impl HistoryRecorder {
                 Some(remaining) => within(remaining, changes.recv()).await,
                 None => None,
             };
+            // `Err`: the agent, which runs the devices, has stopped. `Ok`: a device has changed. `None`: the interval
+            // is over.
             match changed {
                 Some(Err(_)) => return,
                 Some(Ok(())) => drop(Timer::after(BATCH_DELAY).await),
