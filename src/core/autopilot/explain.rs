@@ -1,4 +1,8 @@
 //! Explains each member's role, and each change, in a sentence for users.
+//!
+//! A role's sentence is `voter: STATE` or `learner: STATE`. In each `match`, the first arm that applies wins, so
+//! problems come before the ordinary reasons. A *dead* voter has been unreachable for `replace_after`. An *eligible*
+//! learner has been reachable and caught up for long enough to be promoted.
 
 use std::time::Duration;
 
@@ -64,6 +68,7 @@ pub fn as_pending(reason: &str) -> String {
     format!("{role}{REACHABILITY_UNKNOWN}: the leader was just elected")
 }
 
+/// The part of a role's sentence after the role. Empty if it starts with no role.
 fn state_of(reason: &str) -> &str {
     reason.strip_prefix("voter: ").or_else(|| reason.strip_prefix("learner: ")).unwrap_or_default()
 }

@@ -1,4 +1,14 @@
 //! Chooses the next membership change, if any.
+//!
+//! The aim is an odd number of voters, up to `voters_max`, that could elect a new leader if this one fails.
+//!
+//! - A voter is *dead* once it has been unreachable for `replace_after`.
+//! - A learner is *eligible* once it has been reachable and caught up for `stabilization`, unless it is a *replica*,
+//!   which never votes.
+//! - A learner is *tested* once it has tried its connections to the voters and to the other candidates.
+//! - A learner needs the *CA key* before it is promoted, because voters use it to admit new boards.
+//!
+//! `step` is the entry point: `next_step` picks a change, and `is_safe` may veto it.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -154,6 +164,7 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Returns whether a majority of the voters is still reachable and working after the step.
     fn is_safe(&self, step: MembershipStep) -> bool {
         let (voters, reachable) = (self.voters().count(), self.reachable());
         let is_reachable =
@@ -178,6 +189,11 @@ impl<'a> Planner<'a> {
             || remaining().filter(|voter| voter.is_caught_up).count() > remaining().count() / 2
     }
 
+    /// Picks the first that applies:
+    ///
+    /// 1. Remove a member whose board has lost its data and rejoined as a new member.
+    /// 2. Demote a voter if there are more than allowed.
+    /// 3. Make an even number of voters odd, or replace or add voters if the number is odd.
     fn next_step(&self) -> Option<MembershipStep> {
         let voters = self.voters().count();
         if let Some(member) = self.members.iter().find(|member| member.rejoined_as.is_some()) {
@@ -203,6 +219,9 @@ impl<'a> Planner<'a> {
         if is_due { self.demotion_candidate().map(MembershipStep::Demote) } else { None }
     }
 
+    /// The step for an odd number of voters. A dead voter is demoted once its replacement is ready, and `step_for_even`
+    /// then promotes the replacement. Without a dead voter, the cluster grows by two if it should and all voters are
+    /// reachable.
     fn step_for_odd(&self, voters: usize) -> Option<MembershipStep> {
         let next = self.next_voters();
         let is_ready = !next.is_empty() && next.iter().all(|member| member.has_ca_key);

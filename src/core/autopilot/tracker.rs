@@ -5,6 +5,13 @@
 //!   members came first.
 //! - Only the leader measures how long a member is unreachable or eligible, and a new leader starts from zero. That
 //!   errs on the side of changing nothing.
+//!
+//! `advise` turns these times into a `MemberState` for each member, from which `Planner` chooses the next membership
+//! change. A member is *stable* while it is reachable and caught up.
+//!
+//! A board that loses its data rejoins as a new member with the same hardware ID, and its old member should be removed.
+//! But two boards may also share a hardware ID. Members that are both reachable for long are therefore marked as
+//! *distinct*, and are not removed for that reason.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -95,6 +102,11 @@ impl Autopilot {
         }
     }
 
+    /// Computes a member's durations, and whether its board has rejoined as another member. It has if:
+    ///
+    /// - this member is not marked as distinct,
+    /// - another member with the same hardware ID has been stable for `stabilization`, and
+    /// - this member has been unreachable for long enough (see `is_replaced_by`).
     fn member_state(
         &self,
         now: Duration,
@@ -108,13 +120,13 @@ impl Autopilot {
             |id: NodeId| self.leader_view.timers.get(&id).and_then(|timers| time(timers.stable_since));
         let is_stable =
             |other: &&Observation| stable_for(other.id).is_some_and(|time| time >= settings.stabilization);
-        let unreachable_for = time(timers.unreachable_since).filter(|_| !timers.is_distinct);
+        let replaceable_for = time(timers.unreachable_since).filter(|_| !timers.is_distinct);
         let is_replaced_by = |other: &&Observation| {
             // Two boards may have the same hardware ID. A member that joined after this one went offline is the
             // same board. A member that was already there may be a different board.
             let joined_after = self.joined_after(other.id, observed.id, overlap_max(settings));
             let timeout = if joined_after { STABILIZATION_TIME } else { settings.replace_after };
-            unreachable_for.is_some_and(|time| time >= timeout.max(settings.stabilization))
+            replaceable_for.is_some_and(|time| time >= timeout.max(settings.stabilization))
         };
         let successor = same_hardware(observed, members).filter(is_replaced_by).find(is_stable);
         MemberState {
@@ -133,6 +145,8 @@ impl Autopilot {
     }
 
     /// Returns whether member `id` joined later than `older`, and only after `older` became unreachable.
+    ///
+    /// `older` may still have appeared reachable for up to `overlap_max` after `id` joined.
     fn joined_after(&self, id: NodeId, older: NodeId, overlap_max: Duration) -> bool {
         let (Some(newer), Some(older)) = (self.presence.get(&id), self.presence.get(&older)) else {
             return false;

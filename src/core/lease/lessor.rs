@@ -1,4 +1,13 @@
 //! The lessor tracks all leases, and runs their timers while this member is the leader.
+//!
+//! It changes no data itself. `take_due` returns commands for the caller to propose, and `apply` reports them once they
+//! are applied. There are two kinds, and both are valid only in the leader's term (`only_in`):
+//!
+//! - A *revocation* deletes a lease that has expired.
+//! - A *checkpoint* records a long lease's remaining time in the log, so that the next leader counts from there instead
+//!   of from the full TTL.
+//!
+//! `now` is a monotonic time with any origin.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -160,6 +169,9 @@ impl Lessor {
     }
 
     /// Renews a lease for its full TTL. Only the leader can.
+    ///
+    /// An expired lease cannot be renewed. If a checkpoint is applied or pending, the next leader could count from less
+    /// than the full TTL. The renewal then needs a checkpoint of its own to reset that.
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
         let Some(term) = self.leader_term else { return Renewal::NotLeader };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::NotFound };

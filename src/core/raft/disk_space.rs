@@ -81,7 +81,7 @@ impl Node {
         let voters = &self.members.latest().voters;
         let needs_store = |peer: &Progress| peer.is_disk_full && peer.stage == ProgressState::CatchUp;
         let is_stuck = |id: NodeId| leader.peers.get(&id).is_some_and(needs_store);
-        let can_ack = |id: NodeId| id == self.options.id || self.is_responsive(id) && !is_stuck(id);
+        let can_ack = |id: NodeId| id == self.options.id || (self.is_responsive(id) && !is_stuck(id));
         let has_stuck_voter = voters.iter().any(|id| is_stuck(*id));
         !leader.quorum_has_space && has_stuck_voter && !quorum::has_quorum(voters, can_ack)
     }
@@ -92,6 +92,9 @@ impl Node {
     }
 
     /// Leader: decides which peers are paused.
+    ///
+    /// A learner with a full disk is always paused. A voter with a full disk is paused only if the responsive voters
+    /// with free space form a quorum.
     pub(super) fn update_paused_peers(&mut self) {
         let (own_id, own_has_space) = (self.options.id, self.disk_full.is_none());
         let timeout_ticks = self.options.election_ticks.saturating_mul(2);
@@ -111,7 +114,8 @@ impl Node {
     /// Leader: records whether a peer has free disk space.
     pub(super) fn on_disk_space_report(&mut self, from: NodeId, has_space: bool) {
         let Some(peer) = self.state.peer_mut(from) else { return };
-        if peer.is_disk_full == has_space {
+        let has_changed = peer.is_disk_full == has_space;
+        if has_changed {
             peer.is_disk_full = !has_space;
             self.update_paused_peers();
         }

@@ -19,6 +19,10 @@
 //!   later leader has replaced. If the learner has the later leader's entries, it must reject that candidate, and the
 //!   candidate's log may in turn block all other voters. The learner then campaigns, commits one entry, and hands
 //!   leadership to a voter.
+//!
+//! A node is *catching up* while it receives a copy of the store (Raft's snapshot). After a restart its storage is
+//! *unchecked*, and then *trusted* once the peers' handshakes show no loss of synced data. Only a node with trusted
+//! storage campaigns (see `rollback`).
 
 use std::collections::BTreeMap;
 
@@ -52,7 +56,8 @@ impl Node {
             self.reset_election_timer();
             self.leader = None;
             if may_campaign {
-                self.campaign(true, false);
+                let (pre, transfer) = (true, false);
+                self.campaign(pre, transfer);
             }
         }
     }
@@ -100,10 +105,13 @@ impl Node {
     pub(super) fn on_timeout_now(&mut self) {
         if matches!(self.state, RoleState::Follower) && self.may_campaign() {
             self.reset_election_timer();
-            self.campaign(false, true);
+            let (pre, transfer) = (false, true);
+            self.campaign(pre, transfer);
         }
     }
 
+    /// Requests votes for the next term, or only pre-votes if `pre` is set. `transfer` marks a leadership transfer, in
+    /// which voters respond even if they hear from a leader.
     fn campaign(&mut self, pre: bool, transfer: bool) {
         let own_id = self.options.id;
         let term = self.hard_state.term.next();
@@ -127,6 +135,11 @@ impl Node {
         self.count_votes();
     }
 
+    /// Responds to a candidate whose log ends at `last`. A request for a later term is ignored while a leader is heard
+    /// from, except in a transfer. Otherwise it is granted if the log is up to date and:
+    ///
+    /// - for a pre-vote, the term is later than this node's;
+    /// - for a vote, this node has already voted for that candidate, or has neither a vote nor a leader in the term.
     pub(super) fn on_vote_request(
         &mut self,
         from: NodeId,
@@ -208,7 +221,8 @@ impl Node {
     /// Handles a granted pre-vote. `term` is the term in which the election would be held.
     pub(super) fn on_pre_vote_granted(&mut self, from: NodeId, term: Term) {
         if term == self.hard_state.term.next() {
-            self.on_vote_response(from, true, true);
+            let (pre, granted) = (true, true);
+            self.on_vote_response(from, pre, granted);
         }
     }
 
@@ -223,14 +237,18 @@ impl Node {
         }
     }
 
+    /// A won pre-vote starts the election. A won election makes this node the leader, once its own vote is durable. If
+    /// a quorum has refused, the node becomes a follower again.
     pub(super) fn count_votes(&mut self) {
         let RoleState::Candidate(candidacy) = &self.state else { return };
         let voters = &self.members.latest().voters;
         let has_quorum = |answer| quorum::has_quorum(voters, |id| candidacy.votes.get(&id) == Some(&answer));
-        match (has_quorum(true), has_quorum(false), candidacy.pre) {
+        let (has_won, has_lost) = (has_quorum(true), has_quorum(false));
+        match (has_won, has_lost, candidacy.pre) {
             (true, _, true) => {
                 self.reset_election_timer();
-                self.campaign(false, false);
+                let (pre, transfer) = (false, false);
+                self.campaign(pre, transfer);
             }
             (true, _, false) if self.writes.durable() == self.hard_state => self.become_leader(),
             (false, true, _) => self.become_follower(self.hard_state.term, None),

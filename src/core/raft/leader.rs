@@ -3,6 +3,11 @@
 //! The leader's disk counts towards a quorum like that of any voter, and is not required. Appends are sent before the
 //! leader's own sync, and a quorum of other members can commit without it. A single voter follows the same rules, so it
 //! commits only when its own disk has the entry.
+//!
+//! The leader also sends heartbeats, and steps down when a quorum stops responding. Heartbeats go out in numbered
+//! *rounds*, and a round that a quorum has answered confirms the reads that waited for it (see `reads`). A learner with
+//! a *source* gets its entries from that member instead of the leader (see `relay`). A *paused* peer gets no entries,
+//! because its disk is nearly full.
 
 use std::collections::BTreeMap;
 
@@ -184,6 +189,7 @@ impl Node {
                 messages.push((*id, append));
             }
             if peer.needs_commit_update(&self.log) {
+                // Round 0 only announces the commit index, and is not answered.
                 messages.push((*id, peer.heartbeat(&self.log, 0)));
             }
         }
@@ -210,9 +216,13 @@ impl Node {
         }
     }
 
+    /// Handles a rejected Append. Two values of `prev` are reports instead: `DISK_FULL_INDEX` means that the peer's
+    /// disk is nearly full, and `INDEX_MAX` that its storage was rolled back (it lost synced data). With `catching_up`,
+    /// the peer asks for a copy of the store.
     pub(super) fn on_append_rejected(&mut self, from: NodeId, prev: Index, hint: EntryId, catching_up: bool) {
         if prev == DISK_FULL_INDEX && !catching_up {
-            return self.on_disk_space_report(from, false);
+            let has_space = false;
+            return self.on_disk_space_report(from, has_space);
         }
         let Some(peer) = self.state.peer_mut(from) else { return };
         peer.mark_active();
@@ -226,11 +236,14 @@ impl Node {
         }
     }
 
+    /// Emits a notice if the peer no longer has the entries that it had acknowledged up to `lost`.
     fn report_lost_entries(&mut self, peer: NodeId, lost: Option<Index>) {
         let lost = lost.filter(|index| *index > Index(0));
         self.out.notices.extend(lost.map(|acknowledged| Notice::PeerIsOld { peer, acknowledged }));
     }
 
+    /// Any response shows that the peer is running. Only a response to a round that this leader has started also
+    /// confirms reads, reports disk space, and shows that the peer counts towards a quorum.
     pub(super) fn on_heartbeat_ack(&mut self, from: NodeId, round: u64, has_space: bool) {
         let RoleState::Leader(leader) = &self.state else { return };
         let started = leader.reads.round();
@@ -242,7 +255,7 @@ impl Node {
             peer.round = peer.round.max(round);
             peer.on_heartbeat_ack();
             if has_space {
-                self.on_disk_space_report(from, true);
+                self.on_disk_space_report(from, has_space);
             }
             self.serve_reads();
         }
@@ -270,7 +283,8 @@ impl Node {
     /// a later leader may still commit them.
     pub(super) fn on_step_down(&mut self, old_leader: Leader) {
         for (from, id) in old_leader.reads.into_waiting() {
-            self.reject(from, id, RejectReason::LeaderChanged, true);
+            let is_certain = true;
+            self.reject(from, id, RejectReason::LeaderChanged, is_certain);
         }
         self.trim_log();
     }

@@ -16,6 +16,9 @@
 //!   its entries are replaced. So its late completion makes nothing durable, not even an equal entry at the same index.
 //!
 //! `replication` and `leader` decide which entries may be appended.
+//!
+//! To *hand out* an entry is to return it to the caller in a `Ready`, either to be written to the WAL or to be applied
+//! to the store. Each write has a *ticket*, which the caller reports once the write is durable.
 
 use std::collections::VecDeque;
 
@@ -147,10 +150,10 @@ impl RaftLog {
     /// The last entry up to `index` with a term that is not above `term`. If another log has an entry of `term` at
     /// `index`, all later entries here are certain to differ from it. `None` if that entry is no longer in memory.
     pub(super) fn find_conflict(&self, index: Index, term: Term) -> Option<EntryId> {
-        let held = index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
+        let slots_up_to_index = index.0.saturating_sub(self.before.index.0).min(self.slots.len() as u64);
         // Terms never decrease along the log, so the matching slots are a prefix.
-        let fits = self.slots.partition_point(|slot| slot.entry.id.term <= term) as u64;
-        match held.min(fits) {
+        let slots_up_to_term = self.slots.partition_point(|slot| slot.entry.id.term <= term) as u64;
+        match slots_up_to_index.min(slots_up_to_term) {
             0 => (index >= self.before.index && self.before.term <= term).then_some(self.before),
             count => self.slot(Index(self.before.index.0 + count)).map(|slot| slot.entry.id),
         }
@@ -195,6 +198,7 @@ impl RaftLog {
         self.slots.truncate((kept.0 - self.before.index.0) as usize);
         self.durable = self.durable.min(kept);
         self.written = self.written.min(kept);
+        // Shorten the pending writes to end at `kept`, and forget those that have no entry left.
         while self.writes.back().is_some_and(|write| write.last > kept) {
             let cut = self.writes.pop_back().map(|write| LogWrite { last: kept, ..write });
             let begins_after = self.writes.back().map_or(self.durable, |write| write.last);
@@ -263,6 +267,9 @@ impl RaftLog {
 
     /// Drops entries that this node no longer needs, until `tail_bytes_max` bytes are left. Each pin allows extra bytes
     /// for the entries after its index.
+    ///
+    /// A pin is `(index, extra bytes)`. It counts only when the next entry to drop is after its index. If both pins
+    /// count, the larger allowance applies.
     pub(super) fn trim(&mut self, tail_bytes_max: u64, pins: [(Option<Index>, u64); 2]) {
         let floor = self.applied.min(self.durable);
         while self.before.index < floor {

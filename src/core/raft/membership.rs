@@ -67,7 +67,8 @@ impl MembershipTracker {
     }
 }
 
-/// Why `change` is not possible in `membership`.
+/// Returns why `change` is not possible in `membership`, or `None` if it is possible. `with_change` decides. The
+/// `match` only picks the reason to report in case it refuses.
 fn check_change(membership: &Membership, change: MembershipChange) -> Option<RejectReason> {
     let id = change.node();
     let refusal = match change {
@@ -101,6 +102,8 @@ impl Node {
         if let Some(refusal) = check_change(self.members.latest(), change) {
             return Err(refusal);
         }
+        // A learner that gets its entries from another member (see `relay`) must first return to the leader.
+        // `prepare_promotion` starts that, and returns false while it is in progress.
         if let MembershipChange::Promote(learner) = change {
             if !self.prepare_promotion(learner) {
                 return Err(RejectReason::MembershipBusy);

@@ -1,5 +1,12 @@
 //! The Raft node: its state, inputs and accessors. The behaviour of a candidate, leader and follower is in `election`,
 //! `leader` and `replication`.
+//!
+//! This file also routes client requests. A leader handles them itself, and any other member forwards them to the
+//! leader. Finally, it decides how much of the log stays in memory (`trim_log`).
+//!
+//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). Its storage is *rolled back* if
+//! it has lost data that was synced, as after restoring an SD card image. Such a member must *confirm* its leader
+//! before it follows it (see `rollback`). A rejection is *certain* if the request has not taken effect and never will.
 
 use std::collections::BTreeSet;
 
@@ -42,6 +49,7 @@ pub struct Node {
     pub(super) elapsed_ticks: u32,
     /// The election timeout: the node acts when `elapsed_ticks` reaches this.
     pub(super) timeout_ticks: u32,
+    /// The voters that are connected, to speed up the first election. `None` once a member has led or campaigned.
     pub(super) connected_voters: ConnectedVoters,
     /// Pre-votes rejected because the candidate's log was shorter, since a leader was last heard from.
     pub(super) rejected_candidates: u32,
@@ -140,10 +148,11 @@ impl Node {
             options.append_bytes_max / limits::ENTRY_OVERHEAD_BYTES < limits::APPEND_ENTRIES_MAX as u64,
             "Appends with more entries than are read: {options:?}"
         );
+        // A member that has just joined learns its cluster's membership from a copy of the store.
         let is_unknown = membership.is_unknown();
         let members = MembershipTracker::new(membership, &entries);
         let log = RaftLog::new(applied, entries);
-        let written = hard_state;
+        let hard_state_on_disk = hard_state;
         let has_others = rollback::awaited_peers(members.latest(), options.id).next().is_some();
         let storage = StorageState::new(hard_state, &starts, has_others, options.election_ticks);
         // A store that was filled by a transfer may have a later term than the log on disk.
@@ -152,7 +161,7 @@ impl Node {
         }
         let mut node = Node {
             out: Ready::default(),
-            writes: PendingWrites::new(written),
+            writes: PendingWrites::new(hard_state_on_disk),
             catching_up: catching_up || is_unknown,
             reject_reason: None,
             disk_full: None,
@@ -207,6 +216,10 @@ impl Node {
     }
 
     /// Processes a message. A wrong message does no more harm than a faulty member could; invalid ones are ignored.
+    ///
+    /// Vote requests and granted pre-votes may carry a term that has not begun, so they are handled separately. Any
+    /// other message with a higher term first makes this node a follower in that term. A message with a lower term is
+    /// processed only if it is valid in any term.
     pub fn step(&mut self, envelope: Envelope) {
         let Envelope { from, to, term, .. } = envelope;
         let is_bad_sender = from == NodeId(0) || from == self.options.id;
@@ -260,6 +273,7 @@ impl Node {
     /// raft.go does the same when both PreVote and CheckQuorum are on.
     fn reply_to_stale_leader(&mut self, from: NodeId, message: &Message) {
         if matches!(message, Message::Append { .. } | Message::Heartbeat { .. }) {
+            // Round 0 confirms no reads. Only the term of the response matters.
             self.ack_heartbeat(from, 0);
         }
     }
@@ -291,13 +305,16 @@ impl Node {
         }
     }
 
+    /// Handles or forwards a request of this member. If that fails, the request went nowhere, so the rejection is
+    /// certain.
     fn submit(&mut self, own_id: NodeId, id: ProposalId, request: LeaderRequest) {
         let result = match self.state {
             RoleState::Leader(_) => self.handle(own_id, id, request),
             RoleState::Follower | RoleState::Candidate(_) => self.forward(id, request),
         };
         if let Err(reason) = result {
-            self.reject(own_id, id, reason, true);
+            let is_certain = true;
+            self.reject(own_id, id, reason, is_certain);
         }
     }
 
@@ -314,7 +331,8 @@ impl Node {
             RoleState::Leader(_) if is_read => self.handle(from, id, request),
             RoleState::Leader(leader) if term == own_term => {
                 let members = &self.members;
-                match leader.proposals.insert(id, |origin| members.latest().contains(origin)) {
+                let is_new = leader.proposals.insert(id, |origin| members.latest().contains(origin));
+                match is_new {
                     true => self.handle(from, id, request),
                     false => return,
                 }
@@ -322,7 +340,8 @@ impl Node {
             _ => return self.reject(from, id, RejectReason::NotLeader, is_read),
         };
         if let Err(reason) = result {
-            self.reject(from, id, reason, true);
+            let is_certain = true;
+            self.reject(from, id, reason, is_certain);
         }
     }
 
@@ -357,6 +376,8 @@ impl Node {
         }
     }
 
+    /// Passes the leader's rejection to the caller. The exception is the read that `rollback` sent to confirm the
+    /// leader, which `on_confirmation` consumes.
     fn on_refuse(&mut self, id: ProposalId, reason: RejectReason, is_certain: bool) {
         if id.origin == self.options.id && !self.on_confirmation(id, None) {
             self.out.refused.push(Rejection { id, error: reason.into(), is_certain });
@@ -393,6 +414,7 @@ impl Node {
         self.trim_log();
     }
 
+    /// Samples the applied index once per election timeout, and trims the log.
     fn tick_log_tail(&mut self) {
         self.applied_samples.2 += 1;
         if self.applied_samples.2 >= self.options.election_ticks {
@@ -401,6 +423,12 @@ impl Node {
         }
     }
 
+    /// Drops old entries from memory. `tail_bytes_max` of them always stay. Two indexes can keep more:
+    ///
+    /// - `pinned` allows another `tail_bytes_max`. On a leader, it is where a peer will continue after its copy of the
+    ///   store. On other members, it is the position of the slowest learner to which this member relays entries.
+    /// - `lagging` allows another `lag_bytes_max`. On a leader, it is the position of the slowest voter that still
+    ///   needs the log. On other voters, it is the applied index of one to two election timeouts ago.
     pub(super) fn trim_log(&mut self) {
         let Options { tail_bytes_max, lag_bytes_max, election_ticks, .. } = self.options;
         let (pinned, lagging) = match &self.state {

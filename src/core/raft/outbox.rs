@@ -1,4 +1,7 @@
 //! Collects the parts of the next `Ready`, and puts it together.
+//!
+//! A `Ready` is the work that the node returns to its caller: messages to send, a WAL write (`Persist`), and entries to
+//! apply. Messages in `send_after_persist` may be sent only once that write is durable.
 
 use super::{Node, Persist, Ready, node::RoleState, progress::Progress};
 
@@ -21,9 +24,11 @@ impl Node {
         !self.out.is_empty() || must_write || self.can_apply() || self.has_messages()
     }
 
+    /// Returns whether a WAL write is due. A new term or vote always needs one. New entries do too, unless they were
+    /// relayed by another member and may wait for the next tick because no message depends on them.
     fn has_unwritten(&self) -> bool {
         let may_wait = self.relay.defers_writes && self.out.send_after_persist.is_empty();
-        self.hard_state != self.writes.issued() || self.log.has_unwritten() && !may_wait
+        self.hard_state != self.writes.issued() || (self.log.has_unwritten() && !may_wait)
     }
 
     fn can_apply(&self) -> bool {

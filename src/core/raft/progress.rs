@@ -15,6 +15,9 @@
 //! - CatchUp: no Appends are sent. The peer receives a copy of the store instead.
 //!
 //! This is the state machine of etcd's `tracker.Progress`, where CatchUp is called Snapshot.
+//!
+//! A *paused* peer has a nearly full disk and gets no entries. `log.before()` is the entry before the first one in
+//! memory, so a peer whose `next` is at or below it needs a copy of the store.
 
 use std::collections::VecDeque;
 
@@ -160,6 +163,9 @@ impl Progress {
     }
 
     /// The next Append, if one may be sent. The entry before `next` must be in memory.
+    ///
+    /// A paused peer or a full window gets an empty Append, which only checks where the logs match. The Append is
+    /// recorded as sent.
     pub(super) fn take_append(&mut self, log: &RaftLog, options: &Options) -> Option<Message> {
         if !self.wants_append(log, options.window_bytes) {
             return None;
@@ -200,6 +206,9 @@ impl Progress {
 
     /// Handles an acknowledgement. If the peer has lost entries, returns the index that it had acknowledged before
     /// (see `confirm_rollback`).
+    ///
+    /// An acknowledgement below `self.matched` is normally a late message, and is ignored. It is believed only while
+    /// probing, and only the second time in a row.
     pub(super) fn on_accepted(&mut self, matched: Index) -> Option<Index> {
         let mut lost = None;
         if matched < self.matched {
@@ -261,6 +270,12 @@ impl Progress {
             ProgressState::Probe => {
                 let conflict = log.find_conflict(hint.index, hint.term).map_or(Index(0), |id| id.index);
                 let next = conflict.next().min(prev);
+                // Three cases, in order:
+                //
+                // 1. The logs may still match at or after `matched`: probe there. If that is below what the peer had
+                //    acknowledged before it reconnected, it has lost entries.
+                // 2. The hint is below `matched`, which has not been probed yet: probe at `matched`.
+                // 3. The peer has rejected the very entry that it had acknowledged: suspect a rollback.
                 if next > self.matched {
                     self.enter(ProgressState::Probe, next);
                     if next <= self.matched_before {

@@ -6,6 +6,8 @@
 //! round, which also covers the reads of a lost round.
 //!
 //! A new leader may not know the full commit index until its own first entry is committed, so reads also wait for that.
+//!
+//! `Bug` switches turn on deliberate faults, which show that the tests detect them.
 
 use std::collections::VecDeque;
 
@@ -115,12 +117,16 @@ impl Node {
     }
 
     /// The leader has answered a read of this board. Answers to other boards' reads are ignored.
+    ///
+    /// `on_confirmation` consumes the read that `rollback` sent to confirm the leader. A member that is receiving a
+    /// copy of the store (`catching_up`) cannot serve reads, and rejects them.
     pub(super) fn on_read_index_at(&mut self, id: ProposalId, index: Index) {
         if id.origin != self.options.id || self.on_confirmation(id, Some(index)) {
             return;
         }
         if self.catching_up {
-            self.reject(self.options.id, id, RejectReason::NoLeader, true);
+            let is_certain = true;
+            self.reject(self.options.id, id, RejectReason::NoLeader, is_certain);
         } else {
             self.out.reads.push(ReadReady { id, index });
         }

@@ -10,6 +10,10 @@
 //! - A heartbeat is answered immediately, even if its term is not durable yet, because the response promises nothing
 //!   about the future. Leadership rests on the voters' durable votes. If this node forgets the term, the previous
 //!   leader still cannot get a quorum.
+//!
+//! A member is *catching up* while it receives a copy of the store (Raft's snapshot). Its storage is *trusted* once it
+//! is known not to have lost synced data (see `rollback`). `Bug` switches turn on deliberate faults, which show that
+//! the tests detect them.
 
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload, Term};
 
@@ -33,12 +37,15 @@ impl Node {
         true
     }
 
+    /// Commits up to `commit` if this log is known to match that far. Otherwise a healthy member asks the leader to
+    /// compare logs. Round 0 only announces a commit index and gets no response.
     pub(super) fn on_heartbeat(&mut self, from: NodeId, commit: Index, round: u64) {
         if !self.accept_leader(from) || !self.may_follow(from) {
             return;
         }
-        let trusts_leader = self.options.bugs.has(Bug::CommitUnmatched) && self.is_storage_trusted();
-        let is_matched = commit <= if trusts_leader { self.log.last().index } else { self.matched_index() };
+        let skips_match_check = self.options.bugs.has(Bug::CommitUnmatched) && self.is_storage_trusted();
+        let is_matched =
+            commit <= if skips_match_check { self.log.last().index } else { self.matched_index() };
         if is_matched {
             self.commit_to(commit);
         }
@@ -78,6 +85,13 @@ impl Node {
         self.send(leader, Message::AppendRejected { prev, hint, catching_up: false });
     }
 
+    /// Handles an Append in these steps:
+    ///
+    /// 1. Ignore it if it is malformed, or if this member may not follow its sender.
+    /// 2. Reject it while catching up.
+    /// 3. Skip the entries that are committed here. If the rest cannot follow them, report the contradiction.
+    /// 4. Reject it if `prev` is not in the log. If the leader keeps repeating it, ask for a copy of the store.
+    /// 5. Append what fits in memory, commit, and acknowledge.
     pub(super) fn on_append(&mut self, from: NodeId, prev: EntryId, entries: Vec<Entry>, commit: Index) {
         let is_from_leader =
             is_valid_append(prev, &entries, self.hard_state.term) && self.accept_leader(from);
@@ -87,7 +101,8 @@ impl Node {
         self.record_append();
         self.leader_commit = self.leader_commit.max(commit.min(INDEX_MAX));
         if self.catching_up {
-            self.reject_append(from, prev, true);
+            let needs_store = true;
+            self.reject_append(from, prev, needs_store);
             return;
         }
         let (prev, entries) = self.skip_committed(prev, entries);
@@ -175,6 +190,8 @@ impl Node {
 
     /// Rejects an Append. The hint is the last entry that the leader may also have: the last one with an index and a
     /// term not above those of `prev`, but at least the last committed entry.
+    ///
+    /// `catching_up` asks the leader for a copy of the store instead of more Appends.
     fn reject_append(&mut self, to: NodeId, prev: EntryId, catching_up: bool) {
         let commit = self.log.commit();
         let committed = EntryId { index: commit, term: self.log.term_at(commit).unwrap_or_default() };

@@ -20,6 +20,9 @@
 //! vote, a vote request or an Append acknowledgement. All of this was durable, so storage that lacks it was rolled
 //! back. Storage with a higher term than the promise is newer than the promise.
 //!
+//! A *start* is one run of a member's process. Each member lists its latest starts on its own disk, so a start that a
+//! peer remembers and the list lacks also proves a rollback.
+//!
 //! A log can be long enough and still lack the acknowledged entry, because it ends with uncommitted entries of an
 //! earlier term. So the handshake also says whether the entry is from the term of the promise. If it is, the log must
 //! end in that term. If it is not, such a log may be the result of an ordinary restart. Nothing is at risk then,
@@ -166,13 +169,15 @@ impl PeerMemory {
         }
     }
 
-    /// Returns whether a log that ends at `last`, in the term of the promise, lacks the accepted entry.
+    /// Returns whether a log that ends at `last` lacks the entry that was accepted in the term of the promise.
+    ///
+    /// It does if it is too short, or if the accepted entry is from that term and the log ends in an earlier term.
     fn exceeds(&self, last: EntryId, bugs: Bugs) -> bool {
         // Version 0.1 and the first 0.2.0 do not send the flag.
         // The end of their log gives the answer if the member had accepted all of it.
         let has_accepted_all = self.last.term == self.term && self.last.index <= self.index;
         let is_of_term = (self.is_entry_of_term || has_accepted_all) && !bugs.has(Bug::CommitUnmatched);
-        self.index > last.index || is_of_term && last.term < self.term
+        self.index > last.index || (is_of_term && last.term < self.term)
     }
 }
 
@@ -226,6 +231,8 @@ pub(super) struct StartupState {
 }
 
 impl StartupState {
+    /// Returns whether the disk is older than what a peer remembers. That is so if it lacks a start of this member, the
+    /// term of a promise, or an entry that was acknowledged in the disk's own term.
     fn predates(&self, memory: &PeerMemory, bugs: Bugs) -> bool {
         // A peer that knows the current start has already reported what it knew of earlier starts.
         memory.start != self.start
@@ -241,6 +248,7 @@ pub(super) fn awaited_peers(membership: &Membership, own_id: NodeId) -> impl Ite
     membership.members().filter(move |id| *id != own_id && (is_sole_voter || membership.voters.contains(id)))
 }
 
+/// Adds `id` to the set or removes it, according to `belongs`.
 pub(super) fn set_member(members: &mut BTreeSet<NodeId>, id: NodeId, belongs: bool) {
     if belongs {
         members.insert(id);
@@ -297,6 +305,7 @@ impl Node {
         }
     }
 
+    /// Returns whether a peer's handshake proves that this member's storage was rolled back.
     fn predates(&self, memory: &PeerMemory) -> bool {
         let is_sole_voter = self.members.latest().voters.iter().eq([&self.options.id]);
         // A learner may have entries that a single voter had sent but not synced when its power failed. So only a
@@ -370,6 +379,8 @@ impl Node {
         }
     }
 
+    /// Leaves the unchecked state once all awaited handshakes have arrived or the time is up. Then processes the vote
+    /// requests that were held back.
     fn maybe_finish_check(&mut self) {
         let StorageState::Unchecked(unchecked) = &mut self.storage else { return };
         let has_handshake = |id| unchecked.handshakes.contains(&id);
@@ -425,13 +436,20 @@ impl Node {
     }
 
     /// Handles proof from peer `peer_id` that this member made a promise which is not on its disk.
+    ///
+    /// One of two voters only reports the rollback and keeps voting. Any other member enters the rolled-back state.
+    /// Proof of a later promise restarts a recovery in progress, so the leader must be confirmed again.
     fn on_rollback_detected(&mut self, peer_id: NodeId, term: Term, index: Index) {
         let is_first_proof = !matches!(self.storage, StorageState::RolledBack(_));
-        let votes = self.is_one_of_two();
+        let keeps_voting = self.is_one_of_two();
         if is_first_proof {
-            self.out.notices.push(Notice::StorageIsOld { by: peer_id, last: self.log.last(), votes });
+            self.out.notices.push(Notice::StorageIsOld {
+                by: peer_id,
+                last: self.log.last(),
+                votes: keeps_voting,
+            });
         }
-        if votes {
+        if keeps_voting {
             return;
         }
         if is_first_proof {
@@ -559,6 +577,7 @@ impl Node {
             return;
         }
         let (hint, catching_up) = (self.log.last(), self.catching_up);
+        // No real Append follows `INDEX_MAX`. The leader takes it as a report of rolled-back storage.
         self.send(leader, Message::AppendRejected { prev: INDEX_MAX, hint, catching_up });
     }
 

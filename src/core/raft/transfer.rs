@@ -47,7 +47,8 @@ impl Node {
         Ok(())
     }
 
-    /// The voter that has acknowledged the most entries. Ties go to the smallest ID.
+    /// The voter that has acknowledged the most entries. Voters that are receiving a copy of the store (`CatchUp`) rank
+    /// last. Ties go to the smallest ID.
     pub(super) fn best_successor(&self) -> Option<NodeId> {
         let RoleState::Leader(leader) = &self.state else { return None };
         let rank = |peer: &Progress| (peer.stage != ProgressState::CatchUp, peer.matched);
@@ -66,6 +67,8 @@ impl Node {
         }
     }
 
+    /// Counts how long each peer has had free space, and how long this leader has had none. Tries a transfer once per
+    /// election timeout without space.
     pub(super) fn tick_no_space_transfer(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         for peer in leader.peers.values_mut() {

@@ -1,4 +1,7 @@
 //! Reconciles the WAL and the store after a restart.
+//!
+//! The two are written separately. The store is normally behind the WAL, but is ahead of it after *catching up*, which
+//! means receiving a copy of the leader's store. `Store::receive_mark` is set while such a copy is incomplete.
 
 use solder_base::types::{Entry, EntryId, HardState, StartHistory};
 
@@ -47,22 +50,23 @@ pub fn reconcile(store: &Store, log: RecoveredLog) -> Result<BootState, LogGap> 
     if log.start.index > applied.index {
         return Err(LogGap { applied, log_start: log.start });
     }
-    let keep = contains_entry(&log, applied);
-    let mut entries = if keep { log.entries } else { Vec::new() };
+    let keeps_log = contains_entry(&log, applied);
+    let mut entries = if keeps_log { log.entries } else { Vec::new() };
     entries.retain(|entry| entry.index() > applied.index);
     // A store that is catching up applies nothing of its log.
-    let committed = log.committed.filter(|_| keep && !catching_up).map_or(applied.index, |id| id.index);
+    let commit_index =
+        log.committed.filter(|_| keeps_log && !catching_up).map_or(applied.index, |id| id.index);
     let restored = InitialState {
         hard_state: log.hard_state,
         applied,
         membership: store.membership().clone(),
         entries,
-        committed: committed.max(applied.index),
+        committed: commit_index.max(applied.index),
         catching_up,
         starts: StartHistory::default(),
     };
     let committed = jobs::known_committed(store);
-    Ok(BootState { restored, log_start: (!keep).then_some(applied), committed })
+    Ok(BootState { restored, log_start: (!keeps_log).then_some(applied), committed })
 }
 
 /// Tells whether the log holds the entry `id`, or begins right after it.

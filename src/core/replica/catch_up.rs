@@ -25,6 +25,11 @@
 //! - Each side holds at most one chunk in memory.
 //!
 //! This module does no I/O. The store operations are in `jobs`.
+//!
+//! The *cursor* (`after`) is the position in the store's history up to which the receiver has all records. `base`
+//! describes the sender's store when the transfer opens. Only the last chunk has a `tail`, which holds the rest of the
+//! store's state. A receiver that needs no transfer, or has forgotten it, sends `Decline`. `Want` and `Decline` also
+//! name a committed entry, because a new leader may not know yet that it is committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -264,6 +269,8 @@ impl TransferReceiver {
         }
     }
 
+    /// Stores the chunk if it is the one that was requested, and if a last chunk would leave the store ahead of this
+    /// member. Otherwise repeats `Done` for a finished transfer, declines a forgotten one, or ignores the chunk.
     fn on_chunk(
         &mut self,
         from: NodeId,
@@ -293,6 +300,7 @@ impl TransferReceiver {
         }
     }
 
+    /// Starts a transfer, or declines it. A repeated offer of the current transfer gets the last `Want` again.
     fn on_offer(
         &mut self,
         from: NodeId,
@@ -355,6 +363,7 @@ impl TransferReceiver {
         Effect::Send(PeerMessage::Transfer { from: self.id, to, session, message })
     }
 
+    /// The newest entry that is known to be committed: the last applied entry, or a later one from a transfer.
     fn committed(&self, node: &Node) -> EntryId {
         let index = node.applied_index();
         if index <= self.committed.index {

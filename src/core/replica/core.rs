@@ -3,6 +3,14 @@
 //! Invariants:
 //! - Messages that depend on a write are sent only after the WAL has reported its ticket.
 //! - Every request is answered exactly once, as soon as its outcome is certain (see `requests`).
+//!
+//! `Replica` is one member of the cluster, without I/O. It also queues proposals while there is no leader, batches
+//! reads, and runs both sides of store transfers. A member is *catching up* while it receives a copy of the store
+//! (Raft's snapshot).
+//!
+//! Each WAL write has a *ticket*, a number that the WAL reports back once the write is durable. A *commit mark* is a
+//! WAL record of the commit index, which lets a restarted member apply entries before it has a leader. A rejection is
+//! *certain* if the request has not taken effect and never will.
 
 use std::collections::VecDeque;
 
@@ -142,6 +150,8 @@ impl Replica {
         effects
     }
 
+    /// Turns Raft's output into effects until there is none. Each pass first requests a read index for the queued
+    /// reads, unless a request is in flight.
     fn drain_ready(&mut self, effects: &mut Vec<Effect>) {
         loop {
             if let Some(id) = self.reads.start_request(self.node.leader()) {
@@ -178,6 +188,8 @@ impl Replica {
         }
     }
 
+    /// Responds to the proposals that were applied. The first applied entry of a later term also fails the pending
+    /// proposals of earlier terms, since they can no longer be committed.
     fn on_applied(&mut self, index: Index, outcomes: Vec<(ProposalId, Outcome)>, effects: &mut Vec<Effect>) {
         // This must come before Raft drops the entry.
         let term = self.node.term_at(index);
@@ -336,9 +348,10 @@ impl Replica {
         }
     }
 
-    fn set_has_space(&mut self, log: bool, store: bool) {
-        (self.wal_has_space, self.store_has_space) = (log, store);
-        let reason = match (log, store) {
+    /// Tells Raft why a leader must reject proposals, if at all. A full WAL takes precedence over a full store.
+    fn set_has_space(&mut self, wal_has_space: bool, store_has_space: bool) {
+        (self.wal_has_space, self.store_has_space) = (wal_has_space, store_has_space);
+        let reason = match (wal_has_space, store_has_space) {
             (true, true) => None,
             (false, _) => Some(RejectReason::NoSpace),
             (true, false) => Some(RejectReason::TooManyRequests),
@@ -377,6 +390,7 @@ impl Replica {
     /// Must be called right after `Node::ready`, so that the node's commit index is that of this write.
     fn append(&mut self, persist: Persist) -> Append {
         let Persist { ticket, hard_state, log_start, entries } = persist;
+        // An empty `Persist` only waits for earlier writes. A commit mark would turn it into a real write.
         let is_barrier = hard_state.is_none() && log_start.is_none() && entries.is_empty();
         let committed = if is_barrier { None } else { self.marks.for_batch(&self.node, self.now_tick) };
         self.last_ticket = ticket;

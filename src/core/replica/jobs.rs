@@ -1,6 +1,10 @@
 //! The store operations behind `Effect::Apply` and `Effect::Transfer`. The owner of the store runs them one at a time.
 //!
 //! `Replica` makes all decisions. These functions only carry them out.
+//!
+//! A *transfer* sends a copy of the leader's store to a member in chunks. `Open`, `Read` and `Close` run on the sender,
+//! and `Begin` and `Store` on the receiver. The *cursor* (`after`) is the position in history up to which the receiver
+//! has all records. A *flush* writes the store's pending changes to disk.
 
 use solder_base::types::{Entry, EntryId, KeyRev, NodeId, Payload, ProposalId};
 
@@ -62,6 +66,8 @@ pub fn transfer(
     })
 }
 
+/// Reads the chunk after the cursor, and lets the store remove compacted records up to it. The last chunk also gets the
+/// `tail`, the rest of the store's state.
 fn read_chunk(
     store: &mut Store,
     peer: NodeId,
@@ -93,6 +99,8 @@ fn store_chunk(
     Ok(TransferDone::Stored { session, after, committed: known_committed(store) })
 }
 
+/// The last entry that is known to be committed. An unfinished transfer records it in its receive mark. Otherwise it is
+/// the last applied entry.
 pub(super) fn known_committed(store: &Store) -> EntryId {
     store.receive_mark().map_or(store.applied(), |mark| mark.committed)
 }

@@ -21,6 +21,7 @@ pub(super) struct ReadBatcher {
 struct ReadIndexRequest {
     /// The reads that this request covers. The request uses the ID of the first.
     reads: Vec<ProposalId>,
+    /// The leader that was asked. `None` if there was none or it rejected the request, so any leader is asked next.
     leader: Option<NodeId>,
     age_ticks: u64,
 }
@@ -56,7 +57,8 @@ impl ReadBatcher {
     /// passed.
     pub(super) fn retry_due(&mut self, leader: Option<NodeId>, retry_ticks: u64) -> Option<ProposalId> {
         let request = self.in_flight.as_mut()?;
-        if leader.is_none() || request.leader == leader && request.age_ticks < retry_ticks {
+        let may_still_respond = request.leader == leader && request.age_ticks < retry_ticks;
+        if leader.is_none() || may_still_respond {
             return None;
         }
         (request.leader, request.age_ticks) = (leader, 0);

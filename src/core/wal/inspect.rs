@@ -4,6 +4,10 @@
 //! segment whose header has changed is reported as reused, which the writer may do at any time.
 //!
 //! Memory use is bounded by the largest batch.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
+//! header, then numbered *batches* of records. The *chain* is the consecutive segments that make up the WAL. A *torn*
+//! batch is one whose write was interrupted. A *commit mark* is a record of the commit index.
 
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
@@ -131,6 +135,8 @@ impl Inspector<'_> {
         self.load_layout(disk).is_ok_and(|layout| !layout.chain.iter().any(same))
     }
 
+    /// Reports one segment's batches, and how the WAL ends if there is no `next` segment. A batch that holds only a
+    /// commit mark is reported one step late, once it is known not to have been overwritten.
     fn read_segment<D: Disk>(
         &mut self,
         disk: &mut D,

@@ -10,6 +10,9 @@
 //!
 //! A slot without a readable header only counts as spare if none of its batches could belong to the chain or follow it.
 //! A header is synced before its segment's first batch, so a torn header can only be followed by zeros or stale data.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
+//! header, then numbered *batches* of records.
 
 use solder_base::types::{ClusterId, NodeId};
 

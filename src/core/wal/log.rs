@@ -12,6 +12,10 @@
 //! - `Full` means that nothing was written.
 //!
 //! Opening and reading the WAL is in `recovery`.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
+//! header, then numbered *batches* of records. A *spare* is a slot that is ready for the next segment. A *commit mark*
+//! is a record of the commit index. `Bug` switches turn on deliberate faults, which show that the tests detect them.
 
 use solder_base::types::{Bug, Bugs, ClusterId, EntryId, HardState, Index, Membership, NodeId};
 
@@ -154,7 +158,8 @@ impl<D: Disk> Wal<D> {
         // new segment early instead. If there is no spare segment, as on a full disk, write without marks.
         let is_old = self.header.version < VERSION;
         let upgrades = is_old && self.ring.usable_spares(self.options.segment_bytes) > 0;
-        let batches = self.pack(records, !is_old || upgrades);
+        let with_marks = !is_old || upgrades;
+        let batches = self.pack(records, with_marks);
         if batches.is_empty() {
             return Ok(());
         }
@@ -167,6 +172,7 @@ impl<D: Disk> Wal<D> {
         for (index, batch) in batches.into_iter().enumerate() {
             self.sync()?;
             let written = self.write_batch(batch, members);
+            // `Full` promises that nothing was written, so any error after the first batch is fatal.
             self.latch_error(written.map_err(|error| if index == 0 { error } else { error.into_fatal() }))?;
         }
         Ok(())
@@ -271,6 +277,8 @@ impl<D: Disk> Wal<D> {
         ((BATCH_HEADER_BYTES + payload.len()) as u64).next_multiple_of(batch_alignment(self.options.bugs))
     }
 
+    /// Encodes the records, in order, into batches of up to `BATCH_BYTES_MAX` that each fit into one segment. Commit
+    /// marks are left out unless `with_marks` is set.
     fn pack(&self, records: &[Record], with_marks: bool) -> Vec<PackedBatch> {
         let capacity = u64::from(self.options.segment_bytes) - BATCHES_START - BATCH_HEADER_BYTES as u64;
         let mut batches: Vec<PackedBatch> = Vec::new();
@@ -325,6 +333,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
+    /// Writes one batch without syncing it. Starts the next segment first if the batch does not fit.
     fn write_batch(&mut self, batch: PackedBatch, members: &Membership) -> Result<(), WalError> {
         if self.disk_bytes(&batch.payload) > self.segment_remaining() {
             self.roll(members)?;

@@ -2,6 +2,11 @@
 //!
 //! Recovery never guesses. It repairs one bad copy of a header from the other copy, and it discards an incomplete last
 //! batch. All other damage is an error.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
+//! header, then numbered *batches* of records. The *chain* is the consecutive segments that make up the WAL, and the
+//! other slots are *spares*. A *torn tail* is a last batch whose write was interrupted. A *commit mark* is a record of
+//! the commit index.
 
 use std::fmt;
 
@@ -188,6 +193,7 @@ fn create<D: Disk>(
 
 type ChainContents = (Replay, WalTail, Option<TornTail>);
 
+/// Replays all segments, oldest first. Returns the replayed state, where writing continues, and a torn tail, if any.
 fn read_chain<D: Disk>(
     disk: &mut D,
     options: &Options,
@@ -201,6 +207,7 @@ fn read_chain<D: Disk>(
         let next = nexts.next();
         let mut cursor = SegmentCursor::new(segment, options.bugs);
         check_header(disk, &cursor, &replay)?;
+        // The store has every entry before this segment.
         if segment.header.preceding.index <= applied {
             replay.drop_entries();
         }
@@ -231,6 +238,7 @@ pub(super) fn check_header<D: Disk>(
     Err(cursor.corruption(disk, what))
 }
 
+/// Replays one segment's batches. Returns its torn tail, if any. `next` is the following segment.
 fn read_segment<D: Disk>(
     disk: &mut D,
     cursor: &mut SegmentCursor<'_>,

@@ -8,6 +8,9 @@
 //!
 //! Spare slots still hold their old segments. They are reused or deleted oldest first, so that a crash always leaves a
 //! chain of segments without gaps.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one segment after another. A segment is *live* until the store
+//! has *flushed* its entries, that is, made them durable in its own file.
 
 use std::collections::VecDeque;
 use std::io::{Error, ErrorKind};

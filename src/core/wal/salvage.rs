@@ -11,6 +11,10 @@
 //!
 //! The WAL is truncated from the end backwards. After a crash, it is therefore either still rejected as damaged, or
 //! completely salvaged.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
+//! header, then numbered *batches* of records. The *chain* is the consecutive segments from the oldest up to the first
+//! gap.
 
 use std::io;
 
@@ -52,16 +56,18 @@ impl SalvagePlan {
         on_discard: &mut dyn FnMut(WalItem<'_>),
     ) -> Result<Option<SalvagePlan>, WalError> {
         let mut disk = PaddedDisk(disk);
-        let ReadableSegments { chain, rest, headerless, damage } = ReadableSegments::load(&mut disk)?;
-        let (mut zeros, short) = truncated_ranges(&mut disk, &chain)?;
+        let ReadableSegments { chain, rest, headerless, damage: layout_damage } =
+            ReadableSegments::load(&mut disk)?;
+        let (mut zeros, truncation) = truncated_ranges(&mut disk, &chain)?;
         let mut kept = WalSummary::default();
-        let (end, found) = find_readable_end(&mut disk, &chain, &mut kept)?;
-        let Some(damage) = found.or(damage).or(short) else { return Ok(None) };
-        let Some(at) = chain.iter().position(|segment| disk.file(segment.slot) == end.0) else {
+        let ((end_file, end_offset), batch_damage) = find_readable_end(&mut disk, &chain, &mut kept)?;
+        let Some(damage) = batch_damage.or(layout_damage).or(truncation) else { return Ok(None) };
+        // `at` is the last segment that is kept. If there is none, nothing can be salvaged.
+        let Some(at) = chain.iter().position(|segment| disk.file(segment.slot) == end_file) else {
             return Err(damage);
         };
         let later: Vec<&Segment> = chain[at + 1..].iter().chain(&rest).collect();
-        report_discarded(&mut disk, &chain[at], end.1, &mut kept, on_discard)?;
+        report_discarded(&mut disk, &chain[at], end_offset, &mut kept, on_discard)?;
         for segment in &later {
             on_discard(WalItem::Segment { file: disk.file(segment.slot), header: &segment.header });
             report_discarded(&mut disk, segment, BATCHES_START, &mut kept, on_discard)?;
@@ -70,7 +76,7 @@ impl SalvagePlan {
             headerless.into_iter().chain(later.iter().rev().map(|segment| segment.slot)).collect();
         zeros.retain(|zeros| !remove.contains(&zeros.slot));
         let Segment { slot, header, .. } = &chain[at];
-        zeros.push(ZeroRange { slot: *slot, from: end.1, to: header.segment_bytes.into() });
+        zeros.push(ZeroRange { slot: *slot, from: end_offset, to: header.segment_bytes.into() });
         Ok(Some(SalvagePlan { damage, kept, zeros, remove }))
     }
 
@@ -164,6 +170,7 @@ fn report_discarded<D: Disk>(
     on_discard: &mut dyn FnMut(WalItem<'_>),
 ) -> Result<(), WalError> {
     let mut cursor = SegmentCursor::new(segment, Bugs::default());
+    // Batch numbers start at 1, so expecting number 0 makes `later_batch` find any batch.
     cursor.seek(offset, 0);
     while let Some((offset, number)) = cursor.later_batch(disk)? {
         cursor.seek(offset, number);

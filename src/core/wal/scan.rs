@@ -11,6 +11,10 @@
 //! was durable.
 //!
 //! This module only reads. Interpreting the records is left to `replay`.
+//!
+//! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
+//! header, then numbered *batches* of records. A batch is *torn* if its write was interrupted. A *commit mark* is a
+//! record of the commit index.
 
 use solder_base::types::{Bug, Bugs};
 
@@ -154,6 +158,9 @@ impl<'a> SegmentCursor<'a> {
     }
 
     /// Checks that the segment may end at the cursor. `next` is the following segment, or `None` for the last one.
+    ///
+    /// It may if the next segment starts with the expected batch number. The last segment may end if no later batch is
+    /// found in it.
     pub(super) fn check_end<D: Disk>(&self, disk: &mut D, next: Option<&Segment>) -> Result<(), WalError> {
         let later = match next {
             Some(next) if next.header.first_batch == self.number => return Ok(()),

@@ -9,6 +9,13 @@
 //! History is read in slices. A slice starts at the lowest cursor of the waiting watchers, and serves every watcher
 //! whose cursor is inside it. The next slice is read once all of them have taken their events. A watcher that is too
 //! slow loses its share of the slice and waits for another scan.
+//!
+//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the watches of one
+//! connection. A stream *waits* while its client is ready for a message. The *interest* is the key range whose new
+//! changes the store passes on to the hub. Watchers of the same key range form a *group*.
+//!
+//! A slice may end inside a revision. The watcher then sends a *partial* message (`Fragment`), and is its stream's only
+//! sender until a later slice completes that revision.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -159,6 +166,8 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
+    /// Queues each waiting watcher that has something to send from the slice, and moves the other watchers that the
+    /// scan covered past its end. The slice is kept only if some watcher needs it.
     fn distribute_slice(&mut self, scan: &Scan, slice: ScanSlice<E>) {
         let next = slice.next;
         assert!(
@@ -166,7 +175,7 @@ impl<E: HubEvent> Hub<E> {
             "read to {next} before it was told of what is after {}",
             self.revision
         );
-        let first = self.first_event_by_group(&slice.events);
+        let first_events = self.first_event_by_group(&slice.events);
         let mut readers = 0;
         for (cursor, slot) in self.lagging_watchers() {
             let watcher = &self.watchers[slot];
@@ -175,8 +184,8 @@ impl<E: HubEvent> Hub<E> {
             if cursor < scan.from || !scan.read.covers(range, filter.prev_kv) {
                 continue;
             }
-            let position = first.binary_search_by_key(&watcher.group, |&(group, _)| group);
-            let rest = position.map_or(&[][..], |position| &slice.events[first[position].1..]);
+            let position = first_events.binary_search_by_key(&watcher.group, |&(group, _)| group);
+            let rest = position.map_or(&[][..], |position| &slice.events[first_events[position].1..]);
             let wants =
                 |event: &&E| event.rev() >= cursor && range.contains(event.key()) && filter.accepts(*event);
             let found = rest.iter().find(wants).map(HubEvent::rev);
@@ -221,7 +230,8 @@ impl<E: HubEvent> Hub<E> {
         self.update_state(slot);
     }
 
-    /// Takes a watcher off the list of those that are behind.
+    /// Moves a watcher's cursor, and takes it off the list of those that are behind. `Live` is only a placeholder: the
+    /// caller sets the real state.
     fn set_cursor(&mut self, slot: WatcherSlot, cursor: KeyRev) {
         let watcher = &mut self.watchers[slot];
         let (before, stream_id) = (std::mem::replace(&mut watcher.cursor, cursor), watcher.stream);
@@ -240,17 +250,19 @@ impl<E: HubEvent> Hub<E> {
         let end = self.catch_up.slice.as_ref().expect("somebody waits in the slice").slice.next;
         // A continued message ends with its revision.
         let ends_here = was_partial && end.main > cursor.main;
-        let remainder = remainder.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
-        let next = remainder.map_or(end, start_of);
-        let is_partial = events.last().map(|event| event.rev().main).or(was_partial.then_some(cursor.main))
-            == Some(next.main);
+        // Set if the watcher needs another turn in this slice, starting at that revision.
+        let resume_at = remainder.map(|(_, revision)| revision).or(ends_here.then_some(cursor.main.next()));
+        let next = resume_at.map_or(end, start_of);
+        let last_sent = events.last().map(|event| event.rev().main).or(was_partial.then_some(cursor.main));
+        // The message is partial if the new cursor is still inside the last revision that it covers.
+        let is_partial = last_sent == Some(next.main);
         self.watchers[slot].cursor = next;
         match (was_partial, is_partial) {
             (_, true) => self.reserve_stream(slot),
             (true, false) => self.release_stream(stream_id),
             (false, false) => {}
         }
-        match remainder {
+        match resume_at {
             Some(_) => self.enqueue(slot),
             None => self.update_state(slot),
         }

@@ -1,4 +1,17 @@
 //! The hub tracks all watches, and what each stream has yet to send.
+//!
+//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the watches of one
+//! connection. A watcher is in one of these states:
+//!
+//! - `Live`: it has sent everything, and the store passes on its new events (`publish`).
+//! - `InWindow`: it has events in the *window*, a bounded buffer of recent events that all watchers share.
+//! - `Behind`: it waits for a *scan*, in which the store reads a *slice* of history.
+//! - `InSlice`: it has events in the current slice.
+//! - `Compacted`: the history that it needs is gone. It only has to report that.
+//!
+//! The *interest* is the key range whose changes the store passes on. A live watcher that falls behind *pins* its
+//! history, so that the store keeps it despite compactions. A stream's `partial_sender` is the watcher that has sent
+//! part of a message. No other watcher of that stream may send until the message is complete.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -231,6 +244,12 @@ impl<E: HubEvent> Hub<E> {
     }
 
     /// Puts a watcher into the state that its cursor calls for.
+    ///
+    /// In order:
+    ///
+    /// 1. `Compacted` if its cursor is in compacted history that it has not pinned.
+    /// 2. `Live` if it has sent everything and the store already passes on its events.
+    /// 3. `Behind` otherwise.
     pub(super) fn update_state(&mut self, slot: WatcherSlot) {
         self.leave_state(slot);
         let watcher = &mut self.watchers[slot];

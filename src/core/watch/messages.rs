@@ -1,4 +1,12 @@
 //! Builds the next message of a stream, and chooses which of its watchers sends it.
+//!
+//! A watcher's *cursor* is the next position in history that it has to send. A *stream* holds the watches of one
+//! connection. A watcher takes its events from the *window*, a shared buffer of recent events, or from a *slice* of
+//! history that the store has read for watchers that are behind. Watchers take turns in the order of their stream's
+//! `ready` queue.
+//!
+//! A message may be sent in parts if a slice ends inside a revision. Its watcher is then the stream's `partial_sender`,
+//! and no other watcher may send. Its history is *pinned*: the store keeps it despite compactions.
 
 use solder_base::types::Revision;
 
@@ -31,6 +39,7 @@ impl<E: HubEvent> Hub<E> {
             self.streams[stream.0].progress = None;
             return Some(HubMessage { watch, revision, payload: HubPayload::Progress });
         }
+        // Called only to mark the stream as waiting.
         self.is_ready(stream);
         None
     }
@@ -71,6 +80,7 @@ impl<E: HubEvent> Hub<E> {
         collect_batch(events, wants, watcher.pending_events as usize, self.message_limits())
     }
 
+    /// Builds the message that the watcher's state calls for, if any. A compacted watcher is removed with its message.
     fn build_message(&mut self, slot: WatcherSlot) -> Option<HubMessage<E>> {
         let watcher = &mut self.watchers[slot];
         let (watch, progress) = (watcher.id, std::mem::take(&mut watcher.progress_due));
@@ -89,6 +99,7 @@ impl<E: HubEvent> Hub<E> {
         }
     }
 
+    /// Takes one message of events from the window. The watcher is queued again if more remain, or else becomes live.
     fn window_message(&mut self, slot: WatcherSlot) -> HubMessage<E> {
         let watcher = &self.watchers[slot];
         let (watch, cursor) = (watcher.id, watcher.cursor);

@@ -8,6 +8,9 @@
 //! ```
 //!
 //! The store drops pinned history that is not fetched in time. The watcher is then told of the compaction.
+//!
+//! A *live* watcher gets new events through the *window*, a shared buffer. If it is too slow, it falls *behind* and
+//! must read them from history instead. The hub requests history in a *scan*, which also tells the store what to keep.
 
 use solder_base::types::Revision;
 

@@ -9,6 +9,9 @@
 //!     |     +-----> waiting in the slice                                     |
 //!     +---------------/ taken, or the slice timed out <----------------------+
 //! ```
+//!
+//! A *live* watcher gets new events as the store publishes them. They wait in the *window*, a bounded buffer that all
+//! watchers share. A watcher that is *behind* needs history, which a *scan* of the store reads one *slice* at a time.
 
 use std::time::Duration;
 

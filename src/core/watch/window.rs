@@ -1,4 +1,7 @@
 //! The window: a shared buffer of recent events that live watchers have yet to send.
+//!
+//! A watcher is *live* if it gets events as they are applied, instead of reading them from history. This file also cuts
+//! a sequence of events into messages (`collect_batch`).
 
 use std::collections::VecDeque;
 

@@ -2,6 +2,10 @@
 //!
 //! Heartbeats are forwarded when they arrive, not on a timer. So they are as fresh at the end of a chain as at its
 //! start, and a source that is cut off from the leader goes silent.
+//!
+//! A *source* is a member that sends entries to learners in place of the leader, and those learners are its
+//! *subscribers*. A *root* is a source that gets its own entries from the leader. A `RelayRequest` is a pair: the
+//! number of the leader's assignment (`request.0`), and the count of requests under it.
 
 use solder_base::types::{Bug, EntryId, Index, NodeId};
 
@@ -39,6 +43,11 @@ impl Subscriber {
 }
 
 impl Node {
+    /// Records a learner's request for the entries after `after`. `feed_subscribers` responds later. In order:
+    ///
+    /// 1. A late or duplicate request is ignored.
+    /// 2. The next request of the same assignment continues the subscription.
+    /// 3. Any other request starts a new subscription, or gets `End` if this member cannot serve it.
     pub(super) fn on_want(&mut self, from: NodeId, request: RelayRequest, after: Index) {
         // The leader enforces the fanout. Allow more here, because learners that it has moved may still be listed.
         let has_capacity = self.relay.subscribers.len() < 2 * self.options.relay_fanout;
@@ -67,6 +76,7 @@ impl Node {
         self.relay.subscribers.values().map(|sub| sub.sent).min()
     }
 
+    /// Returns whether this member is healthy and has heard from the leader within an election timeout.
     fn may_feed(&self) -> bool {
         self.may_relay() && self.elapsed_ticks < self.options.election_ticks
     }
@@ -84,6 +94,8 @@ impl Node {
         }
     }
 
+    /// Drops subscribers that have stopped sending requests, and reports them to the leader. If this member can no
+    /// longer be a source, it ends the other subscriptions too.
     pub(super) fn tick_subscribers(&mut self) {
         let (may_feed, timeout_ticks) = (self.may_feed(), self.options.election_ticks);
         let mut ended = Vec::new();
@@ -101,6 +113,7 @@ impl Node {
         }
     }
 
+    /// Counts consecutive busy ticks: those in which a root of a large cluster commits `relay_busy_entries` or more.
     pub(super) fn tick_throttle(&mut self) {
         let (commit, throttle) = (self.log.commit(), &self.relay.throttle);
         let is_busy = commit.0.saturating_sub(throttle.commit.0) >= self.options.relay_busy_entries
@@ -128,6 +141,8 @@ impl Node {
         self.relay.subscribers.values().any(|sub| sub.needs_response(self.last_to_relay()))
     }
 
+    /// Answers each request for which there are entries or a heartbeat. Ends the subscription instead if the entries
+    /// are no longer in memory, or if this member can no longer be a source.
     pub(in crate::raft) fn feed_subscribers(&mut self) {
         let last = self.last_to_relay();
         while let Some((&id, sub)) =

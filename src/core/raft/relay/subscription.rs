@@ -1,4 +1,7 @@
 //! The learner's side of relaying: requests entries from its source, and falls back to the leader on any problem.
+//!
+//! The *source* is the member that the leader has assigned to send committed entries to this learner. The learner has
+//! one request (`Want`) outstanding at a time, and reports to the leader (`Position`) whether the source delivers.
 
 use std::iter::once;
 
@@ -25,6 +28,7 @@ pub(super) struct Subscription {
 
 #[derive(Clone, Copy, Debug, Default)]
 enum SubscriptionState {
+    /// The leader sends the entries.
     #[default]
     Direct,
     Subscribed {
@@ -49,6 +53,8 @@ impl Node {
         }
     }
 
+    /// Switches to the source of a new assignment, or to the leader if it has none. A repeated assignment is the
+    /// leader's request for a position report. An older assignment is ignored.
     pub(super) fn on_assign(&mut self, leader: NodeId, number: u64, source: Option<NodeId>) {
         if number < self.relay.subscription.number || !self.accept_leader(leader) {
             return;
@@ -114,6 +120,8 @@ impl Node {
         matches!(stage, Subscribed { source, responses } if (source, (number, responses)) == (from, request))
     }
 
+    /// Appends the source's response and requests more. The response also counts as a heartbeat from the leader that is
+    /// `silent_ticks` old. The first response is reported to the leader, which then stops sending entries.
     pub(super) fn on_entries(
         &mut self,
         source: NodeId,
@@ -142,6 +150,7 @@ impl Node {
         if !is_valid_append(prev, &entries, term) {
             return false;
         }
+        // Entries that are committed on both members must be equal.
         let ids = once(prev).chain(entries.iter().map(|entry| entry.id));
         let mut known = ids.take_while(|id| id.index <= self.log.commit());
         if let Some(entry) = known.find(|id| self.log.term_at(id.index).is_some_and(|term| term != id.term)) {
@@ -156,11 +165,14 @@ impl Node {
         let matched = self.append_entries(prev, entries, last);
         self.leader_commit = self.leader_commit.max(matched);
         self.commit_to(matched);
+        // A quorum already has these entries, so a small amount may wait for the next tick and share one WAL write.
         self.relay.defers_writes =
             self.log.unwritten_bytes() < self.options.append_bytes_max.min(self.pinned_bytes_max() / 2);
         matched == last
     }
 
+    /// Falls back to the leader if the source or the leader has been silent for too long. After that, repeats the
+    /// report until the leader responds.
     pub(super) fn tick_subscription(&mut self) {
         let subscription = &mut self.relay.subscription;
         subscription.waited_ticks = subscription.waited_ticks.saturating_add(1);

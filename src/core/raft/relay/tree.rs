@@ -9,6 +9,10 @@
 //!
 //! A learner that is `Relayed` is not in `Leader::peers`, so it adds no work to proposals or acknowledgements. A
 //! learner that falls back to the leader keeps its own subscribers, and takes them along to its next source.
+//!
+//! A learner's *source* is the member that *feeds* it, by sending it committed entries, and the learner is a
+//! *subscriber* of that source. A source has `relay_fanout` slots for subscribers. To *recall* a learner is to feed it
+//! from the leader again. The *roots* are the sources that the leader feeds itself.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,9 +80,12 @@ struct Learner {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Feed {
+    /// The leader sends the entries.
     #[default]
     Direct,
+    /// The learner was told to use this source. The leader keeps sending until the source has delivered.
     Offered(NodeId),
+    /// Only this source sends the entries.
     Relayed(NodeId),
 }
 
@@ -98,7 +105,9 @@ enum RecallCause {
     Failed,
     /// The learner may be offline.
     Silent,
+    /// The learner has reconnected, or is to get a source closer to the leader.
     Moved,
+    /// The learner is about to become a voter.
     Promotion,
 }
 
@@ -190,6 +199,9 @@ impl Node {
     }
 
     /// Takes a learner back from its source, so that the leader sends it entries directly again.
+    ///
+    /// The learner gets no new source for a while: `PROMOTION_TIMEOUTS` election timeouts before a promotion, otherwise
+    /// one, doubled for each consecutive failure. After a failure, that source is also excluded for this learner.
     fn recall(&mut self, id: NodeId, cause: RecallCause) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let (now_tick, election_ticks) = (leader.tree.now_tick, self.options.election_ticks);
@@ -256,6 +268,9 @@ impl Node {
         }
     }
 
+    /// Handles a learner's report on assignment `number`. The leader stops sending entries if the source delivers and
+    /// the learner keeps up, which means that it has all that was committed at the previous check. Otherwise the
+    /// learner is recalled. Reports on an older assignment are ignored.
     pub(super) fn on_position(&mut self, id: NodeId, number: u64, is_relayed: bool, commit: Index) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(learner) = leader.tree.learners.get_mut(&id) else { return };
@@ -281,6 +296,7 @@ impl Node {
         leader.peers.remove(&id);
     }
 
+    /// Runs a planning round once per learner heartbeat: checks the current assignments, then makes new ones.
     pub(super) fn tick_tree(&mut self) {
         let every_ticks = self.learner_heartbeat_ticks().into();
         let RoleState::Leader(leader) = &mut self.state else { return };
@@ -304,6 +320,8 @@ impl Node {
     }
 
     /// The healthy, up-to-date peers that the leader feeds directly. They can be a source or be assigned one.
+    ///
+    /// A peer is up to date if it has acknowledged `due`, the commit index of the previous planning round.
     fn healthy_peers(&self, due: Index) -> BTreeSet<NodeId> {
         let is_healthy = |(id, peer): &(&NodeId, &Progress)| {
             let is_responsive = peer.silent_ticks.is_some_and(|ticks| ticks <= self.options.election_ticks);
@@ -345,12 +363,16 @@ impl Node {
         let check_ticks = self.options.relay_check_ticks.into();
         let is_due = |learner: &Learner| now_tick - learner.sent_tick >= check_ticks;
         for id in self.find_learners(|learner| has_answered(learner) && is_due(learner)) {
+            // Repeating the assignment makes the learner report its position.
             self.assign(id, None);
         }
     }
 
     /// The members that can be sources, shallowest first. Each is connected to a root by working subscriptions, so a
     /// learner that the leader feeds is never offered one of its own subscribers.
+    ///
+    /// The roots are the healthy voters. If there are none, they are the `ROOTS` healthy learners with the most
+    /// subscribers among those that the leader feeds. Relayed learners follow in breadth-first order.
     fn candidates(&self, tree: &RelayTree, healthy: &BTreeSet<NodeId>) -> Vec<SourceCandidate> {
         let subscribers = tree.subscribers();
         let count = |id: &NodeId| subscribers.get(id).map_or(0, Vec::len);
@@ -377,6 +399,7 @@ impl Node {
     fn plan_assignments(&self, healthy: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<NodeId>)> {
         let Some(Leader { tree, .. }) = self.as_leader() else { return Vec::new() };
         let mut candidates = self.candidates(tree, healthy);
+        // The index of the best candidate that has a free slot and is not excluded for learner `id`.
         let best = |candidates: &[SourceCandidate], id: NodeId| {
             let is_free = |candidate: &SourceCandidate| {
                 candidate.subscribers < self.options.relay_fanout
