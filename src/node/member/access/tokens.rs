@@ -9,6 +9,11 @@
 //!
 //! Like the first invitation, the first access token makes a standalone board create a CA, because clients must be able
 //! to authenticate the cluster's boards.
+//!
+//! A token is a key under `ACCESS_PREFIX`, with a lease if it expires. It comes with a single-use *code* that logs a
+//! browser in to the web UI (see `browser_login`). Each board also has its own token, whose name starts with
+//! `BOARD_PREFIX`. This file contains the background tasks that publish that token and revoke expired tokens, and the
+//! parser for the URL.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -98,6 +103,7 @@ impl AuthHandle<'_> {
         let token = AccessToken { hash: secret.hash(), rights };
         let value = TokenRecord::new(&token, self.engine.identity.cluster).with_ttl(ttl_s);
         let key = format!("{ACCESS_PREFIX}{name}");
+        // A create revision of 0 means that the key does not exist, so the transaction fails if the name is taken.
         let absent = compare(&key, CompareValue::Create(Revision(0)));
         let old_code_lease = self.code_lease(name);
         let (code_lease, _) = self.member.joining().grant_internal_lease(CODE_TTL_S).await?;
@@ -255,6 +261,7 @@ impl AuthHandle<'_> {
         let me = self.member.id();
         loop {
             let needs_publishing = |core: &Core| {
+                // A board without a key has no token to publish.
                 let is_published = self.own_credential().is_none_or(|own| core.rights(&own).is_some());
                 core.tokens.has_client_tokens()
                     && !(is_published && core.tokens.https_key(me) == *self.engine.https_key.borrow())

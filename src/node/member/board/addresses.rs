@@ -26,6 +26,7 @@ pub fn source_address_for(other: IpAddr) -> Option<IpAddr> {
         IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
     let socket = UdpSocket::bind(own).ok()?;
+    // Connecting a UDP socket only selects a route, so the port (9, discard) does not matter.
     socket.connect((other, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip().to_canonical()).filter(is_advertisable)
 }
@@ -98,6 +99,7 @@ pub fn networks() -> Vec<Network> {
 /// no other IPv4 address.
 fn one_per_interface(mut ipv4: Vec<Network>, ipv6: Vec<Network>, primary: Option<IpAddr>) -> Vec<Network> {
     let is_fallback = |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
+    // False sorts first: the primary address leads, and link-local addresses come last.
     ipv4.sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
     let mut found: Vec<Network> = Vec::new();
     for network in ipv4.into_iter().chain(ipv6) {
@@ -126,6 +128,7 @@ fn v4(address: Option<IpAddr>) -> Option<Ipv4Addr> {
 fn interface_ipv4s() -> Vec<Ipv4Addr> {
     let table = fs::read_to_string(ROUTES_V4).unwrap_or_default();
     let networks = parse_routes_v4(&table).into_iter();
+    // `| 1` gives the first host address of the network, as a target for the route lookup.
     let hosts = networks.map(|(_, network, _)| Ipv4Addr::from_bits(network.to_bits() | 1));
     hosts.filter_map(|host| v4(source_address_for(IpAddr::V4(host)))).collect()
 }

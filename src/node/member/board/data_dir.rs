@@ -120,6 +120,7 @@ pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
         let problem = "a restore was cut off here: run `solder snapshot restore` again, which starts from the beginning";
         return Err(OpenError::no_store(path, problem));
     }
+    // Unexpected files are acceptable only if a member owns the directory, or if `clear` was interrupted.
     if let Some(file) = foreign_file(path)?
         && !has_data(path)
         && !path.join(MEMBER_OLD).exists()
@@ -199,8 +200,9 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// Records another start of this member. Peers remember it, so it must be durable before they learn of it. If the
-    /// write fails, for example on a full disk, the member runs without a start count.
+    /// Records another process start of this member. Peers remember the latest start, and so notice if this disk is
+    /// later replaced by an older copy. The start must therefore be durable before they learn of it. If the write
+    /// fails, for example on a full disk, the member runs without a start count.
     pub(crate) fn record_start(&self, mut identity: Identity) -> Identity {
         identity.starts.record_start(random_id());
         if let Err(error) = self.write(&identity) {

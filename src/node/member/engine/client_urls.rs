@@ -64,8 +64,11 @@ pub(crate) fn configured_urls(options: &Options, has_client_tokens: bool) -> Vec
 }
 
 /// A background task that republishes this board's client URLs whenever its address changes.
+///
+/// Without a wildcard, the URLs depend only on whether clients have access tokens, so the task sleeps until that
+/// changes. With a wildcard, it also checks the address every `CHECK_INTERVAL`.
 pub(crate) async fn publish<T>(member: Member) -> T {
-    let (mut before, mut last_configured) = (None, None);
+    let (mut last_address, mut last_configured) = (None, None);
     loop {
         let has_client_tokens = member.auth().has_client_tokens();
         let configured = configured_urls(&member.engine.options, has_client_tokens);
@@ -81,11 +84,11 @@ pub(crate) async fn publish<T>(member: Member) -> T {
         }
         let address = member.joining().own_address();
         // Require the same address in two consecutive checks, so that a briefly unplugged cable is ignored.
-        if address.is_some() && address == before {
+        if address.is_some() && address == last_address {
             let urls = resolve_wildcards(&configured, address, primary_ipv4());
             member.engine.with_core(|core| core.publish_client_urls(urls));
         }
-        before = address;
+        last_address = address;
         within(CHECK_INTERVAL, member.auth().wait_client_tokens(!has_client_tokens)).await;
     }
 }

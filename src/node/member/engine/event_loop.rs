@@ -10,6 +10,9 @@
 //! dispatches the resulting jobs at its end. Many concurrent requests therefore share one WAL sync and one store step.
 //!
 //! The loop does not wait for the disk. Its future is polled first whenever the main thread wakes.
+//!
+//! `Engine` is also how the other tasks on the main thread reach `Core`: they submit requests, wait for a condition on
+//! its state, or ask about the peer connections. `start` and `stop` contain the startup and shutdown sequences.
 
 use std::cell::{Cell, RefCell};
 use std::task::{Context, Poll, Waker};
@@ -63,7 +66,9 @@ pub(crate) enum EngineRequest {
     Read(Box<dyn Query>),
     /// A serializable query. It runs immediately on the local store.
     ReadLocal(Box<dyn Query>),
+    /// Completes once everything that was acknowledged before this request can be read here.
     Barrier(ResultSlot<()>),
+    /// The bytes are stored with the change: a new member's row, or the time of a role change.
     ChangeMembers(MembershipChange, Bytes, Proposer),
     /// Transfers leadership. `None` means to any other voter.
     TransferLeader(Option<NodeId>, ResultSlot<()>),
@@ -160,6 +165,7 @@ impl Engine {
             Err(error) => log::error!("the accesses of clients cannot be read: {error}"),
         }
         core.member_table_changed().expect("the level was looked at when the store was opened");
+        // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a new one.
         core.apply_corrupt_alarm(&[]);
         core.adopt_alarm();
         let store_options = store_thread::Options {
@@ -360,6 +366,7 @@ impl Engine {
         }
         self.stage.set(Lifecycle::Stopped);
         wake(&self.state_waiters);
+        // Any request wakes the event loop, which then sees `Stopped` and completes.
         self.submit(EngineRequest::Store(StoreJob::Ping));
     }
 
@@ -378,6 +385,8 @@ impl Engine {
         }
     }
 
+    /// Runs one turn: collects the input, lets `Core` handle it, dispatches the output, and wakes the waiting tasks. It
+    /// is ready only when the member has stopped or failed.
     fn poll(&self, context: &mut Context<'_>, timers: &mut EngineTimers) -> Poll<Result<(), FatalError>> {
         self.waker.borrow_mut().clone_from(context.waker());
         if self.stage.get() == Lifecycle::Stopped {
@@ -425,6 +434,7 @@ impl Engine {
         Poll::Pending
     }
 
+    /// Moves peer events into the core's inbox, except those that `rpcs` consumes, which bypass the core.
     fn receive_from_peers(&self, core: &mut Core, waker: &Waker) {
         if let Some(peers) = &*self.peers.borrow() {
             peers.take_events(&mut core.inbox.peer_events, waker);
@@ -433,6 +443,7 @@ impl Engine {
         }
     }
 
+    /// Sends the queued messages, after giving the `peer` module the current Raft state and any new member table.
     fn send_to_peers(&self, core: &mut Core) {
         match &*self.peers.borrow() {
             Some(peers) => {
@@ -453,6 +464,7 @@ impl Engine {
         self.with_core(|core| core.options.request_timeout)
     }
 
+    /// Returns whether a tick is due, and if so schedules the next one.
     fn poll_timer(&self, context: &mut Context<'_>, timer: &mut Timer) -> bool {
         if std::pin::Pin::new(&mut *timer).poll(context).is_pending() {
             return false;

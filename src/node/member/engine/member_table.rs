@@ -1,5 +1,9 @@
 //! The member table: an in-memory copy of the store's rows for members, cluster settings and users. Combined with
 //! Raft's membership, it determines which peers to connect to.
+//!
+//! A *row* is an encoded record, keyed by member id. Two ids are special: `NodeId(0)` holds the cluster's settings, and
+//! `USERS_ROW` the users and roles. A member's `incarnation` is a random id of its data directory, and its `key` is the
+//! hash of its TLS key.
 
 use std::{collections::BTreeMap, mem, rc::Rc};
 
@@ -61,6 +65,7 @@ impl MemberTable {
             (hints, before.initial_voters, before.configured_names);
     }
 
+    /// If the entry adds a member, remembers that member's row until the entry is applied.
     pub(crate) fn on_appended(&mut self, entry: &Entry) {
         if let Payload::Membership { change, info, .. } = &entry.payload
             && let MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id) = change
@@ -172,6 +177,10 @@ impl MemberTable {
     ///
     /// A member that is being removed stays in the table until the removal is applied here. A leader that removes
     /// itself needs the other members' final acknowledgements to learn that the removal is committed.
+    ///
+    /// A newly admitted board has no membership yet, and uses `initial_voters` instead. `keep_alive` keeps a connection
+    /// open even when idle, which voters do among themselves. *Guests* are members of this cluster that the table does
+    /// not list yet. Only a leader rejects them, because only its list is sure to be current.
     pub(super) fn peer_table(
         &self,
         membership: &Membership,
@@ -193,7 +202,7 @@ impl MemberTable {
             urls: peer_urls(id).collect(),
             // A member without a leader may have a new address that the voters do not know. It therefore connects to
             // the voters itself, once discovery has found them.
-            keep_alive: is_voter(id) && (is_voter(me) || leader.is_none() && self.hints.contains_key(&id)),
+            keep_alive: is_voter(id) && (is_voter(me) || (leader.is_none() && self.hints.contains_key(&id))),
             key: self.latest_row(id).map_or_else(Bytes::new, |row| row.key.clone()),
             is_voter: is_voter(id),
             keep_bulk_alive: false,
@@ -213,6 +222,9 @@ impl MemberTable {
 }
 
 /// A voter that a newly admitted board connects to, so that the leader notices the board and sends it the membership.
+///
+/// `is_voter` is false because it would allow the peer to fetch the CA key. The bulk connection stays open because the
+/// voter may have to send its store, and may be unable to dial this board.
 fn initial_voter_address(id: NodeId, row: &MemberRow) -> MemberAddress {
     MemberAddress {
         id,

@@ -1,4 +1,10 @@
 //! The in-memory copy of the access tokens. It determines a credential's rights, and wakes tasks when they change.
+//!
+//! A *credential* is what a client presents: a token's name and its secret. The name tells the kind of token:
+//!
+//! - `laptop`: a client's token, created by an operator.
+//! - `~MEMBER_ID`: a board's own token, with which its local commands reach the other boards.
+//! - `~browser.laptop`: a browser's secret, which has the rights of the token `laptop`.
 
 use std::task::{Poll, Waker};
 use std::{cell::Cell, collections::BTreeMap, future::poll_fn, time::SystemTime};
@@ -178,8 +184,8 @@ impl Core {
     /// The rights of this credential. A board's token is valid only while the board is a member. A browser's credential
     /// is valid only while its underlying access token is.
     pub(crate) fn rights(&self, credential: &Credential) -> Option<&Rights> {
-        if let Some(access) = credential.name.strip_prefix(BROWSER_PREFIX) {
-            let parent = self.tokens.rights(credential).and_then(|_| self.tokens.tokens.get(access));
+        if let Some(parent_name) = credential.name.strip_prefix(BROWSER_PREFIX) {
+            let parent = self.tokens.rights(credential).and_then(|_| self.tokens.tokens.get(parent_name));
             return parent.filter(|parent| !parent.is_expired()).map(|parent| &parent.access.rights);
         }
         let is_valid = match credential.name.strip_prefix(BOARD_PREFIX) {
@@ -211,6 +217,8 @@ impl AuthHandle<'_> {
         self.wait_until(|core| core.tokens.has_client_tokens() == expected).await;
     }
 
+    /// Waits until `condition` holds. It is checked again only after `TokenCache::wake`. The task keeps one waiter id
+    /// for the whole wait, so repeated polls replace its waker instead of adding more.
     pub(crate) async fn wait_until(self, condition: impl Fn(&Core) -> bool) {
         let guard = WaiterGuard { member: self.member, id: Cell::new(None) };
         poll_fn(|context| {

@@ -67,7 +67,10 @@ impl HealthHandle<'_> {
     /// This member's conditions, followed by those of all members that the leader reaches, possibly with duplicates.
     pub async fn cluster_conditions(self) -> Vec<Condition> {
         let others = match self.engine.with_core(|core| core.leader()) {
-            Some(leader) if leader != self.member.id() => self.conditions_of(leader, true).await,
+            Some(leader) if leader != self.member.id() => {
+                let include_followers = true;
+                self.conditions_of(leader, include_followers).await
+            }
             _ => self.collect_from_followers().await,
         };
         [self.conditions(), others].concat()
@@ -87,7 +90,9 @@ impl HealthHandle<'_> {
         let online: Vec<NodeId> = self.engine.with_core(|core| {
             core.membership().members().filter(|id| core.replica.node().is_responsive(*id)).collect()
         });
-        let requests = online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, false)));
+        let include_followers = false;
+        let requests =
+            online.into_iter().map(|id| within(COLLECT_TIMEOUT, self.conditions_of(id, include_followers)));
         join_all(requests).await.into_iter().flatten().flatten().collect()
     }
 

@@ -6,6 +6,10 @@
 //!
 //! A command is rewritten before it is proposed, so members of every version apply the same command. Ranges that a
 //! transaction reads are not rewritten. Hidden keys are filtered out when the results are read.
+//!
+//! The *hidden* (or *private*) keys are those under `/_solder/`, such as access tokens and invitations. `visible()`
+//! removes them from a range. The range stays whole, is trimmed at one end, or is split in two. If nothing is left, the
+//! command fails with `PrivateKeys`. Leases of hidden keys are hidden too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,6 +64,12 @@ impl Member {
         }
     }
 
+    /// Proposes a rewritten transaction.
+    ///
+    /// A comparison over a split range becomes one comparison per part. But an empty part is compared like a missing
+    /// key, which could fail a comparison that holds for all visible keys. So this reads which parts are empty, and
+    /// leaves such a part out. The result is wrapped in a *guard* transaction that checks that the same parts are still
+    /// empty. If the guard fails, nothing has changed, and the attempt is repeated.
     async fn propose_txn(&self, txn: &TxnRequest) -> Result<Applied, Error> {
         let mut ambiguous = Vec::new();
         find_ambiguous_ranges(txn, &mut ambiguous)?;
@@ -98,7 +108,9 @@ impl Member {
         let range = KeyRange::prefix(PRIVATE_PREFIX);
         let request = RangeRequest { range, keys_only: true, ..RangeRequest::default() };
         // Read from the local store.
-        let reader = RangeReader::begin(&self.engine, request, true, |at| Ok(RangeCursor::new(at))).await?;
+        let serializable = true;
+        let reader =
+            RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at))).await?;
         let leases: BTreeSet<LeaseId> = reader.filter_map(|row| Some(row.lease)).await?;
         let check = move |store_thread: &mut StoreThread| {
             let mut private = BTreeSet::new();
@@ -167,6 +179,7 @@ fn rewrite_txn(txn: &TxnRequest, empty: &EmptyRanges) -> Result<TxnRequest, Erro
         match original.range.visible()? {
             VisibleRange::All => compare.push(original.clone()),
             VisibleRange::Trimmed(part) => compare.push(with(part)),
+            // `Some(true)` marks an empty part. If both are empty, `high` stays and is compared as a missing key.
             VisibleRange::Split(low, high) => match (empty.get(&low), empty.get(&high)) {
                 (Some(true), _) => compare.push(with(high)),
                 (_, Some(true)) => compare.push(with(low)),

@@ -1,5 +1,8 @@
 //! The basic client requests: proposals, reads and compaction. Watches, leases and maintenance have their own
 //! modules.
+//!
+//! *Hidden keys* are Solder's own keys under `/_solder/`. A cluster is *forming* until all its founding boards have
+//! joined. The *auth revision* changes whenever users or roles change.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -95,6 +98,7 @@ impl Engine {
         self.request(|slot| EngineRequest::Propose(data, Proposer::new(command_name(command), slot))).await
     }
 
+    /// Waits briefly until all founding boards have joined. Fails with `StillForming` if some are still missing.
     async fn wait_formed(&self) -> Result<(), Error> {
         // A board that has just joined may not know yet that the cluster is still forming.
         if self.with_core(|core| !core.has_cluster_state()) {
@@ -110,6 +114,8 @@ impl Engine {
         missing_boards.map_or(Ok(()), |(missing, size)| Err(Error::StillForming { missing, size }))
     }
 
+    /// Fails with `NoSpace` if the command is a transaction and a NOSPACE alarm is active, if the disk is full, or if
+    /// `bytes` would exceed the quota. Exceeding the quota also raises the alarm.
     fn check_quota(&self, command: &Command, bytes: u64) -> Result<(), Error> {
         self.with_core(|core| {
             // The store rejects the other commands when it applies them (`TxnRequest::has_top_level_put`).
@@ -213,7 +219,8 @@ impl Member {
 
     /// A linearizable read that includes keys that are hidden from clients.
     pub(crate) async fn range_with_hidden(&self, request: RangeRequest) -> Result<RangeReader, Error> {
-        RangeReader::begin(&self.engine, request, false, |at| Ok(RangeCursor::new(at))).await
+        let serializable = false;
+        RangeReader::begin(&self.engine, request, serializable, |at| Ok(RangeCursor::new(at))).await
     }
 
     /// Compacts the history. If `physical` is set, waits until the history has been removed from the database.

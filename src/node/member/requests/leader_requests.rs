@@ -101,6 +101,8 @@ pub(crate) async fn serve_peer_requests<T>(member: Member) -> T {
     executor.run(accept_loop).await
 }
 
+/// Handles a request from member `to` and sends it the response. Any error becomes `NotLeading`, which makes
+/// `call_leader` retry. No response is sent after the request timeout.
 async fn serve_request(member: Member, to: NodeId, request_id: u64, request: PeerRequest) {
     let started_at = Instant::now();
     let response = match request {

@@ -3,6 +3,9 @@
 //! The leader's lessor is promoted once a linearizable read in its own term succeeds. At that point all entries from
 //! earlier terms are applied, and the member is serving. The lessor's commands go through the Raft log like those of
 //! clients. The lessor is notified of rejected commands, and sees the other commands when they are applied.
+//!
+//! The *lessor* tracks the leases' deadlines, and only a *promoted* lessor renews or expires them. *Hidden keys* are
+//! Solder's own keys under `/_solder/`.
 
 use solder_base::types::{Bytes, Command, Error, LeaseId, Outcome, is_private};
 use solder_core::lease::Renewal;
@@ -66,14 +69,16 @@ impl LeaseHandle<'_> {
             reply => return Err(unexpected_reply(&reply)),
         };
         let Some((ttl_s, granted_ttl_s)) = remaining else { return Ok(None) };
-        let is_leader = self.engine.with_core(|core| core.is_leader());
-        let keys = if keys { self.read_keys(id, is_leader).await? } else { Vec::new() };
+        // The leader reads the keys from its own store. Any other member first waits until it is up to date.
+        let serializable = self.engine.with_core(|core| core.is_leader());
+        let keys = if keys { self.read_keys(id, serializable).await? } else { Vec::new() };
         Ok(Some(TimeToLive { ttl_s, granted_ttl_s, keys }))
     }
 
     /// The remaining TTL of any lease, hidden or not. 0 if the lease does not exist.
     pub(crate) async fn remaining_s(self, id: LeaseId) -> Result<i64, Error> {
-        Ok(self.lease_ttl(id, false).await?.map_or(0, |remaining| remaining.ttl_s))
+        let with_keys = false;
+        Ok(self.lease_ttl(id, with_keys).await?.map_or(0, |remaining| remaining.ttl_s))
     }
 
     /// The keys of a lease, in sorted order. If `serializable` is set, this is a local read that needs no quorum.
@@ -114,6 +119,9 @@ impl LeaseHandle<'_> {
         Ok(remaining.map(|(remaining, granted_ttl_s)| (remaining.as_secs() as i64, granted_ttl_s)))
     }
 
+    /// On the leader: renews a lease, and returns its TTL or `None` if it does not exist. If the store holds a
+    /// checkpoint with a shorter remaining time, the renewal counts only once that checkpoint is reset. If the lease
+    /// has expired but is not revoked yet, this waits for the result and tries again.
     pub(super) async fn keep_alive_as_leader(self, id: LeaseId) -> Result<Option<i64>, Error> {
         loop {
             self.confirm_leadership().await?;

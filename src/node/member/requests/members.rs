@@ -1,6 +1,10 @@
 //! Client requests that read or change the membership and the cluster settings.
 //!
 //! The checks and their order are etcd's (`mayAddMember`, `mayRemoveMember`, `mayPromote`).
+//!
+//! A voter has *started* (or *served*) once it has run and published its name in its *row*, its record in the member
+//! table. `read_barrier` waits until this member has applied all acknowledged writes, so the checks after it see the
+//! current membership. *Autopilot* is the leader's automatic choice of voters, and is off if `voters_max` is 0.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -134,6 +138,7 @@ impl MembershipHandle<'_> {
             return Err(Error::IsLearner);
         }
         self.wait_founder_settings().await?;
+        // Members that authenticate each other by their own keys admit boards only by invitation.
         if self.engine.with_core(|core| core.member_table.uses_board_keys()) {
             return Err(Error::InviteRequired);
         }
@@ -247,6 +252,8 @@ impl MembershipHandle<'_> {
     }
 
     /// With `--strict-reconfig-check`, as in etcd: no voter is added while too few voters have started.
+    ///
+    /// In addition, no member at all is added unless this member has a stable connection to every other voter.
     fn check_addition(self, is_learner: bool) -> Result<(), Error> {
         if !self.engine.options.strict_reconfig {
             return Ok(());
@@ -273,14 +280,17 @@ impl MembershipHandle<'_> {
     }
 
     /// The `--strict-reconfig-check` for a removal: the remaining voters must still have a quorum.
+    ///
+    /// A majority of them must have started. If the member to remove is this one or is reachable, a majority of them
+    /// must also be stably connected.
     fn check_removal(self, id: NodeId) -> Result<(), Error> {
         let engine = &self.engine;
         let is_voter = engine.with_core(|core| core.is_voter(id));
         if !engine.options.strict_reconfig || !is_voter {
             return Ok(());
         }
-        let (started, rest) = self.count_started_voters(Some(id));
-        if started < majority_of(rest) {
+        let (started, remaining_voters) = self.count_started_voters(Some(id));
+        if started < majority_of(remaining_voters) {
             return Err(Error::NotEnoughStartedMembers);
         }
         // Removing a member that is unreachable anyway costs nothing.
@@ -289,8 +299,8 @@ impl MembershipHandle<'_> {
         }
         let is_online = |id: NodeId| id == engine.identity.member || engine.is_stably_connected(id);
         let voters = engine.with_core(|core| core.membership().voters.clone());
-        let remaining = voters.iter().filter(|voter| **voter != id && is_online(**voter)).count();
-        if remaining < majority_of(rest) { Err(Error::UnhealthyCluster) } else { Ok(()) }
+        let online = voters.iter().filter(|voter| **voter != id && is_online(**voter)).count();
+        if online < majority_of(remaining_voters) { Err(Error::UnhealthyCluster) } else { Ok(()) }
     }
 
     /// Returns the number of voters that have ever served, and the total number of voters. Both exclude `without`.

@@ -2,6 +2,9 @@
 //! and why, how many are needed, and what still works.
 //!
 //! The explanation uses only local state and returns immediately, because it is needed when no other board responds.
+//!
+//! A `Condition` is a problem with its fix, as shown by `solder status`. Storage is *rolled back* if it has lost writes
+//! that it had acknowledged.
 
 use std::time::Duration;
 
@@ -48,6 +51,7 @@ impl HealthHandle<'_> {
         self.engine.with_core(|core| {
             // A learner keeps no connections to voters, so it tries to connect when a client asks.
             core.test_voters();
+            // If a member was recovered into a new cluster, that is the more useful explanation.
             core.departure_condition()
                 .or_else(|| (!core.voters().is_empty()).then(|| voter_connectivity(core, &links).condition()))
         })
@@ -109,6 +113,8 @@ impl HealthHandle<'_> {
             let (me, membership) = (core.id(), core.membership());
             let role = |id| {
                 let role = if membership.voters.contains(&id) { "voter" } else { "learner" };
+                // `disconnected_for` is `None` while connected. `tried_for` is `None` if this board is not trying to
+                // connect, in which case it cannot tell whether the member is reachable.
                 let (contact, status) = match links.iter().find(|link| link.id == id) {
                     _ if id == me => (Contact::Reachable, "this board".to_owned()),
                     Some(link) if link.disconnected_for.is_some() && link.tried_for.is_none() => {
@@ -189,6 +195,15 @@ impl Core {
 }
 
 impl VoterConnectivity {
+    /// Explains why there is no leader. If a quorum is reachable, the first of these that applies is reported:
+    ///
+    /// 1. Too many of the reachable voters are rolled back and cannot vote.
+    /// 2. An election is probably in progress.
+    /// 3. The election is overdue although all voters are reachable.
+    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among those.
+    ///
+    /// Without a quorum, it lists the missing voters. It suggests recovery only once all of them have been unreachable
+    /// for `RECOVER_ADVICE_AFTER`.
     fn condition(&self) -> Condition {
         let (count, names, missing) =
             (self.reachable.len(), self.reachable.join(", "), format_missing(&self.missing));

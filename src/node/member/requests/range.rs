@@ -5,6 +5,9 @@
 //! A slice of more than a few KiB needs a share (a reservation) of the memory budget for responses. A slice with a
 //! large value is discarded and read again once the share is granted, so large values never sit in memory while they
 //! wait.
+//!
+//! A *pin* keeps compaction from removing the history that a reader still needs. An *outcome* is the result of an
+//! applied command. It refers to previous values by revision, and its `Applied` holds the pin for them.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -76,6 +79,8 @@ struct FirstSlice {
 }
 
 impl RangeReader {
+    /// Reads the first slice. A `serializable` read uses the local store without asking Raft. `cursor` builds the
+    /// cursor, and so decides whether Solder's internal keys are included.
     pub(crate) async fn begin(
         engine: &Rc<Engine>,
         request: RangeRequest,
@@ -218,6 +223,7 @@ fn read_first(
     Ok(SliceRead { bytes, data: Some(FirstSlice { range, revision, slice, remaining }) })
 }
 
+/// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can be read again.
 fn read_next(
     store_thread: &mut StoreThread,
     mut remaining: PinnedRangeCursor,

@@ -1,4 +1,8 @@
 //! `WatchStream`, through which a client's task creates watches and receives messages from the watch hub.
+//!
+//! The *hub* holds all watches of this member and queues their events. A *share* is a reservation in the memory budget
+//! for events. To respect that budget, a caller repeats `ready`, `reserve_next` and `take_with`. `next` and `take`
+//! reserve nothing.
 
 use std::{future::poll_fn, rc::Rc, task::Poll};
 

@@ -60,6 +60,10 @@ fn ignored_host_name<'a>(options: &'a Options, identity: &Identity) -> Option<&'
 }
 
 /// The new name and `Identity::host_name`, if one of them changes.
+///
+/// 1. A name that the operator chose always wins, and clears `host_name`.
+/// 2. A board that was named after its host follows a new host name, unless it has devices.
+/// 3. A board without a recorded host name keeps its name. If the name matches the host's, `host_name` is recorded.
 fn new_name(
     options: &Options,
     identity: &Identity,

@@ -3,6 +3,9 @@
 //! old id without its data.
 //!
 //! The caller fetches the member lists from the other boards.
+//!
+//! A member *has served* once it has run and published its name and the id of its data directory in its *row*, its
+//! record in the member list. An empty list means that the responding board knows no members yet.
 
 use std::collections::BTreeSet;
 

@@ -48,6 +48,9 @@ pub fn recover(options: &Options, tokens: &[String]) -> Result<(), OpenError> {
 }
 
 /// Starts the conversion if the option is set and the cluster has other members, or finishes an interrupted conversion.
+///
+/// Without a conversion, it only keeps `is_forced` in `member.toml` up to date: the flag records that a persistent
+/// setting (config file or environment) has had its effect, and is cleared once that setting is removed.
 pub(super) fn maybe_convert(
     options: &Options,
     dir: &DataDir,
@@ -81,6 +84,7 @@ fn convert(
 ) -> Result<Identity, OpenError> {
     let cluster = identity.converting_to.expect("it was begun");
     let (backend, mut store) = open_store(options, dir)?;
+    // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
         let entries = read_wal(options, dir, &identity, &store)?;
         apply(&mut store, &*backend, entries)?;
@@ -95,6 +99,7 @@ fn convert(
         );
     }
     commands.extend(drop_device_commands(&store).map_err(failed)?);
+    // Raft is not running, so the commands are applied directly, as entries that follow the last applied one.
     let EntryId { term, index } = store.applied();
     let entries = commands.iter().zip(index.0 + 1..).map(|(command, index)| Entry {
         id: EntryId { term, index: Index(index) },
@@ -120,6 +125,9 @@ fn convert(
 
 /// Deletes device commands that no board has acknowledged, so that nothing switches on long after the request. "Off"
 /// commands are kept.
+///
+/// A client writes a command to a device's `set` key, and the board acknowledges it by writing the `reason` key. So a
+/// command is pending if `reason` is older than `set`, or missing (`None` is less than any `Some`).
 fn drop_device_commands(store: &Store) -> Result<Vec<Command>, SnapshotError> {
     let rows = snapshot::read_prefix(store, DEVICES.as_bytes())?;
     let revision =
@@ -176,6 +184,7 @@ fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError
     Ok(true)
 }
 
+/// Returns whether `me` is the only member, and none of the unapplied `entries` changes the membership.
 fn is_alone(members: &Membership, entries: &[Entry], me: NodeId) -> bool {
     let changes = |entry: &Entry| matches!(entry.payload, Payload::Membership { .. });
     members.members().eq([me]) && !entries.iter().any(changes)
@@ -190,6 +199,7 @@ fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), Op
             "this board has not received its cluster's data yet: use --force-new-cluster on a board that has served",
         ));
     }
+    // The mark is set while the store holds only part of a copy from another member.
     if store.receive_mark().is_some() {
         return Err(no_store(
             "the store was catching up and is not whole: use --force-new-cluster on another board",
@@ -210,6 +220,7 @@ fn read_wal(
     Ok(boot.restored.entries)
 }
 
+/// Applies the entries and flushes them to the database. A large entry pauses until a flush has freed memory.
 fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Result<(), OpenError> {
     for entry in entries {
         while let ApplyStatus::Paused = store.apply(&entry)? {
@@ -226,7 +237,9 @@ fn apply(store: &mut Store, backend: &dyn Backend, entries: Vec<Entry>) -> Resul
 }
 
 fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
-    if let Some(job) = store.start_flush(Index(u64::MAX)) {
+    // No entry has to wait for a WAL sync here.
+    let durable = Index(u64::MAX);
+    if let Some(job) = store.start_flush(durable) {
         let flushed = job.run(backend);
         store.finish_flush(flushed)?;
     }

@@ -4,6 +4,13 @@
 //!   from the old data directory    the current tokens: a token revoked since the backup stays revoked
 //!   from a snapshot with its CA    the tokens at the time of the snapshot
 //! ```
+//!
+//! `--force-new-cluster` and `solder recover` use `carry_over_tokens` instead, which keeps access tokens but no
+//! invitations.
+//!
+//! Tokens and invitations are keys under `/_solder/`. Each JSON value names the issuing cluster, and is valid only
+//! there or in a cluster restored from it. Inheriting a key therefore means rewriting that field. Token names that
+//! start with `~` are Solder's own: the boards' tokens, and the browser secrets that belong to an operator's token.
 
 use std::path::Path;
 
@@ -107,6 +114,8 @@ impl InheritedTokens {
 
 /// The changes that move the access tokens of cluster `old` to the store's new cluster. Tokens that are not in `kept`
 /// are deleted, and so are all invitations. Applying the changes and calling this again loses nothing.
+///
+/// If `kept` is `None`, all tokens that operators have created are kept.
 pub(super) fn carry_over_tokens(
     store: &Store,
     old: ClusterId,
@@ -116,24 +125,25 @@ pub(super) fn carry_over_tokens(
     let cluster_ids = [old, restored_from(&store.members()?), store.cluster()];
     let mut inherited = InheritedTokens::issued_by(all.clone(), cluster_ids);
     inherited.retain_tokens(&kept.map_or_else(|| inherited.token_names(), <[_]>::to_vec));
-    let kept = inherited.reassigned_to(store.cluster()).rows;
+    let kept_rows = inherited.reassigned_to(store.cluster()).rows;
     let kept_value = |key: &Bytes| {
-        let row = kept.iter().find(|row| row.key == *key && token_name(row).is_some());
+        let row = kept_rows.iter().find(|row| row.key == *key && token_name(row).is_some());
         row.map(|row| row.value.clone())
     };
     let change = |InternalKey { key, lease, .. }| match kept_value(&key) {
         Some(value) => Command::Put(PutRequest { key, value, lease, ..PutRequest::default() }),
         None => Command::DeleteRange(DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false }),
     };
-    let is_secret =
+    let is_token_or_invitation =
         |row: &InternalKey| token_name(row).or(name_after_prefix(INVITATION_PREFIX, row)).is_some();
-    Ok(all.rows.into_iter().filter(is_secret).map(change).collect())
+    Ok(all.rows.into_iter().filter(is_token_or_invitation).map(change).collect())
 }
 
 impl Predecessor {
     /// Reads the data directory of a stopped member. Returns `None` if it has no complete store.
     pub fn read(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
         let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
+        // The mark is set while the store holds only part of a copy from another member.
         if store.receive_mark().is_some() {
             return Ok(None);
         }
@@ -173,6 +183,7 @@ fn issuing_cluster(value: &[u8]) -> Option<String> {
     Some(serde_json::from_slice::<Value>(value).ok()?.get("cluster")?.as_str()?.to_owned())
 }
 
+/// The cluster that this one was restored from, or 0. It is stored in the row of `NodeId(0)`, the cluster's settings.
 fn restored_from(members: &[(NodeId, Bytes)]) -> ClusterId {
     let row = members.iter().find(|(id, _)| *id == NodeId(0));
     ClusterId(row.and_then(|(_, row)| ClusterRow::decode(row).ok()).map_or(0, |row| row.follows))

@@ -6,6 +6,14 @@
 //! ```
 //!
 //! If power fails at any step, the next start resumes from the files on disk.
+//!
+//! On the first start, this file also derives the ids and the initial membership, depending on `Bootstrap`:
+//!
+//! - `Alone` and `Static` (`--initial-cluster`): the ids come from the founders' peer URLs and the cluster token.
+//! - `Discovery`: this board is the only founder, and the ids come from its key and the discovery token.
+//! - `Join`: the cluster has assigned the ids, and the membership arrives from the leader.
+//!
+//! A *row* is a record in the store's member table. The row of `NodeId(0)` holds the cluster's settings.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -85,6 +93,8 @@ pub fn open_on<D: Disk + Send + 'static>(
     assemble(options, dir, identity, backend, disk)
 }
 
+/// Opens the store and the WAL, checks that they belong to `identity`, and builds the replica. It also records this
+/// process start in `member.toml`, so that peers can later tell if the disk was replaced by an older copy.
 fn assemble<D: Disk + Send + 'static>(
     mut options: Options,
     dir: DataDir,
@@ -139,6 +149,8 @@ fn apply_stored_identity(options: &mut Options, identity: &Identity, row: Option
     }
 }
 
+/// Opens the WAL and reconciles it with the store. Returns the WAL and the state that the replica starts from. If the
+/// log lacks the store's last entry, this writes a new log start first.
 pub(super) fn open_wal<D: Disk>(
     options: &Options,
     identity: &Identity,

@@ -82,14 +82,17 @@ struct OwnKeyFilter<'a> {
     board: &'a str,
 }
 
+/// Checks the membership, the leases and the history, in that order. A store that is receiving a copy from another
+/// member (`receive_mark`) has other members. A long lease counts here only if it has no keys, because the history
+/// check judges a lease with keys by those keys.
 fn use_in_store(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<StoreUse>, ReadError> {
     let members = store.membership();
     if store.receive_mark().is_some() || members.members().count() != 1 || !members.removed.is_empty() {
         return Ok(Some(StoreUse::OtherMembers));
     }
-    let long = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > SHORT_TTL_S);
-    let lease = long.map(|(id, _)| store.lease_keys(id, None, 1));
-    if lease.collect::<Result<Vec<_>, _>>()?.iter().any(Vec::is_empty) {
+    let long_leases = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > SHORT_TTL_S);
+    let first_key_of_each = long_leases.map(|(id, _)| store.lease_keys(id, None, 1));
+    if first_key_of_each.collect::<Result<Vec<_>, _>>()?.iter().any(Vec::is_empty) {
         return Ok(Some(StoreUse::Standalone("a client has a lease there".into())));
     }
     Ok(use_in_history(store, own)?.map(StoreUse::Standalone))
@@ -119,6 +122,8 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
     Ok((!all_own).then(compacted))
 }
 
+/// Describes the use that this record proves, or returns `None` for Solder's own keys. A key in the discovery registry
+/// counts only if it belongs to the token that this board will join with, or registers a board.
 fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
     let key = &record.key[..];
     if is_private(key) || key.starts_with(DISCOVERY_TOKENS) || is_self_description(key, own.board) {
@@ -135,6 +140,9 @@ fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
 }
 
 /// Returns whether this board writes the key automatically, to describe its devices or services.
+///
+/// For a device, these are its state, its description, what switched it last (`Reason`), and what it restores after a
+/// restart (`Saved`). Commands, labels and automations come from clients.
 fn is_self_description(key: &[u8], board: &str) -> bool {
     if let Some(suffix) = key.strip_prefix(SERVICES) {
         return suffix.rsplit(|byte| *byte == b'/').next() == Some(board.as_bytes());

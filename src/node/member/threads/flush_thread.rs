@@ -2,6 +2,11 @@
 //! thread does the writing, so a slow SD card does not block the store thread.
 //!
 //! The flush thread also runs defragmentation. No flush happens during that time.
+//!
+//! *Pending changes* are applied in memory but not in the database yet, and are limited to `pending_bytes_max`. A flush
+//! is due when the store asks for one (at half of the limit, for example), when changes have waited for `interval`, or
+//! after `flush_all`. A flush pauses regularly to leave the disk to the WAL, unless it is urgent. Near the limit,
+//! `throttle_delay` slows down new writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -140,6 +145,8 @@ impl FlushScheduler {
     }
 
     /// Starts a flush if one is due and possible.
+    ///
+    /// `durable` is the last index that the WAL has synced. Later entries must not be flushed.
     pub(super) fn start(&mut self, store: &mut Store, durable: Index, now: Instant) {
         self.pending_since = has_pending(store).then(|| self.pending_since.unwrap_or(now));
         self.is_urgent.store(self.is_urgent(store), Ordering::Relaxed);
@@ -156,7 +163,7 @@ impl FlushScheduler {
         }
     }
 
-    /// Starts a defragmentation. Returns false if another job is running or the store is catching up.
+    /// Starts a defragmentation. Returns false if another job is running or the store is incomplete.
     pub(crate) fn start_defragment(&mut self, store: &mut Store) -> bool {
         if self.is_running() {
             return false;
@@ -256,6 +263,7 @@ fn throttle_delay(flush: Duration, max_bytes: u64, pending_bytes: u64, added_byt
     Some(flush.mul_f64(2.0 * fraction(used_bytes) * fraction(added_bytes)).min(THROTTLE_MAX))
 }
 
+/// Returns whether there is anything to flush. There is not while the store receives a copy from another member.
 fn has_pending(store: &Store) -> bool {
     store.receive_mark().is_none() && store.has_pending()
 }

@@ -8,6 +8,10 @@
 //! ```
 //!
 //! This thread only executes entries. It makes no decisions about them.
+//!
+//! Applied changes are *pending* in memory until a *flush* writes them to the database. A *transfer* sends or receives
+//! a copy of the store, and `receive_mark` is set while a received copy is incomplete. A *pin* keeps compacted history
+//! readable. The thread also schedules defragmentation and checks for free disk space.
 
 use std::time::{Duration, Instant};
 use std::{collections::VecDeque, mem, sync::Arc};
@@ -64,6 +68,7 @@ pub(crate) enum StoreJob {
 }
 
 pub(crate) struct Options {
+    /// This member's id. Only the outcomes of its own proposals are reported.
     pub(crate) origin: NodeId,
     /// The first index after the entries that the WAL held at startup. Replayed entries are applied even if pending
     /// changes are at their limit, because reads wait for them and would wait forever on a full disk. Their size was
@@ -88,6 +93,7 @@ pub(crate) struct StoreThread {
     results: Vec<Arc<dyn Deliver>>,
     flush: FlushScheduler,
     durable: Index,
+    /// False while entries are waiting for a flush to reduce the pending changes. This is not about disk space.
     has_space: bool,
     pub(super) watch_feed: WatchFeed,
     tokens: TokenFeed,
@@ -100,6 +106,7 @@ pub(crate) struct StoreThread {
     /// The compacted revision at the time of the last of these requests.
     defragment_after: Revision,
     defragmenting: bool,
+    /// Delays `work`, to throttle writes during a flush or to retry a transfer on a full disk.
     work_not_before: Option<Instant>,
     /// There is not enough space for the store that another member is sending.
     transfer_blocked: bool,
@@ -197,6 +204,7 @@ impl StoreThread {
         }
     }
 
+    /// When the thread must wake even if no job arrives. Also releases expired pins.
     fn deadline(&mut self) -> Option<Instant> {
         let now = Instant::now();
         let pins = self.pins.expire(&mut self.store, now);
@@ -230,6 +238,7 @@ impl StoreThread {
         }
     }
 
+    /// Runs the queued queries. Ordered jobs and flushes get their chance before each query, and once more at the end.
     fn turn(&mut self) {
         let mut since = Instant::now();
         self.recheck_space();
@@ -317,6 +326,7 @@ impl StoreThread {
         Ok((!entries.is_empty()).then_some(OrderedJob::Apply { entries, queued_at }))
     }
 
+    /// Entries wait while pending changes are at their limit, except during replay: see `Options::replay_until`.
     fn may_apply(&self, index: Index) -> bool {
         let is_replayed = index <= self.options.replay_until && self.store.partly_applied().is_none();
         is_replayed || !self.store.pending_full()
@@ -350,6 +360,8 @@ impl StoreThread {
         batch.alarms |= matches!(outcome, Outcome::Alarm { .. });
         batch.members |= matches!(outcome, Outcome::ClusterChanged { .. });
         batch.members |= matches!(entry.payload, Payload::Membership { .. });
+        // A request on this member waits for the outcome. Its response may read previous values, so the revision before
+        // the change must stay readable. One pin, at the oldest such revision, covers the whole batch.
         if id.origin == self.options.origin {
             if let Some(revision) = revision_to_pin(&outcome) {
                 let before = Revision(revision.0 - 1);
@@ -459,6 +471,7 @@ impl StoreThread {
     fn flush_done(&mut self, result: Result<FlushReport, StoreError>, took: Duration) {
         match self.flush.on_flush_done(&mut self.store, result, took, Instant::now()) {
             Ok(true) => self.report_flushed(Some(took)),
+            // The disk is full, and the scheduler retries the flush.
             Ok(false) => self.inbox.send(ThreadReport::DatabaseSpace(false)),
             Err(error) => self.fail(&error),
         }
@@ -475,6 +488,7 @@ impl StoreThread {
     /// Returns whether defragmentation should wait until compacted history is removed, because the copy would otherwise
     /// keep it. It does not wait if a pin or a full disk blocks the removal, as these can last a long time.
     fn waits_for_removal(&self) -> bool {
+        // The removal needs a flush, and a flush needs the WAL to have synced the applied entries.
         let wal_is_full = self.space_check_at.is_some() && self.durable < self.store.applied().index;
         let is_progressing = self.store.is_gc_pending() && !self.flush.is_disk_full() && !wal_is_full;
         is_progressing && !self.store.is_gc_done(self.defragment_after)
@@ -556,7 +570,9 @@ struct AppliedBatch {
     outcomes: Vec<(ProposalId, Outcome)>,
     pin: Option<Revision>,
     leases: Vec<LeaseChange>,
+    /// For each compaction: its entry, the store's checksum after it, and the compacted revision.
     compactions: Vec<(EntryId, u32, Revision)>,
+    /// This flag and the next two say that the alarms, the member table or the access tokens may have changed.
     alarms: bool,
     members: bool,
     tokens: bool,

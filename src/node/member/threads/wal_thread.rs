@@ -2,6 +2,10 @@
 //!
 //! This thread makes no decisions. It retries a write that fails on a full disk. Any other error terminates the
 //! process.
+//!
+//! The WAL consists of segment files. A background thread, the *filler*, prepares the next spare segment, so that
+//! appends need not wait for it. Each append has a *ticket*. Reporting a ticket as persisted covers all earlier
+//! appends.
 
 use std::time::{Duration, Instant};
 use std::{mem, sync::Arc};
@@ -78,6 +82,7 @@ impl<D: Disk> WalThread<D> {
     fn run(&mut self) {
         let mut jobs = Vec::new();
         while !self.has_failed {
+            // Wait for jobs unless appends are ready to be written. On a full disk, wait until the next retry at most.
             if self.appends.is_empty() || !self.has_space {
                 let deadline = (!self.has_space).then(|| Instant::now() + RETRY_DELAY);
                 if !self.mailbox.receive(&mut jobs, deadline) {
@@ -131,6 +136,7 @@ impl<D: Disk> WalThread<D> {
         }
     }
 
+    /// Writes the queued appends, reports them as persisted, and then makes sure that there is a spare segment.
     fn turn(&mut self, jobs: &mut Vec<WalJob>) {
         if let Some(ticket) = self.appends.last().map(|append| append.ticket) {
             let started = Instant::now();
@@ -174,11 +180,12 @@ impl<D: Disk> WalThread<D> {
         Ok(())
     }
 
+    /// Writes and syncs the queued appends, followed by a record of the last entry that is known to be committed.
     /// Returns false if there was nothing to write, as when the leader has repeated entries.
     fn write(&mut self) -> Result<bool, WalError> {
-        let mark = self.appends.iter().rev().find_map(|append| append.committed);
+        let last_committed = self.appends.iter().rev().find_map(|append| append.committed);
         let records: Vec<Record> =
-            self.appends.iter().flat_map(to_records).chain(mark.map(Record::Committed)).collect();
+            self.appends.iter().flat_map(to_records).chain(last_committed.map(Record::Committed)).collect();
         if !records.is_empty() {
             if self.wal.available_bytes() < self.bytes() + MARGIN_BYTES {
                 // Otherwise `write` would fill a whole new segment on this thread.
@@ -201,6 +208,7 @@ impl<D: Disk> WalThread<D> {
         }
     }
 
+    /// Records whether the disk is full (`Some`) or has space (`None`), and reports a change to the engine.
     fn set_space(&mut self, full_error: Option<WalError>) {
         if full_error.is_none() == self.has_space {
             return;

@@ -5,6 +5,9 @@
 //! history in slices, as it does for slow watchers.
 //!
 //! The watchers themselves are tracked in `engine::watches`.
+//!
+//! The *hub* holds all watches on the main thread. Its `KeyInterest` says which keys are watched, and for which of them
+//! previous values are wanted. A `KeyRev` is a position in history: a revision (`main`) and a change within it (`sub`).
 
 use std::mem;
 
@@ -40,6 +43,7 @@ pub(super) struct WatchFeed {
     complete_to: Revision,
     events: Vec<RawEvent>,
     bytes: u64,
+    /// Set if the collected events stop short of `complete_to`: the last revision whose events are all included.
     truncated_at: Option<Revision>,
     pub(crate) pinned: Option<WatchPin>,
 }
@@ -59,20 +63,21 @@ impl WatchFeed {
 
     /// Collects the events of what was applied. Also called before a compaction, which would remove them.
     pub(crate) fn collect_events(&mut self, store: &Store) -> Result<(), StoreError> {
-        let complete_to = mem::replace(&mut self.complete_to, store.revision());
+        let collected_to = mem::replace(&mut self.complete_to, store.revision());
         // Once the limit is hit, collect nothing more until the next report. The hub reads the rest from history.
-        if complete_to == self.complete_to || self.truncated_at.is_some() {
+        if collected_to == self.complete_to || self.truncated_at.is_some() {
             return Ok(());
         }
         let limits = SliceLimits { bytes: REPORT_LIMITS.bytes.saturating_sub(self.bytes), ..REPORT_LIMITS };
         let reader = HistoryReader { store, interest: &self.interest, include_compacted: false };
-        let from = KeyRev { main: complete_to.next(), sub: 0 };
+        let from = KeyRev { main: collected_to.next(), sub: 0 };
         let (mut events, next) = match reader.read(from, limits) {
             Ok(read) => read,
             // After a transfer from another member the store is ahead of what was sent.
             Err(ReadError::Refused(_)) => (Vec::new(), from),
             Err(ReadError::Store(error)) => return Err(error),
         };
+        // Reading stopped at `next`, possibly within a revision, so only the revisions before it are complete.
         let upto = Revision(next.main.0 - 1);
         events.truncate(events.partition_point(|event| event.record.rev.main <= upto));
         self.bytes += events.iter().map(RawEvent::weight_bytes).sum::<u64>();
@@ -176,6 +181,7 @@ impl Query for ScanQuery {
             return None;
         }
         let include_compacted = self.0.reads_pinned();
+        // `read` selects the events of this scan. `interest` selects those of all later reports.
         let Scan { from, read, interest, compacted, pinned_from } = self.0;
         store_thread.watch_feed.interest = interest;
         store_thread.pin_needed_history(compacted, pinned_from, from.main);

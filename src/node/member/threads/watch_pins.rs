@@ -3,6 +3,8 @@
 //! needs.
 //!
 //! The pin expires like any other (see `pins`), so a watcher that does not read in time loses its history.
+//!
+//! The *hub* holds all watches on the main thread. A *pin* keeps history from being removed from the database.
 
 use solder_base::types::Revision;
 
@@ -28,6 +30,9 @@ impl StoreThread {
     /// Narrows the pin to what the hub needs: changes from `needed_from` on must stay readable. `reader` is the
     /// revision at which a watcher is reading. Does nothing if there has been a newer compaction than
     /// `known_compaction`, the last one that the hub knows of.
+    ///
+    /// If `needed_from` is `None`, the pin is released. An unchanged pin is marked as used only if the reader is at or
+    /// before `needed_from`, so that faster watchers do not keep it alive for a stalled one.
     pub(super) fn pin_needed_history(
         &mut self,
         known_compaction: Revision,

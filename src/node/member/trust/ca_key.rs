@@ -49,6 +49,7 @@ pub(crate) async fn distribute_to_learners<T>(member: Member) -> T {
         let reply = member.engine.call_peer(id, PeerRequest::CaKey).await;
         let has_key = matches!(reply, Some(PeerResponse::CaKey(true)));
         member.engine.with_core(|core| core.record_key_result(id, has_key));
+        // After a success, continue almost immediately with the next learner.
         Timer::after(RETRY_DELAY / if has_key { 50 } else { 1 }).await;
     }
 }
@@ -63,6 +64,8 @@ impl Engine {
 impl CertificateHandle<'_> {
     /// Waits until this member becomes a voter, so that it can fetch the key immediately. If all holders of the key
     /// were lost first, no board could ever join again.
+    ///
+    /// Never completes if this member is a voter already, so that the caller waits for its full `CHECK_INTERVAL`.
     async fn wait_until_voter(self) {
         let me = self.member.id();
         let is_voter = |core: &mut Core| core.is_voter(me);
@@ -88,6 +91,7 @@ impl CertificateHandle<'_> {
         self.can_receive_ca_key() && self.engine.with_core(|core| core.is_voter(self.member.id()))
     }
 
+    /// Tries to fetch the key. `missing` holds since when the key has been missing, and limits the warnings.
     async fn fetch_or_warn(self, missing: &mut Option<(Instant, Reminder<String>)>) {
         let (since, reminder) = missing.get_or_insert_with(|| (Instant::now(), Reminder::after(WARN_AFTER)));
         if let Err(error) = self.fetch_ca_key(None).await {

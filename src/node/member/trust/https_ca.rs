@@ -57,6 +57,14 @@ impl CertificateHandle<'_> {
         self.member.internal_write([others, vec![put]].concat()).await
     }
 
+    /// Returns this member's next step. `row.wanted` is the id of an open request for a new CA, or empty. `certificate`
+    /// is the published CA, or empty. `tls.https_ca()` is the CA installed on this board. The first rule that applies
+    /// decides:
+    ///
+    /// 1. A request is open, and this member has not agreed: agree.
+    /// 2. A request is open: the leader creates the CA once all members have agreed. The others wait.
+    /// 3. A CA is published: install it, unless this board already has it.
+    /// 4. None is published, but the leader has one: publish it.
     fn next_rotation_step(self, core: &Core) -> Option<CaRotationStep> {
         let HttpsCa { row, certificate, .. } = core.tokens.https_ca();
         if row.wanted.is_empty() && certificate.is_empty() && !core.is_leader() {

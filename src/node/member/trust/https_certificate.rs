@@ -78,6 +78,11 @@ impl CertificateHandle<'_> {
 
     /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at` is the time of the
     /// last signing request.
+    ///
+    /// `is_installed` says that the server already uses a certificate for these `names`. A new certificate is requested
+    /// if the one on disk is not current for the names and the time. One is also requested, at most every
+    /// `UPGRADE_INTERVAL`, if it lacks the authority key id that strict clients require. If only that upgrade fails,
+    /// the old certificate stays in use.
     async fn refresh_certificate(
         self,
         names: Vec<String>,
@@ -116,6 +121,7 @@ impl CertificateHandle<'_> {
         }
         let (chain, key) = https.chain_and_key().ok_or("it was lost")?;
         *self.engine.https_key.borrow_mut() = hex(https.key_hash());
+        // Wakes the task that publishes the hash of this board's HTTPS key.
         self.engine.with_core(|core| core.tokens.wake());
         let policy = self.engine.options.https.policy;
         let settings = ServerTlsSettings { chain, key, client_authorities: Vec::new(), policy };

@@ -9,6 +9,10 @@
 //! A renewal that is interrupted before the new key is installed changes nothing. After that point it always completes.
 //! A peer that does not know the new key yet accepts it because the old key signed it (`peer`), and
 //! `resume_renewal` retries until the member table is updated.
+//!
+//! To renew another member's key, a member writes an empty row under `renewal_key`. That member renews its key and
+//! deletes the row, or writes the reason for a failure into it. `Identify` is the command that stores a member's key
+//! hash and hardware id in the member table.
 
 use std::{sync::PoisonError, time::Duration};
 
@@ -46,13 +50,13 @@ impl CertificateHandle<'_> {
         let dir = self.engine.tls_dir();
         let started =
             smol::unblock(move || TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard)));
-        let ((board, next), key_guard) = started.await.map_err(refused)?;
-        let (mut board, next, certificate) = self.certify_key(board, next).await.map_err(refused)?;
+        let ((tls, staged_key), key_guard) = started.await.map_err(refused)?;
+        let (mut tls, staged_key, certificate) = self.certify_key(tls, staged_key).await.map_err(refused)?;
         let renewed = self.engine.renewed_tls.clone();
         // The thread finishes even if the client disconnects.
         let saved = smol::unblock(move || {
-            board.finish_renewal(next, &certificate)?;
-            *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(board);
+            tls.finish_renewal(staged_key, &certificate)?;
+            *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(tls);
             Ok(key_guard)
         });
         let _key_guard = saved.await.map_err(refused)?;
@@ -127,6 +131,7 @@ impl CertificateHandle<'_> {
         if self.engine.with_core(|core| core.member_table.cluster.forming != 0) {
             return refused("this cluster is being founded: renew keys once all its boards have joined");
         }
+        // Only the kind of command matters for this check, so the key is empty.
         let command = identify_command(self.member, Bytes::new());
         let is_supported = self.engine.with_core(|core| core.is_supported_by_all(&command));
         if is_supported { Ok(()) } else { Err(Error::NotCapable.into()) }

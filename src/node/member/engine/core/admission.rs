@@ -28,6 +28,13 @@ impl Core {
     }
 
     /// Returns the reason to reject the change. Returns `None` if it is acceptable, or if this member does not decide.
+    ///
+    /// `info` is the new member's encoded row (its record in the member table). The checks, in order:
+    ///
+    /// 1. A learner must not exceed the cluster's limit on learners, if there is one.
+    /// 2. Its TLS key, if it has one, must not belong to another member.
+    /// 3. A member without a name, as `solder member add` creates it, must not share a peer URL with another member.
+    /// 4. A member with a name must not share that name, except as `may_take_name` allows.
     pub(super) fn rejection_reason(&self, change: MembershipChange, info: &[u8]) -> Option<RejectReason> {
         let (MembershipChange::AddVoter(id) | MembershipChange::AddLearner(id)) = change else { return None };
         let membership = self.membership();
@@ -58,6 +65,9 @@ impl Core {
 
     /// Returns whether the new member may take the name of member `id`. A board that returns without its data gets its
     /// old name back. A member that has just joined keeps its name, even if the leader has not heard from it yet.
+    ///
+    /// So the rows must have the same hardware id (`board`), and the old member must have run before, be offline now,
+    /// and not be this leader.
     fn may_take_name(&self, id: NodeId, old: &MemberRow, new: &MemberRow) -> bool {
         let node = self.replica.node();
         let is_same_board = !old.board.is_empty() && old.board == new.board;

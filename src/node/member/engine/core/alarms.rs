@@ -7,6 +7,10 @@
 //! ```
 //!
 //! An alarm takes effect only once it is in the Raft log, so all members reject the same writes.
+//!
+//! A member is *needed* if there is no quorum without it. A member with a full disk that is not needed is *paused*
+//! instead: the leader sends it no entries. NOSPACE is also raised when the store reaches its quota, and CORRUPT when
+//! the members' checksums differ. `NodeId(0)` in a CORRUPT alarm means that no majority agrees on the data.
 
 use solder_base::types::{AlarmAction, AlarmKind, AlarmRequest, Command, NodeId};
 use solder_client::rpc::Condition;
@@ -27,6 +31,11 @@ impl Core {
         }
     }
 
+    /// Returns the first of these changes that applies:
+    ///
+    /// 1. Clear this member's NOSPACE alarm, if a full disk caused it and the disk has space again.
+    /// 2. Raise NOSPACE for a needed member with a full disk.
+    /// 3. On the leader: clear any alarm of a removed member, or the NOSPACE alarm of a paused member.
     fn next_alarm_change(&self) -> Option<AlarmRequest> {
         let node = self.replica.node();
         let change = |action, member, kind| AlarmRequest { action, member, kind };
@@ -40,7 +49,7 @@ impl Core {
         // Until the removal is applied, its entry may still be replaced.
         let is_removed = |id| node.membership().removed.contains(&id) && self.member_table.row(id).is_none();
         let is_obsolete = |(id, kind): &&(NodeId, AlarmKind)| {
-            is_removed(*id) || *kind == AlarmKind::NoSpace && node.is_peer_paused(*id)
+            is_removed(*id) || (*kind == AlarmKind::NoSpace && node.is_peer_paused(*id))
         };
         let obsolete = self.alarms.active.iter().find(is_obsolete).filter(|_| self.is_leader());
         obsolete.map(|(id, kind)| change(AlarmAction::Deactivate, *id, *kind))
@@ -71,6 +80,8 @@ impl Core {
         self.alarms.is_for_full_disk |= self.has_own_alarm() && !self.storage.quota.is_nearly_full();
     }
 
+    /// Takes the new list of alarms out of `report`, if it has one, and reacts to the changes. An alarm that arrives by
+    /// log replay or with a copy of the store may predate this process, so it is adopted.
     pub(super) fn apply_alarms(&mut self, report: &mut AppliedReport) {
         if let Some(alarms) = report.alarms.take() {
             let before = std::mem::replace(&mut self.alarms.active, alarms);

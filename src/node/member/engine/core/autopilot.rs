@@ -1,6 +1,14 @@
 //! Runs autopilot: once a second, the leader checks the members and proposes at most one membership change.
 //!
 //! This module also tracks cluster formation. The cluster accepts no writes until all founding boards have joined.
+//!
+//! `Autopilot::advise` decides whom to promote, demote or remove. This file collects its input and acts on its advice.
+//! Besides the change, the advice lists the learners that must first get the CA key (which a voter needs to admit
+//! boards), the learners that must test their connections, and the reason for each member's role.
+//!
+//! A *row* is a member's record in the member table. A member *has served* once it has run and published its name and
+//! the id of its data there. The cluster's row holds two settings that matter here: `voters_max` is 0 if autopilot is
+//! off, and `forming` is the number of founding boards, or 0 once the cluster has formed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -125,6 +133,9 @@ impl Core {
         self.autopilot.autopilot.record_members(uptime, members);
     }
 
+    /// Asks autopilot for advice and acts on it. While the cluster is being founded, members need not be stable for a
+    /// while before they are promoted. Founding ends when the cluster has formed, all members are caught up, and
+    /// autopilot has nothing left to change.
     fn check_members(&mut self, now: Instant) {
         self.autopilot.checked_at = Some(now);
         self.autopilot.is_founding |= self.member_table.cluster.forming > 0;
@@ -146,15 +157,15 @@ impl Core {
         }
     }
 
-    fn set_awaiting_key(&mut self, keyless: Vec<NodeId>, now: Instant) {
+    fn set_awaiting_key(&mut self, without_key: Vec<NodeId>, now: Instant) {
         let autopilot = &mut self.autopilot;
-        if keyless == autopilot.awaiting_key {
+        if without_key == autopilot.awaiting_key {
             return;
         }
-        keyless.iter().for_each(|id| {
+        without_key.iter().for_each(|id| {
             autopilot.awaiting_key_since.entry(*id).or_insert(now);
         });
-        autopilot.awaiting_key = keyless;
+        autopilot.awaiting_key = without_key;
         // Peers are told which members may receive the key.
         self.peers.table_dirty = true;
     }
@@ -168,11 +179,13 @@ impl Core {
     pub(crate) fn record_key_result(&mut self, id: NodeId, has_key: bool) {
         if has_key {
             self.autopilot.key_holders.insert(id);
-            self.autopilot.awaiting_key.retain(|keyless| *keyless != id);
+            self.autopilot.awaiting_key.retain(|without_key| *without_key != id);
             self.peers.table_dirty = true;
             // Autopilot may have been waiting for the key, so check again at the next tick.
             self.autopilot.checked_at = None;
-        } else if let Some(index) = self.autopilot.awaiting_key.iter().position(|keyless| *keyless == id) {
+        } else if let Some(index) =
+            self.autopilot.awaiting_key.iter().position(|without_key| *without_key == id)
+        {
             let id = self.autopilot.awaiting_key.remove(index);
             self.autopilot.awaiting_key.push(id);
         }
@@ -208,13 +221,16 @@ impl Core {
         self.autopilot.checked_at = None;
     }
 
+    /// Describes each member as the leader sees it. Another member is reachable if it responds and its storage was not
+    /// rolled back (has not lost acknowledged writes). It is caught up if it is reachable, has served, and Raft
+    /// considers its log up to date. The leader itself is always both.
     fn observe_members(&self, now: Instant) -> Vec<Observation> {
         let node = self.replica.node();
         let membership = node.membership();
         let observe = |id| {
             let is_me = id == node.id();
             let row = self.member_table.row(id);
-            let is_reachable = is_me || node.is_responsive(id) && !node.is_peer_rolled_back(id);
+            let is_reachable = is_me || (node.is_responsive(id) && !node.is_peer_rolled_back(id));
             Observation {
                 id,
                 is_voter: membership.voters.contains(&id),
@@ -222,7 +238,7 @@ impl Core {
                 hardware_id: row.map_or_else(Bytes::new, |row| row.board.clone()),
                 is_reachable,
                 is_caught_up: is_me
-                    || is_reachable && row.is_some_and(MemberRow::has_served) && node.is_caught_up(id),
+                    || (is_reachable && row.is_some_and(MemberRow::has_served) && node.is_caught_up(id)),
                 has_ca_key: self.has_key(id, now),
                 is_tested: self.is_test_done(id, now),
                 unreachable_peers: self.disconnected_from(id),
@@ -283,6 +299,7 @@ impl Core {
         self.autopilot.was_voter = self.is_voter(self.id());
     }
 
+    /// If the appended entries demote this member, saves the reason for `log_demotion`.
     pub(super) fn record_demotion(&mut self, append: &Append) {
         let me = self.id();
         for entry in &append.entries {
@@ -302,12 +319,16 @@ impl Core {
 
     /// Returns whether this member became the leader so recently that the others may not have responded yet.
     pub(crate) fn is_new_leader(&self) -> bool {
+        // `run_autopilot` records a new term only at the next tick. Until then, the leader counts as new.
         let is_noticed = self.autopilot.term == self.leader_term();
         let is_recent = self.autopilot.term_since.is_some_and(|at| at.elapsed() < self.contact_timeout());
         self.is_leader() && (!is_noticed || is_recent)
     }
 
     /// The reason for each member's role, or `None` if this member is not the leader.
+    ///
+    /// A new leader shows an unreachable member as pending, because it may not have responded yet. Notes on broken
+    /// links are appended to each reason, and the number of missing founding boards to the leader's own.
     pub(crate) fn role_reasons(&self) -> Option<Vec<(NodeId, String)>> {
         let (note, is_new) = (self.formation_note(), self.is_new_leader());
         let why = |(id, why): &(NodeId, String)| {
@@ -332,7 +353,11 @@ impl Core {
         self.options.autopilot.filter(|_| self.member_table.cluster.voters_max == 0 && self.is_alone())
     }
 
-    /// The next change of the cluster's settings that the leader has to propose.
+    /// The next update that the leader has to propose, once all members support autopilot. In order of priority:
+    ///
+    /// 1. Store the founder's autopilot settings.
+    /// 2. Clear the hardware id (`board`) in the rows of different boards that report the same id.
+    /// 3. End cluster formation, once enough boards have served.
     pub(super) fn next_autopilot_update(&self) -> Option<Command> {
         if self.member_table.cluster.level < LEVEL {
             return None;
@@ -352,18 +377,18 @@ impl Core {
     /// Counts the boards that have served. Being admitted is not enough, because a board may never start, or may return
     /// as a different member. Two members with the same hardware id count as two boards only while both are connected.
     fn count_boards(&self) -> u32 {
-        let (node, mut boards) = (self.replica.node(), BTreeMap::<Bytes, u32>::new());
-        let mut unknown = 0;
+        let (node, mut online_by_hardware_id) = (self.replica.node(), BTreeMap::<Bytes, u32>::new());
+        let mut without_hardware_id = 0;
         for id in node.membership().members() {
             let Some(row) = self.member_table.row(id).filter(|row| row.has_served()) else { continue };
             let is_online = id == node.id() || node.is_responsive(id);
             if row.board.is_empty() {
-                unknown += 1
+                without_hardware_id += 1
             } else {
-                *boards.entry(row.board.clone()).or_default() += u32::from(is_online)
+                *online_by_hardware_id.entry(row.board.clone()).or_default() += u32::from(is_online)
             }
         }
-        unknown + boards.into_values().map(|online| online.max(1)).sum::<u32>()
+        without_hardware_id + online_by_hardware_id.into_values().map(|online| online.max(1)).sum::<u32>()
     }
 
     /// The number of missing founding boards, and their total number. Returns `None` once the cluster has formed.
@@ -375,6 +400,8 @@ impl Core {
         (size > 0).then(|| (size.saturating_sub(self.count_boards()), size))
     }
 
+    /// Returns whether this member's copy of the cluster's row can be trusted to say if the cluster is still forming. A
+    /// board that has just joined has no such row yet, so its feature level is 0.
     pub(crate) fn has_cluster_state(&self) -> bool {
         self.autopilot.has_cluster_state || self.member_table.cluster.level > 0
     }

@@ -1,4 +1,7 @@
 //! The core's background work: lease expiry, catching up slow watchers, and automatic compaction. See also `alarms`.
+//!
+//! The *lessor* tracks leases, and expires them only while it is *promoted*, which it is on the leader. This file also
+//! records when each revision was created.
 
 use std::time::Instant;
 
@@ -16,6 +19,7 @@ impl Core {
     /// expired leases.
     pub(super) fn drive_leases(&mut self) {
         let term = self.leader_term();
+        // The lessor is promoted only after a linearizable read has confirmed this member's leadership.
         if self.leases.set_leader_term(term) {
             self.submit_read(RequestWaiter::LeaseBarrier);
         }
@@ -36,6 +40,7 @@ impl Core {
         slot: Option<ResultSlot<()>>,
         answer: RequestResult,
     ) {
+        // The flag says whether the command reached the log. If it did, the lessor waits longer before it retries.
         match &answer {
             RequestResult::Refused(_) => self.leases.on_rejected(command, false),
             RequestResult::Applied(Outcome::Rejected(_)) => self.leases.on_rejected(command, true),

@@ -9,6 +9,11 @@
 //!
 //! If all voters reach each other, nothing is sent. Otherwise a voter sends a report of less than 4 KB every 10
 //! seconds. Only a few learners are tested at a time, regardless of the cluster's size.
+//!
+//! Reports and test requests both travel as `PeerResponse::Roles`, a list of member ids with a text each. In a report
+//! the text says why the peer is unreachable, and in a test request it is empty. The leader turns the reports into
+//! input for autopilot and into conditions (problems shown to operators), which also cover members that share a peer
+//! URL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -85,9 +90,12 @@ pub(super) struct LinkReports {
 impl Core {
     /// Tries to reach the voters for a while, because a client has asked why there is no leader.
     pub(crate) fn test_voters(&mut self) {
-        self.test_peers(self.voters(), false);
+        let leader_requested = false;
+        self.test_peers(self.voters(), leader_requested);
     }
 
+    /// Starts a test of these peers, or extends the running test if it has the same peers. Setting `table_dirty` sends
+    /// the `peer` module a new member table, which makes it connect to them.
     fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, leader_requested: bool) {
         let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).collect();
         let now = Instant::now();
@@ -99,7 +107,7 @@ impl Core {
         }
     }
 
-    /// Called at each tick.
+    /// Ends the test once its time is up. Called at each tick.
     pub(super) fn end_connection_test(&mut self, now: Instant) {
         let test = &mut self.peers.connection_test;
         if test.until.is_some_and(|until| now >= until) {
@@ -108,7 +116,7 @@ impl Core {
         }
     }
 
-    /// Called at each tick.
+    /// Updates since when each member has been responding to this leader. Called at each tick.
     pub(super) fn record_online(&mut self, now: Instant) {
         let (node, online_since) = (self.replica.node(), &mut self.peers.link_reports.online_since);
         online_since.retain(|id, _| node.is_responsive(*id));
@@ -123,12 +131,17 @@ impl Core {
     }
 
     /// Returns whether it is time to check which peers this member can reach. Called at each tick.
+    ///
+    /// Only a member that follows a leader checks. It checks at every tick during a test that the leader requested.
+    /// Otherwise only voters check, every `CHECK_INTERVAL`, and only if there is a third voter besides them and the
+    /// leader. Returning true restarts the interval.
     pub(crate) fn is_link_report_due(&mut self) -> bool {
         let now = Instant::now();
         let follows_leader = self.leader().is_some_and(|leader| leader != self.id());
-        let is_voter = self.membership().voters.len() > 2 && self.is_voter(self.id());
+        let is_one_of_many_voters = self.membership().voters.len() > 2 && self.is_voter(self.id());
         let is_due = is_due(self.peers.connection_test.checked_at, CHECK_INTERVAL, now);
-        let is_needed = follows_leader && (self.peers.connection_test.leader_requested || is_voter && is_due);
+        let is_needed = follows_leader
+            && (self.peers.connection_test.leader_requested || (is_one_of_many_voters && is_due));
         if is_needed {
             self.peers.connection_test.checked_at = Some(now);
         }
@@ -136,34 +149,44 @@ impl Core {
     }
 
     /// Reports to the leader which voters, and which of the peers under test, this member cannot reach.
+    ///
+    /// 1. A peer is relevant if it is under test, or if both it and this member are voters. The leader never is.
+    /// 2. In a test that the leader requested, the report waits until each relevant peer is connected or has been
+    ///    unreachable for `UNREACHABLE_AFTER`, but no longer than twice that time.
+    /// 3. A report that differs from the last one to this leader is sent immediately. An unchanged report is repeated
+    ///    every `REPORT_INTERVAL`.
+    /// 4. Outside such a test, an empty report is sent only to withdraw an earlier report.
     pub(crate) fn report_links(&mut self, links: &[PeerReachability]) {
         let (now, me) = (Instant::now(), self.id());
         let Some(leader) = self.leader() else { return };
         let is_voter = self.is_voter(me);
         let is_relevant = |id: NodeId| {
-            ![me, leader].contains(&id) && (is_voter && self.is_voter(id) || self.is_under_test(id))
+            ![me, leader].contains(&id) && ((is_voter && self.is_voter(id)) || self.is_under_test(id))
         };
         let is_broken = |link: &&PeerReachability| link.tried_for >= Some(UNREACHABLE_AFTER);
         let has_result = |id: &NodeId| {
             links.iter().any(|link| link.id == *id && (link.disconnected_for.is_none() || is_broken(&link)))
         };
         let test = &self.peers.connection_test;
-        let started_at = test.started_at.filter(|_| test.leader_requested);
-        let is_finished = is_due(started_at, 2 * UNREACHABLE_AFTER, now);
-        if !is_finished && !test.peers.iter().filter(|id| is_relevant(**id)).all(has_result) {
+        let leader_test_started_at = test.started_at.filter(|_| test.leader_requested);
+        // Also true if the leader has requested no test.
+        let is_wait_over = is_due(leader_test_started_at, 2 * UNREACHABLE_AFTER, now);
+        if !is_wait_over && !test.peers.iter().filter(|id| is_relevant(**id)).all(has_result) {
             return;
         }
         let broken = links.iter().filter(|link| is_relevant(link.id)).filter(is_broken);
         let describe = |link: &PeerReachability| (link.id, truncate_reason(&self.describe_unreachable(link)));
         let broken: BrokenLinks = broken.take(BROKEN_LINKS_MAX).map(describe).collect();
         let ids: Vec<NodeId> = broken.iter().map(|(id, _)| *id).collect();
-        let is_quiet = ids.is_empty() && started_at.is_none();
-        let is_reported = match test.last_report.as_ref().filter(|last| last.to == leader) {
-            Some(last) if last.broken == ids => is_quiet || !is_due(Some(last.at), REPORT_INTERVAL, now),
+        let has_nothing_to_report = ids.is_empty() && leader_test_started_at.is_none();
+        let skips_report = match test.last_report.as_ref().filter(|last| last.to == leader) {
+            Some(last) if last.broken == ids => {
+                has_nothing_to_report || !is_due(Some(last.at), REPORT_INTERVAL, now)
+            }
             Some(_) => false,
-            None => is_quiet,
+            None => has_nothing_to_report,
         };
-        if !is_reported {
+        if !skips_report {
             self.peers.connection_test.last_report = Some(SentReport { at: now, to: leader, broken: ids });
             self.send_link_message(leader, broken);
         }
@@ -187,11 +210,15 @@ impl Core {
                 self.schedule_member_check();
             }
         } else if self.leader() == Some(from) {
-            self.test_peers(broken.into_iter().map(|(id, _)| id), true);
+            let leader_requested = true;
+            self.test_peers(broken.into_iter().map(|(id, _)| id), leader_requested);
         }
     }
 
     /// On the leader: asks these learners to test their connections to the voters and to each other.
+    ///
+    /// The request goes out immediately if one of the learners is new, and is otherwise repeated every
+    /// `UNREACHABLE_AFTER`. Learners that are not in the list are no longer under test.
     pub(super) fn request_link_tests(&mut self, learners: &[NodeId], now: Instant) {
         let reports = &mut self.peers.link_reports;
         let is_new = !learners.iter().all(|id| reports.under_test.contains_key(id));
@@ -276,6 +303,9 @@ impl Core {
     }
 
     /// The problems with the links between all members.
+    ///
+    /// There is one condition for each shared peer URL, and one for all broken links together. Links reported by a
+    /// member with a shared URL are left out.
     pub(super) fn link_conditions(&self) -> Vec<Condition> {
         let members = || self.membership().members();
         let mut shared = BTreeMap::<&str, Vec<String>>::new();

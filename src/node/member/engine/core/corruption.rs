@@ -1,5 +1,8 @@
 //! Handles a checksum mismatch between members. It raises the CORRUPT alarm, and a member that differs from the
 //! majority rejects all requests.
+//!
+//! Checksums are exchanged after each compaction. If no majority agrees, no single member can be blamed, and the leader
+//! raises the alarm for `NodeId(0)`, which stands for the whole cluster.
 
 use solder_base::types::{AlarmKind, NodeId, Revision};
 use solder_core::replica::{DigestScope, PeerMessage};
@@ -21,6 +24,7 @@ impl Core {
     /// it.
     pub(crate) fn apply_corrupt_alarm(&mut self, alarms_before: &[(NodeId, AlarmKind)]) {
         let own = (self.id(), AlarmKind::Corrupt);
+        // The pair says whether this member had the alarm before, and whether it has the alarm now.
         match (alarms_before.contains(&own), self.alarms.active.contains(&own)) {
             (true, false) => self.alarms.is_corrupt = false,
             // A sole member has the only copy of the data, so it keeps serving.

@@ -1,4 +1,8 @@
 //! Decides whether this member's data is up to date, and collects its conditions (problems reported to operators).
+//!
+//! Three detectors live here: a stalled follower, a slow disk, and a cluster that `solder recover` has split. Recovery
+//! turns one board into a new cluster. The old cluster sees that board as a *departed member*, and the new cluster sees
+//! the old boards as *former peers*.
 
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, net::IpAddr};
@@ -35,6 +39,7 @@ pub(crate) struct Health {
     /// waiting for that value to advance. `None` unless the member has a leader and is behind or receiving a store.
     last_progress: Option<(u64, Instant)>,
     is_stalled: bool,
+    /// Rises with each slow sync and falls with each fast one. See `SLOW_SCORE`.
     slow_score: u32,
     last_slow_sync: Option<(Instant, Duration)>,
     /// A member that has been recovered into another cluster.
@@ -62,6 +67,7 @@ impl Health {
         Some(conditions::DISK_SLOW.with(details, fix))
     }
 
+    /// Reports one former peer. A peer with a leader takes precedence, because it means that the cluster is split.
     fn former_peer_condition(&self) -> Option<Condition> {
         let (address, (_, has_leader)) =
             self.former_peers.iter().max_by_key(|(_, (_, has_leader))| *has_leader)?;
@@ -82,22 +88,32 @@ impl Core {
     /// Tells whether this member receives and applies the cluster's changes. Knowing a leader is not enough, because
     /// heartbeats also reach a member that gets no entries. Everything that must not act on stale data uses this
     /// definition.
+    ///
+    /// A leader is always current. Any other member is current if it knows a leader, has disk space, is not stalled, is
+    /// not receiving a copy of the store (catching up), and has not lost acknowledged writes (rolled back).
     pub(crate) fn is_current(&self) -> bool {
         let node = self.replica.node();
         let is_stale = !self.storage.quota.has_disk_space()
             || self.health.is_stalled
             || node.is_catching_up()
             || node.is_rolled_back();
-        self.is_leader() || self.leader().is_some() && !is_stale
+        self.is_leader() || (self.leader().is_some() && !is_stale)
     }
 
-    /// Called at each tick.
+    /// Updates the stall detector and forgets former peers that no longer connect. Called at each tick.
+    ///
+    /// Progress is the number of records received during a store transfer, or else the applied index while it is behind
+    /// the leader's commit index. The member is stalled if it has a leader and that number has not changed for
+    /// `STALLED_AFTER`.
     pub(super) fn check_health(&mut self, now: Instant) {
         let (applied, node, health) = (self.storage.progress.applied, self.replica.node(), &mut self.health);
-        let behind = (applied < node.leader_commit() && !node.is_catching_up()).then_some(applied.0);
-        let at = self.storage.transfers.received().or(behind).filter(|_| node.leader().is_some());
-        health.last_progress =
-            at.map(|at| health.last_progress.filter(|(last, _)| *last == at).unwrap_or((at, now)));
+        let applied_if_behind =
+            (applied < node.leader_commit() && !node.is_catching_up()).then_some(applied.0);
+        let position =
+            self.storage.transfers.received().or(applied_if_behind).filter(|_| node.leader().is_some());
+        health.last_progress = position.map(|position| {
+            health.last_progress.filter(|(last, _)| *last == position).unwrap_or((position, now))
+        });
         let timeout = scaled_timeout(STALLED_AFTER);
         health.is_stalled = health.last_progress.is_some_and(|(_, since)| is_due(Some(since), timeout, now));
         health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_TTL, now));
@@ -109,6 +125,8 @@ impl Core {
         }
     }
 
+    /// Records a connection from a board of the old cluster. Logs an error if the address is new, or if that board has
+    /// gained a leader, because both clusters then accept writes.
     pub(super) fn record_former_peer(&mut self, address: IpAddr, has_leader: bool) {
         let peers = &mut self.health.former_peers;
         if peers.len() >= FORMER_PEERS_MAX {

@@ -2,6 +2,10 @@
 //! replica's effects for the threads, and delivers its results to the waiting requests.
 //!
 //! `event_loop` owns the tasks, wakers and threads. `background` contains the work that no request triggers.
+//!
+//! The *replica* is the Raft state machine, and does no I/O. The WAL thread writes the log. The store thread applies
+//! entries in memory, where they are *pending changes* until a *flush* writes them to the database. The *lessor* tracks
+//! lease expiry. A *pin* keeps compaction from removing history that a response still has to read.
 
 mod admission;
 mod alarms;
@@ -99,7 +103,8 @@ pub(crate) struct StorageState {
     compactor: Option<Compactor>,
     revision_times: RevisionTimes,
     transfers: Transfers,
-    /// This board's storage had been rolled back and has now caught up, so the list of starts on disk must be reset.
+    /// This board's storage had lost acknowledged writes and has now caught up. The event loop must then reset the list
+    /// of recent process starts in `member.toml`, by which peers detect such a loss.
     pub(super) rollback_repaired: bool,
     /// When the WAL and store threads were last pinged.
     last_ping: Instant,
@@ -126,12 +131,13 @@ struct PeerState {
 
 /// This member's progress through the Raft log.
 pub(crate) struct LogProgress {
-    /// The end of the log at the start.
+    /// The first index after the entries that the log held when this process started.
     pub(crate) replay_until: Index,
     /// The last entry that was known to be committed before the start: reads wait until it is applied.
     pub(super) serves_from: Index,
     pub(crate) applied: Index,
     pub(crate) flushed: Index,
+    /// The last synced index of the WAL that the store thread was told of.
     pub(super) durable_sent: Index,
 }
 
@@ -337,6 +343,8 @@ impl Core {
         self.replica.node().role() == Role::Leader
     }
 
+    /// Handles everything that has arrived since the previous turn: the tick, peer events, thread reports and requests,
+    /// in that order. The resulting jobs and messages are left in `outbox`.
     pub(crate) fn turn(&mut self, ticked: bool, requests: Vec<EngineRequest>) -> Result<(), FatalError> {
         if ticked {
             self.tick();
@@ -374,6 +382,7 @@ impl Core {
         lease.into_iter().chain(watch).min().map(|moment| self.leases.to_instant(moment))
     }
 
+    /// Advances Raft's clock, rejects deferred writes that have timed out, and runs the periodic checks.
     fn tick(&mut self) {
         let now = Instant::now();
         self.step(Event::Corrupt(self.alarms.is_corrupt));
@@ -392,6 +401,7 @@ impl Core {
             self.outbox.to_wal.push(WalJob::Ping);
             self.outbox.to_store.push(StoreJob::Ping);
         }
+        // The flush has not freed WAL space in time (see `set_wal_space`), so the replica must reject proposals.
         if self.storage.wal_low_since.take_if(|since| now - *since >= FLUSH_GRACE).is_some() {
             self.step(Event::WalSpace(false));
         }
@@ -476,6 +486,7 @@ impl Core {
         self.submit(waiter, |request| Event::Read { request });
     }
 
+    /// Feeds one event to the replica, executes its effects, and records a change of leader.
     pub(super) fn step(&mut self, event: Event) {
         let effects = self.replica.handle(event);
         effects.into_iter().for_each(|effect| self.execute(effect));
@@ -545,6 +556,8 @@ impl Core {
         }
     }
 
+    /// Updates the engine's copies of the store's state from a batch of applied entries. The replica is told last,
+    /// because that completes the waiting requests, whose results take the report's pin from `requests.pin`.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
         let metrics = &mut self.metrics;
         (metrics.revision, metrics.compacted) = (report.revision, report.compacted);
@@ -582,14 +595,15 @@ impl Core {
     }
 
     pub(crate) fn update_tokens(&mut self, stored: Vec<TokenRow>) {
+        // `follows` is the cluster that this one was restored from. Its access tokens stay valid.
         let cluster_ids = [self.identity.cluster, ClusterId(self.member_table.cluster.follows)];
         self.tokens.update(stored, cluster_ids);
     }
 
     /// The final jobs for the WAL thread at shutdown.
     pub(super) fn final_wal_jobs(&mut self) -> Vec<WalJob> {
-        let mark = self.replica.shutdown();
-        mark.into_iter().for_each(|effect| self.execute(effect));
+        let commit_index_write = self.replica.shutdown();
+        commit_index_write.into_iter().for_each(|effect| self.execute(effect));
         mem::take(&mut self.outbox.to_wal)
     }
 

@@ -1,5 +1,8 @@
 //! Logs and repeats warnings about a missing leader and about rolled-back storage (`raft::Notice`). Storage is rolled
 //! back if it has lost writes that it had acknowledged, as when an SD card is replaced by an older copy.
+//!
+//! A member with rolled-back storage normally stops voting until a leader has *refilled* it, which means sent it the
+//! lost entries again. It follows a leader only once a majority of the voters has *confirmed* that leader without it.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -28,6 +31,9 @@ pub(super) struct Notices {
 }
 
 impl Core {
+    /// Logs a notice from Raft. `StorageIsWhole` also ends the reminder and sets `rollback_repaired`, which makes the
+    /// event loop update `member.toml`. The *source* in `SourceDiffers` is a member that relays entries to this
+    /// learner.
     pub(super) fn log_notice(&mut self, notice: Notice) {
         let now = Instant::now();
         match notice {
@@ -114,6 +120,9 @@ impl Core {
         let (last, newest) = self.newest_log();
         let names = rolled_back.join(", ");
         let restart = "with --force-new-cluster, and let the others join it with empty data directories";
+        // The cases, in order: no voter is rolled back; the only voter is, and no known member has newer data; the only
+        // voter is, and a learner has newer data; too few intact voters remain for a quorum; enough remain, but they
+        // must be online.
         Some(match rolled_back.len() {
             0 => return None,
             _ if voters == 1 && rolled_back.contains(&newest) => format!(

@@ -1,4 +1,6 @@
 //! Handles events from peer connections, and builds the member table for the `peer` module.
+//!
+//! Some events are fatal: the member exits if a peer says that it was removed, or that it has lost its data.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -31,6 +33,8 @@ impl Core {
                     Some(rejection) => self.outbox.to_peers.push(rejection),
                     None => self.step(Event::Received(message)),
                 },
+                // What the peer remembers of this member. Raft uses it to detect that this board's storage has lost
+                // writes.
                 PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
                 PeerEvent::Connected(id) => {
                     self.peers.exited.remove(&id);
@@ -147,6 +151,8 @@ impl Core {
         mem::take(&mut self.peers.table_dirty).then(|| {
             let mut table = self.member_table.peer_table(self.membership(), self.id(), self.leader());
             for member in &mut table.members {
+                // To the `peer` module, `is_voter` means that the member may fetch the CA key. A learner that is about
+                // to be promoted may do so too.
                 member.is_voter |= self.awaiting_key().contains(&member.id);
                 member.keep_alive |= self.is_under_test(member.id);
             }

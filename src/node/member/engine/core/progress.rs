@@ -1,5 +1,8 @@
 //! Reports the progress of store transfers, startup and cluster formation in the log and the status. It also logs
 //! advice on timeouts that suit the network.
+//!
+//! A *store transfer* sends a copy of the store to a member that is too far behind for the log. The receiver is
+//! *catching up*. *Cluster formation* is the wait until all founding boards have joined.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -42,7 +45,7 @@ impl TransferProgress {
         TransferProgress { started_at: now, logged_at: now, records: 0, revision: Revision(0) }
     }
 
-    /// Is it time for the next message?
+    /// Returns whether it is time for the next log message, and if so restarts the interval.
     fn is_due(&mut self, now: Instant) -> bool {
         let is_due = is_due(Some(self.logged_at), LOG_INTERVAL, now);
         if is_due {
@@ -58,6 +61,8 @@ impl Transfers {
         self.incoming.map(|progress| progress.records)
     }
 
+    /// Tracks a job on its way to the store thread. `Open`, `Read` and `Close` are the sender's jobs, and `Begin` and
+    /// `Store` the receiver's. `newest` is this store's revision, from which the sender computes a percentage.
     pub(super) fn on_job(&mut self, job: &TransferJob, newest: Revision) {
         let now = Instant::now();
         match job {

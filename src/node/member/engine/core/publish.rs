@@ -9,6 +9,10 @@
 //!   leader: the founder's settings          --> Autopilot      while it is alone
 //!   leader: the end of cluster formation    --> Autopilot      once all founding boards have joined
 //! ```
+//!
+//! A *row* is a member's record in the member table. A *feature level* numbers the kinds of log entries that a version
+//! understands. The *incarnation* is a random id of the member's data directory. This file also applies the cluster's
+//! stored level and timeouts to this member (`member_table_changed`).
 
 use std::time::{Duration, Instant};
 
@@ -94,6 +98,9 @@ impl Core {
         Some(command).filter(|command| is_needed && is_founder && self.is_supported_by_all(command))
     }
 
+    /// The leader's next change to the cluster's settings. It stores its own timeouts if the cluster has none, or if it
+    /// is the only member and its timeouts differ. It raises the feature level to the highest that all members support.
+    /// Autopilot's updates come after both.
     fn next_cluster_update(&self) -> Option<Command> {
         if !self.is_leader() {
             return None;
@@ -101,8 +108,8 @@ impl Core {
         let stored = &self.member_table.cluster;
         let own = self.options.timeouts_ms();
         let is_alone = self.membership().members().count() == 1;
-        let is_stored = stored.timeouts_ms().is_some_and(|stored| !is_alone || stored == own);
-        let timeouts_ms = (!is_stored).then_some(own);
+        let keeps_stored_timeouts = stored.timeouts_ms().is_some_and(|stored| !is_alone || stored == own);
+        let timeouts_ms = (!keeps_stored_timeouts).then_some(own);
         let level = Some(self.member_table.level(self.membership())).filter(|level| *level > stored.level);
         if timeouts_ms.is_some() || level.is_some() {
             return Some(Command::UpdateCluster(ClusterChange { timeouts_ms, level }));
