@@ -121,7 +121,9 @@ impl Default for Options {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Job {
     /// `removes`: the flush also deletes compacted records.
-    Flush { removes: bool },
+    Flush {
+        removes: bool,
+    },
     Defragment,
 }
 

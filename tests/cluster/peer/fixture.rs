@@ -58,10 +58,13 @@ impl Board {
     }
 
     pub(crate) fn start_at(executor: &Rc<LocalExecutor<'static>>, options: Options, url: &str) -> Board {
-        let url = PeerUrl::parse(url).expect("a URL");
+        let mut url = PeerUrl::parse(url).expect("a URL");
+        // Tests restart boards on the same port. If the kernel chose it, another test could take it in between.
+        if url.port == 0 {
+            url.port = crate::support::server::free_address().port();
+        }
         // A process that another test is starting can hold a copy of the previous listener for a moment.
         let listener = until_ok(TIMEOUT, || PeerListener::bind(&url));
-        let url = PeerUrl { port: listener.address().port(), ..url };
         let id = options.member;
         let rng = fastrand::Rng::with_seed(id.0);
         let peers = Peers::start(options, vec![listener], executor.clone(), rng).expect("good options");

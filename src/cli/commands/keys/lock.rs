@@ -11,7 +11,7 @@ use std::{cell::Cell, future::pending, os::unix::ffi::OsStrExt as _, pin::Pin};
 use async_io::Timer;
 use async_signal::Signals;
 use clap::Args;
-use futures_lite::{StreamExt as _, future::or};
+use futures_lite::future::or;
 use solder_base::{input, types::Bytes};
 use solder_client::client::{ClientError, Turn};
 use solder_client::rpc::{KeyValue, RangeResponse};
