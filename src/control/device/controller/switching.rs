@@ -3,6 +3,12 @@
 //! A *local* command is given on this board and needs no quorum. It is answered when the hardware has confirmed it and
 //! the new state is stored. An *interlock* is a group of outputs of which only one may be on. `timer.is_due` also
 //! schedules a wakeup if its time is still ahead. `bugs` enables deliberate faults for tests.
+//!
+//! An output's `requested` level is what commands and automations ask for. Its `wanted` level is the same, except
+//! that the safe level replaces it while the failsafe is active. Interlocks and rate limits then decide when the
+//! hardware gets that level. An output that `is_idle` is assumed to have its level, and is not driven.
+//!
+//! In a device's outbox, `not_before` delays all reports except immediate ones, and `quiet_until` delays all of them.
 
 use std::time::Duration;
 

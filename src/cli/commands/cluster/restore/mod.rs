@@ -66,7 +66,7 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
         choice.prompt_early(&client)?;
     }
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let _signals = child::stop_signals();
+    let _signals = child::stop_signals()?;
     let (unit, settings, contents) = (&unit, &settings, &contents);
     let mut attempt = RestoreAttempt { file, unit, settings, contents, saved_ca, owner, backup: None };
     let outcome = match attempt.run(&choice, &client) {

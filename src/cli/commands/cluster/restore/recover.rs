@@ -68,7 +68,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     }
 
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let _signals = child::stop_signals();
+    let _signals = child::stop_signals()?;
     let mut backup = None;
     let choice = TokenChoice { input: args.accesses.clone() };
     let is_alone = true;
