@@ -58,29 +58,35 @@ enum Command {
     Serve(config::Flags),
     /// Join a cluster using an invite URL
     ///
-    /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd service on this board.
+    /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd service on this
+    /// board.
     Join(join::JoinArgs),
     /// Restore this board from a snapshot
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this board.
     Restore(restore::RestoreArgs),
-    /// Continue with this board alone after the others are lost for good
+    /// Recover from a lost quorum using only this board
     ///
-    /// Use this as a last resort, when the cluster has no quorum. Writes that only the other boards have received are lost. The old
-    /// data directory is kept as a backup. Solder must run as a systemd service on this board.
+    /// Use this as a last resort, when the other boards are permanently lost. Writes that only the other boards have
+    /// received are lost. The old data directory is kept as a backup. Solder must run as a systemd service on this
+    /// board.
     Recover(restore::recover::RecoverArgs),
     /// Log in to a cluster using a URL from 'solder access new'.
     Login(login::LoginArgs),
     /// Delete the credentials that 'solder login' saved.
     Logout,
-    /// Validate the server's settings and show where each value comes from.
+    /// Validate the server's settings
+    ///
+    /// Also shows where each value comes from.
     CheckConfig(config::Flags),
     /// Run the program configured for a device on this board
     ///
-    /// The service calls this command. Run it yourself to debug a device's program.
+    /// The systemd service calls this command. Run it yourself to debug a device's program.
     #[cfg(feature = "gpio")]
     RunDevice(run_device::RunDeviceArgs),
-    /// Drive outputs to their safe level after the server has crashed
+    /// Set outputs to their safe level after a server crash
+    ///
+    /// The systemd service runs this command automatically. With another supervisor, run it whenever the server exits.
     #[cfg(feature = "gpio")]
     FailSafe(fail_safe::FailSafeArgs),
     /// Start a temporary cluster on this machine.
@@ -88,7 +94,7 @@ enum Command {
     /// Bootstrap a new cluster with a discovery URL.
     #[command(subcommand)]
     Discovery(discovery::DiscoveryCommand),
-    /// Inspect, verify or repair the write-ahead log.
+    /// Inspect, verify or repair the write-ahead log (WAL).
     #[command(subcommand)]
     Wal(wal::WalCommand),
     #[command(flatten)]
@@ -102,7 +108,7 @@ enum Command {
 
 /// The commands of etcdctl, for when the binary is called by that name.
 #[derive(Parser)]
-#[command(name = "etcdctl", version, about = "etcdctl's commands, by solder")]
+#[command(name = "etcdctl", version, about = "Run etcdctl's commands with Solder")]
 struct EtcdctlCli {
     #[command(flatten)]
     globals: GlobalArgs,

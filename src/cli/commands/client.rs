@@ -13,22 +13,22 @@ use crate::{CliResult, GlobalArgs, Session};
 pub(crate) enum ClientCommand {
     /// Show the health of boards, devices and services.
     Status,
-    /// Get keys.
+    /// Get a key or a range of keys.
     Get(get::GetArgs),
-    /// Put a value under a key.
+    /// Set the value of a key.
     Put(put::PutArgs),
-    /// Delete keys.
+    /// Delete a key or a range of keys.
     Del(del::DelArgs),
     /// List keys as a tree.
     Ls(ls::LsArgs),
     /// Run a conditional transaction
     ///
-    /// The input has three parts, each ended by an empty line:
-    ///   1. conditions, one on each line
-    ///   2. operations (put, get, del) to run if all conditions hold
+    /// The input has three parts. End each part with an empty line:
+    ///   1. conditions, one per line
+    ///   2. operations (put, get, del) to run if all conditions are true
     ///   3. operations to run otherwise
     ///
-    /// A part may have no lines. This creates a key if it does not exist, and reads it otherwise:
+    /// A part may be empty. This input creates a key if it does not exist, and reads it otherwise:
     ///
     ///   create("greeting") = "0"
     ///
@@ -36,8 +36,8 @@ pub(crate) enum ClientCommand {
     ///
     ///   get greeting
     ///
-    /// A condition compares the create revision, mod revision, version, value or lease of a key
-    /// (create, mod, version, value, lease) by =, !=, < or >.
+    /// A condition compares a key's create revision, mod revision, version, value or lease
+    /// (create, mod, version, value, lease) using =, !=, < or >.
     #[command(verbatim_doc_comment)]
     Txn(txn::TxnArgs),
     /// Watch keys for changes.
@@ -47,9 +47,8 @@ pub(crate) enum ClientCommand {
     Lease(lease::LeaseCommand),
     /// Hold a lock until interrupted, or while a command runs
     ///
-    ///   solder lock backup -- rsync -a /srv/ nas:/srv/
-    ///
-    /// Only one client holds a lock at a time. Other clients wait in order of arrival. Solder exits with the command's status.
+    /// Only one client holds a lock at a time. Other clients wait in order of arrival.
+    /// With a command, Solder exits with the command's exit status.
     /// Without a command, Solder prints the lock's key and fencing revision.
     #[command(verbatim_doc_comment)]
     Lock(lock::LockArgs),
@@ -60,23 +59,19 @@ pub(crate) enum ClientCommand {
     Queue(queue::QueueCommand),
     /// Render a file from a template and keys, and keep it up to date
     ///
-    ///   solder render site.conf.j2 /etc/nginx/conf.d/site.conf --strict --check 'nginx -t' --reload 'systemctl reload nginx'
-    ///
     /// If the check or the reload fails, Solder restores the old file and retries with backoff.
     /// `solder render @FILE` reads the arguments from a file.
     #[command(verbatim_doc_comment)]
     Render(render::RenderArgs),
-    /// Copy keys from another Solder or etcd cluster, once or continuously
+    /// Copy keys from another Solder or etcd cluster
     ///
-    ///   solder mirror http://etcd:2379 --once
-    ///   solder mirror https://cabin.example:2379 --prefix settings/
-    ///
-    /// The mirror resumes after an interruption. `solder mirror @FILE` reads the arguments from a file.
+    /// The mirror runs continuously unless you pass --once, and resumes after an interruption.
+    /// `solder mirror @FILE` reads the arguments from a file.
     #[command(verbatim_doc_comment)]
     Mirror(mirror::MirrorArgs),
-    /// Delete the history of keys up to a revision.
+    /// Delete the history of keys before a revision.
     Compaction(admin::CompactionArgs),
-    /// Return unused disk space to the system.
+    /// Return unused database space to the file system.
     Defrag(endpoint::DefragArgs),
     /// Show the health and status of endpoints.
     Endpoint(endpoint::EndpointArgs),
@@ -112,7 +107,9 @@ pub(crate) enum ClientCommand {
     /// Register services and find them by name.
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Make another member the leader.
+    /// Make another member the leader
+    ///
+    /// Run this command on the current leader, or include the leader in --endpoints.
     MoveLeader(admin::MoveLeaderArgs),
     /// Save, inspect or restore snapshots.
     #[command(subcommand)]

@@ -24,49 +24,51 @@ const HEADING: &str = "Client options";
 /// etcdctl's global flags. No argument of a command may have the name of one of these fields: it would replace the flag's value.
 #[derive(Args)]
 pub(crate) struct GlobalArgs {
-    /// Client addresses of members, tried in turn [default: 127.0.0.1:2379, or where this board's server listens].
+    /// Client addresses of the members to connect to, tried in order
+    /// [default: 127.0.0.1:2379, or the address of this board's server].
     #[arg(long, global = true, env = "SOLDER_ENDPOINTS", help_heading = HEADING)]
     endpoints: Vec<Endpoints>,
-    /// Certificate of the CA whose servers are trusted, for https.
+    /// CA certificate for verifying HTTPS servers.
     #[arg(long, global = true, env = "SOLDER_CACERT", value_name = "FILE", help_heading = HEADING)]
     cacert: Option<PathBuf>,
-    /// This client's certificate, for servers that ask for one.
+    /// Client certificate, for servers that request one.
     #[arg(long = "cert", global = true, env = "SOLDER_CERT", value_name = "FILE", requires = "tls_key", help_heading = HEADING)]
     tls_cert: Option<PathBuf>,
-    /// The certificate's key.
+    /// Private key for --cert.
     #[arg(long = "key", global = true, env = "SOLDER_KEY", value_name = "FILE", requires = "tls_cert", help_heading = HEADING)]
     tls_key: Option<PathBuf>,
-    /// Accept any server: anyone in between can read and change everything.
+    /// Do not verify the server's certificate. Anyone on the network path can then read and change everything.
     #[arg(long, global = true, env = "SOLDER_INSECURE_SKIP_TLS_VERIFY", help_heading = HEADING)]
     #[arg(value_parser = values::boolean)]
     insecure_skip_tls_verify: bool,
-    /// Name and password of a user, or name and secret of an access. The password is asked for if it is not given.
+    /// A user's name and password, or an access token's name and secret. If you omit the password, Solder prompts for
+    /// it.
     #[arg(long = "user", global = true, env = "SOLDER_USER", value_name = "NAME:PASSWORD", hide_env_values = true, help_heading = HEADING)]
     credential: Option<String>,
-    /// The password, if --user has none.
+    /// The password, if --user does not include it.
     #[arg(long, global = true, env = "SOLDER_PASSWORD", value_name = "PASSWORD", hide_env_values = true, help_heading = HEADING)]
     #[arg(requires = "credential")]
     password: Option<String>,
-    /// simple, json, table or fields.
+    /// Output format: simple, json, table or fields.
     #[arg(short, long, global = true, env = "SOLDER_WRITE_OUT", default_value = "simple")]
     #[arg(value_name = "FORMAT", help_heading = HEADING)]
     write_out: String,
-    /// Print keys and values as hexadecimal.
+    /// Print keys and values in hexadecimal.
     #[arg(long, global = true, env = "SOLDER_HEX", value_parser = values::boolean, help_heading = HEADING)]
     hex: bool,
-    /// Longest time for a response, without the time to connect.
+    /// Maximum time to wait for a response, excluding the time to connect.
     #[arg(long, global = true, env = "SOLDER_COMMAND_TIMEOUT", default_value = "5s", value_name = "TIME")]
     #[arg(value_parser = values::nonzero_duration, help_heading = HEADING)]
     command_timeout: Duration,
-    /// Longest time to connect to one endpoint.
+    /// Maximum time to connect to one endpoint.
     #[arg(long, global = true, env = "SOLDER_DIAL_TIMEOUT", default_value = "2s", value_name = "TIME")]
     #[arg(value_parser = values::nonzero_duration, help_heading = HEADING)]
     dial_timeout: Duration,
-    /// Silence after which a watch checks that the server is still there.
+    /// Idle time after which a watch sends a keepalive check to the server.
     #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIME", default_value = "2s", value_name = "TIME")]
     #[arg(value_parser = values::duration, help_heading = HEADING)]
     keepalive_time: Duration,
-    /// Time after which a server that does not answer this check counts as lost.
+    /// Time to wait for a keepalive response before treating the connection as lost.
     #[arg(long, global = true, env = "SOLDER_KEEPALIVE_TIMEOUT", default_value = "6s", value_name = "TIME")]
     #[arg(value_parser = values::duration, help_heading = HEADING)]
     keepalive_timeout: Duration,

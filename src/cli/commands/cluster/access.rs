@@ -13,26 +13,35 @@ use crate::{CliError, CliResult, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Print a code that opens the page on a phone, and a URL for 'solder login' on a laptop. All boards serve both by https.
+    /// Create an access token
+    ///
+    /// Prints a URL for 'solder login' on a laptop, and a QR code that opens the web UI on a phone. The token's secret
+    /// is shown only once. All boards then serve the API and the web UI over HTTPS.
     New {
-        /// What the machine is called in 'solder access list', for example laptop.
+        /// The token's name in 'solder access list', for example laptop.
         name: String,
-        /// It can read, and change nothing.
+        /// Allow only reads.
         #[arg(long)]
         read_only: bool,
-        /// It can use only keys that begin with this.
+        /// Allow access only to keys that start with this prefix.
         #[arg(long, value_name = "KEY")]
         prefix: Option<String>,
-        /// How long the access lasts; 0: until it is revoked.
+        /// Expire the token after this time. With 0, the token is valid until you revoke it.
         #[arg(long, value_name = "DURATION", default_value = "0", value_parser = values::duration)]
         ttl: Duration,
     },
-    /// List the accesses, without their secrets.
+    /// List access tokens, without their secrets.
     List,
-    /// End an access on all boards at once. Lists the wires to outputs that it could command: they go on working.
+    /// Revoke an access token on all boards
+    ///
+    /// The token stops working immediately, but a board that is cut off from the cluster accepts it until the board
+    /// reconnects. Wires and schedules keep working. If the token could write under a prefix, the command lists the
+    /// wires and schedules of the outputs under that prefix.
     Revoke {
+        /// The name of the access token.
         name: String,
-        /// Remove these wires.
+        /// Also remove the wires and schedules of the outputs that the token could control. Rejected for a token
+        /// without a prefix.
         #[arg(long)]
         wires: bool,
     },

@@ -17,54 +17,58 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(crate) enum AlarmCommand {
-    /// List the alarms.
+    /// List active alarms.
     List,
-    /// End all alarms.
+    /// Clear all alarms.
     Disarm,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Print the cluster's settings.
+    /// Show the cluster-wide settings.
     Get,
-    /// Change the cluster's settings, for all members at once.
+    /// Change cluster-wide settings on all members.
     Set(ClusterSetArgs),
 }
 
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct ClusterSetArgs {
-    /// Milliseconds between two heartbeats of the leader.
+    /// Time between the leader's heartbeats, in milliseconds.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     heartbeat_interval: Option<u32>,
-    /// Milliseconds without a heartbeat after which another leader is elected; five heartbeats at least.
+    /// Time without a heartbeat before a new leader is elected, in milliseconds. Must be at least five heartbeat
+    /// intervals.
     #[arg(long, value_name = "MS", value_parser = milliseconds)]
     election_timeout: Option<u32>,
-    /// Let the cluster choose its voters by itself, an odd number up to N; 0: operators choose them, with 'solder member promote'.
+    /// Select an odd number of voters automatically, up to N. With 0, you select the voters with 'solder member
+    /// promote'.
     #[arg(long, value_name = "N", value_parser = values::integer::<u16>(0..=i64::from(limits::VOTERS_MAX)))]
     voters: Option<u16>,
-    /// Where the cluster chooses its voters: time after which an unreachable voter is replaced by a learner, such as 10m or 1h.
+    /// Replace a voter with a learner after the voter has been unreachable for this time, such as 10m or 1h. Applies
+    /// only if the cluster selects its voters automatically.
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     replace_after: Option<u32>,
-    /// Most learners (members that hold the data and do not vote) that the cluster may have at one time.
+    /// Maximum number of learners (members that store all data but do not vote).
     #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::LEARNERS_MAX)))]
     max_learners: Option<u32>,
-    /// While the cluster waits for the boards that found it: wait for N boards only, and accept writes once they are there.
+    /// Wait for only N founding boards, and accept writes once they have joined. Applies only while a new cluster is
+    /// waiting for its founding boards.
     #[arg(long, value_name = "N", value_parser = values::integer::<u32>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
     size: Option<u32>,
 }
 
 #[derive(Args)]
 pub(crate) struct MoveLeaderArgs {
-    /// The new leader: its name or its id.
+    /// The name or ID of the new leader.
     member: Vec<String>,
 }
 
 #[derive(Args)]
 pub(crate) struct CompactionArgs {
-    /// The history before this revision is deleted.
+    /// Delete the history before this revision.
     revision: Option<String>,
-    /// Wait until it is removed from the database.
+    /// Wait until the history has been removed from the database.
     #[arg(long)]
     physical: bool,
 }

@@ -16,7 +16,7 @@ use crate::{CliError, CliResult, Format, Response, Session, Status, go, print_li
 
 #[derive(Args)]
 pub(crate) struct EndpointArgs {
-    /// All endpoints of the cluster, not only those of --endpoints.
+    /// Use all endpoints of the cluster, instead of only --endpoints.
     #[arg(long, global = true)]
     cluster: bool,
     #[command(subcommand)]
@@ -25,13 +25,15 @@ pub(crate) struct EndpointArgs {
 
 #[derive(Subcommand)]
 enum EndpointCommand {
-    /// Check whether the endpoints answer and accept writes.
+    /// Check that endpoints respond and can accept writes.
     Health,
-    /// Print the status of the endpoints.
+    /// Show the status of endpoints.
     Status,
-    /// Print a hash over the keys and their history, equal on all members.
+    /// Print a hash of the keys and their history
+    ///
+    /// Use the hash to compare members: all members with the same data have the same hash.
     Hashkv {
-        /// Up to that revision; 0: all.
+        /// Hash the history up to this revision. 0 includes all revisions.
         #[arg(long, default_value_t = 0)]
         rev: i64,
     },
@@ -39,10 +41,10 @@ enum EndpointCommand {
 
 #[derive(Args)]
 pub(crate) struct DefragArgs {
-    /// All endpoints of the cluster, not only those of --endpoints.
+    /// Defragment all endpoints of the cluster, instead of only --endpoints.
     #[arg(long)]
     cluster: bool,
-    /// Defragment this data directory directly; its server must be stopped.
+    /// Defragment this data directory directly. Stop its server first.
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     pub(crate) data_dir: Option<PathBuf>,
 }

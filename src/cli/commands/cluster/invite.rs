@@ -11,19 +11,21 @@ use crate::{CliResult, Response, Session, output::print::Row, print_line, values
 
 #[derive(Args)]
 pub(crate) struct InviteArgs {
-    /// How long the URL admits boards; 0: for ever, for an image that is written to every card.
+    /// Expire the invitation after this time. With 0, it never expires, which suits an image that you write to every
+    /// SD card.
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = values::duration)]
     ttl: Duration,
-    /// How many boards it admits; 0: any number.
+    /// Maximum number of boards that can join with the invitation. 0 means no limit.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::integer::<u32>(0..=u32::MAX.into()))]
     uses: u32,
-    /// Role of these boards: 'auto' becomes a voter when the cluster needs one, 'replica' holds the data and never votes.
+    /// Role of the new boards. With 'auto', a board becomes a voter when the cluster needs one. With 'replica', a
+    /// board stores all data but never votes.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Role::Auto)]
     role: Role,
-    /// List the invitations that are still valid, without their secrets.
+    /// List the valid invitations, without their secrets.
     #[arg(long, conflicts_with_all = ["revoke", "uses", "role"])]
     list: bool,
-    /// Revoke an invitation: its ID, or its URL.
+    /// Revoke an invitation, given its ID or its URL.
     #[arg(long, value_name = "ID")]
     revoke: Option<String>,
 }

@@ -32,10 +32,12 @@ const FILE_HEADER: &str =
 
 #[derive(Args)]
 pub(crate) struct LoginArgs {
-    /// Not needed: the URL is asked for, or read from standard input, so that its secret is in no history of commands.
+    /// The URL from 'solder access new'. Omit it to keep the secret out of your shell history: Solder then prompts for
+    /// the URL or reads it from standard input.
     #[arg(hide = true)]
     url: Option<String>,
-    /// Trust any board of the cluster's CA once more, and learn its boards anew: after all of them were restored or replaced.
+    /// Forget the saved boards, trust any board with a certificate from the cluster's CA once, and save the boards
+    /// again. Use this after all boards were restored or replaced.
     #[arg(long, conflicts_with = "url")]
     forget_boards: bool,
 }

@@ -13,36 +13,39 @@ use crate::{CliError, CliResult, Format, Output, Response, Session, go};
 
 #[derive(Subcommand)]
 pub(crate) enum MemberCommand {
-    /// List the members.
+    /// List the cluster's members.
     List {
-        /// Show how far behind each member is, and which member feeds it. Where the cluster chooses its voters, that is the default,
-        /// except for plain lines in a pipe.
+        /// Show each member's lag and source (the member that sends it changes). This is the default if the cluster
+        /// selects its voters automatically, except for simple output to a pipe.
         #[arg(long)]
         positions: bool,
-        /// Ignored, as by etcdctl.
+        /// Ignored, as in etcdctl.
         #[arg(hide = true)]
         ignored: Vec<String>,
     },
-    /// Add a member to the list, and print the settings with which to start its board.
+    /// Add a member and print the settings to start it with
+    ///
+    /// Use this command with a static member list. If the boards joined with URLs, use 'solder invite' instead.
     Add(MemberAddArgs),
-    /// Remove a member for good.
+    /// Remove a member permanently.
     Remove {
-        /// The member: its name or its id.
+        /// The member's name or ID.
         member: Vec<String>,
-        /// Its card is lost or stolen: end all invitations, too, so that it cannot join again.
+        /// Also revoke all invitations, so that the member cannot join again. Use this if its SD card is lost or
+        /// stolen.
         #[arg(long)]
         stolen: bool,
     },
-    /// Change the peer URLs of a member.
+    /// Change a member's peer URLs.
     Update(MemberUpdateArgs),
-    /// Make a learner a voter.
+    /// Promote a learner to a voter.
     Promote {
-        /// The member: its name or its id.
+        /// The learner's name or ID.
         member: Vec<String>,
     },
-    /// Replace the TLS key by which the others identify a member.
+    /// Replace the TLS key that identifies a member to its peers.
     RenewKey {
-        /// The member, by name or id [default: the one at --endpoints].
+        /// The member's name or ID [default: the member at --endpoints].
         member: Option<String>,
     },
 }
@@ -51,19 +54,19 @@ pub(crate) enum MemberCommand {
 pub(crate) struct MemberAddArgs {
     /// The new member's name.
     name: Vec<String>,
-    /// Its peer URL, at which the other members connect to it: http://HOST:PORT or https://HOST:PORT.
+    /// The URL at which other members connect to the new member: `http://HOST:PORT` or `https://HOST:PORT`.
     #[arg(long, value_name = "URL,..")]
     peer_urls: Option<String>,
-    /// Add it as a learner, which receives all data and does not vote until it is promoted.
+    /// Add the member as a learner, which receives all data but does not vote until it is promoted.
     #[arg(long)]
     learner: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct MemberUpdateArgs {
-    /// The member: its name or its id.
+    /// The member's name or ID.
     member: Vec<String>,
-    /// Its new peer URL, at which the other members connect to it.
+    /// The new URL at which other members connect to this member.
     #[arg(long, value_name = "URL,..")]
     peer_urls: Option<String>,
 }

@@ -18,55 +18,67 @@ use crate::{CliError, CliResult, Response, Session, values};
 
 #[derive(Subcommand)]
 pub(crate) enum AuthCommand {
-    /// From now on, every client needs a user or an access, commands on the boards, too. The user root must have the role root.
+    /// Enable authentication
+    ///
+    /// Every client then needs a user or an access token, including commands that run on the boards. Existing
+    /// invitations are revoked. The user root must exist and have the role root.
     Enable,
-    /// From now on, clients need no user. Users and roles stay.
+    /// Disable authentication
+    ///
+    /// Clients no longer need a user. Solder keeps the users and roles.
     Disable,
-    /// Tell whether clients need a user.
+    /// Show whether authentication is enabled.
     Status,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
-    /// Add a user. The password is asked for.
+    /// Add a user
+    ///
+    /// By default, Solder prompts for the password.
     Add {
-        /// The user's name. A password behind it, as in NAME:PASSWORD, stays in the history of the shell.
+        /// The user's name. NAME:PASSWORD also sets the password, but leaves it in your shell history.
         name: String,
-        /// The password, for scripts.
+        /// Use this password instead of prompting, for example in a script.
         #[arg(long, value_name = "PASSWORD")]
         new_user_password: Option<String>,
-        /// The user logs in by a client certificate that names it, and has no password.
+        /// Create the user without a password. The user logs in with a client certificate whose common name is the
+        /// user's name.
         #[arg(long, conflicts_with = "new_user_password")]
         no_password: bool,
         #[command(flatten)]
         input: PasswordArgs,
     },
-    /// Delete a user, and end its logins.
+    /// Delete a user and end the user's login sessions.
     Delete { name: String },
     /// Show a user's roles.
     Get {
+        /// The user's name.
         name: String,
-        /// Show what these roles permit, too.
+        /// Also show the permissions of each role.
         #[arg(long)]
         detail: bool,
     },
-    /// List the names of all users.
+    /// List all users.
     List,
-    /// Change a user's password. It is asked for.
+    /// Change a user's password
+    ///
+    /// By default, Solder prompts for the new password.
     Passwd {
+        /// The user's name.
         name: String,
         #[command(flatten)]
         input: PasswordArgs,
     },
-    /// Give a user a role.
+    /// Grant a role to a user.
     GrantRole { user: String, role: String },
-    /// Take a role from a user.
+    /// Revoke a role from a user.
     RevokeRole { user: String, role: String },
 }
 
 #[derive(Args)]
 pub(crate) struct PasswordArgs {
-    /// 'false': read the password from standard input.
+    /// Prompt for the password. With 'false', read the password from standard input instead.
     #[arg(long, value_name = "BOOL", default_value = "true", hide_default_value = true)]
     #[arg(value_parser = values::boolean, action = clap::ArgAction::Set)]
     interactive: bool,
@@ -74,25 +86,29 @@ pub(crate) struct PasswordArgs {
 
 #[derive(Subcommand)]
 pub(crate) enum RoleCommand {
-    /// Add a role, which permits nothing yet.
+    /// Add a role with no permissions.
     Add { name: String },
-    /// Delete a role, and take it from all users.
+    /// Delete a role and revoke it from all users.
     Delete { name: String },
-    /// Show what a role permits.
+    /// Show a role's permissions.
     Get { name: String },
-    /// List the names of all roles.
+    /// List all roles.
     List,
-    /// Permit reading or writing of a key, or of a range of keys.
+    /// Allow a role to read or write a key or a range of keys.
     GrantPermission {
+        /// The role's name.
         role: String,
-        /// read, write or readwrite.
+        /// The permission to grant: read, write or readwrite.
         #[arg(value_name = "TYPE")]
         kind: String,
         #[command(flatten)]
         keys: KeyRangeArgs,
     },
-    /// Take a permission back. The keys must be exactly those that were granted.
+    /// Revoke a permission from a role
+    ///
+    /// The key or range must be exactly the one that was granted.
     RevokePermission {
+        /// The role's name.
         role: String,
         #[command(flatten)]
         keys: KeyRangeArgs,
@@ -101,13 +117,14 @@ pub(crate) enum RoleCommand {
 
 #[derive(Args)]
 pub(crate) struct KeyRangeArgs {
+    /// The key, or the start of a range.
     key: String,
-    /// The end of the range, which is not part of it.
+    /// The end of the range (exclusive).
     end: Option<String>,
-    /// All keys that begin with KEY.
+    /// Apply to all keys that start with KEY.
     #[arg(long, conflicts_with = "from_key")]
     prefix: bool,
-    /// KEY and all keys after it.
+    /// Apply to KEY and all keys that sort after it.
     #[arg(long)]
     from_key: bool,
 }

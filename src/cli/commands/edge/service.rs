@@ -31,60 +31,68 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
 pub(crate) enum ServiceCommand {
-    /// Let all boards find a service that runs on this one.
+    /// Register a service on this board
+    ///
+    /// All boards can then find the service by name.
     Add(ServiceArgs),
-    /// List services: their boards, places and health.
+    /// List services with their boards, addresses and health.
     List {
-        /// Only this one.
+        /// List only this service.
         service: Option<String>,
     },
-    /// Print changes of services as they happen.
+    /// Watch services for changes.
     Watch {
-        /// Only this one.
+        /// Watch only this service.
         service: Option<String>,
     },
-    /// Print where a service answers: a line for each healthy instance, as ADDRESS:PORT.
+    /// Print the addresses of a service's healthy instances
+    ///
+    /// Prints one ADDRESS:PORT line for each healthy instance.
     Resolve { service: String },
     /// Remove a service that was added on this board.
     Rm { service: String },
-    /// Say that a service with the check 'heartbeat' is well.
+    /// Report that a service with a heartbeat check is healthy.
     Pass { service: String },
-    /// Run a command, and let all boards find it as a service until it ends.
+    /// Run a command and register it as a service until it exits
+    ///
+    /// The service is healthy as long as the command runs, so 'service run' rejects --check, --interval, --timeout and
+    /// --failures.
     Run(ServiceRunArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct ServiceArgs {
-    /// The name by which it is found, for example web: then http://web.local:8080 leads to it.
+    /// The service's name. For example, clients reach a service named web on port 8080 at `http://web.local:8080`.
     service: String,
-    /// The port where it answers.
+    /// The port that the service listens on.
     #[arg(long, value_name = "PORT")]
     port: Option<String>,
-    /// It uses UDP, not TCP.
+    /// Register a UDP service instead of a TCP service.
     #[arg(long)]
     udp: bool,
-    /// Its IP address, if it is not on this board.
+    /// The service's IP address, if it runs on another machine. With 'service add', also pass --check off.
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
-    /// How its health is known: a URL, a path, tcp, unit:nginx.service, heartbeat or off; default: its port accepts connections.
+    /// The health check: a URL, a path, tcp, unit:nginx.service, heartbeat or off. Rejected by 'service run'
+    /// [default: tcp, or off with --udp or without --port].
     #[arg(long, value_name = "CHECK")]
     check: Option<String>,
-    /// Time between two checks [default: 10s].
+    /// Time between health checks. Rejected by 'service run' [default: 10s].
     #[arg(long, value_name = "TIME")]
     interval: Option<String>,
-    /// Longest time of a check [default: 5s].
+    /// Time limit for one health check. Rejected by 'service run' [default: 5s].
     #[arg(long, value_name = "TIME")]
     timeout: Option<String>,
-    /// So many checks in a row must fail [default: 2].
+    /// Number of consecutive failed checks that makes the service unhealthy. Rejected by 'service run' [default: 2].
     #[arg(long, value_name = "N")]
     failures: Option<String>,
-    /// More names: v2.web.solder.internal leads to the instances with the tag v2.
+    /// Add a tag, which is also a DNS name: v2.web.solder.internal resolves to the instances of web with the tag v2.
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// How much more often than others it is named first [default: 1].
+    /// How often this instance is listed first, relative to other instances [default: 1].
     #[arg(long, value_name = "N")]
     weight: Option<String>,
-    /// More to know about it, for example path=/shop.
+    /// Add metadata for the service's clients, for example path=/shop.
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
 }
@@ -93,7 +101,7 @@ pub(crate) struct ServiceArgs {
 pub(crate) struct ServiceRunArgs {
     #[command(flatten)]
     description: ServiceArgs,
-    /// The command with its arguments, after '--'.
+    /// The command to run and its arguments, after '--'.
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }

@@ -14,14 +14,14 @@ use crate::{CliError, CliResult, Response, Session, support::prompt};
 /// The flags of etcdctl's `del`, which `txn` also accepts.
 #[derive(Args)]
 pub(crate) struct DelOpArgs {
-    /// The key, or the first one of a range.
+    /// The key, or the start of a range.
     key: Option<OsString>,
-    /// The range ends before this key.
+    /// The end of the range (exclusive).
     range_end: Option<OsString>,
-    /// Delete the keys that begin with KEY.
+    /// Delete all keys that start with KEY.
     #[arg(long)]
     prefix: bool,
-    /// Delete the keys from KEY on.
+    /// Delete KEY and all keys that sort after it.
     #[arg(long)]
     from_key: bool,
     /// Confirm that the two arguments are a range, not two keys.
@@ -36,10 +36,10 @@ pub(crate) struct DelOpArgs {
 pub(crate) struct DelArgs {
     #[command(flatten)]
     basic: DelOpArgs,
-    /// Only if the key has that value.
+    /// Delete the key only if it has this value.
     #[arg(long, value_name = "VALUE", conflicts_with_all = ["range_end", "prefix", "from_key"])]
     if_value: Option<OsString>,
-    /// Only if the key was last changed at that revision.
+    /// Delete the key only if it was last modified at this revision.
     #[arg(long, value_name = "REVISION", conflicts_with_all = ["range_end", "prefix", "from_key"])]
     if_rev: Option<i64>,
 }

@@ -14,12 +14,12 @@ use crate::{CliError, CliResult, Format, Output, Response, Session, child, os_by
 pub(crate) struct ElectArgs {
     /// The name of the election.
     name: Option<OsString>,
-    /// The value that the others see while this candidate leads.
+    /// The value to publish while this candidate is the leader.
     proposal: Option<OsString>,
-    /// Print each leader and its value, and take no part.
+    /// Print each leader and its value, without campaigning.
     #[arg(short, long)]
     listen: bool,
-    /// Time after which another candidate leads if this command, or its machine, is gone.
+    /// Time until another candidate takes over if this process or its machine fails.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = values::nonzero_duration)]
     ttl: Duration,
 }

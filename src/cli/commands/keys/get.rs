@@ -12,50 +12,51 @@ use crate::{
 
 #[derive(Args)]
 pub(crate) struct GetArgs {
-    /// The key, or the first one of a range.
+    /// The key, or the start of a range.
     key: Option<OsString>,
-    /// The range ends before this key.
+    /// The end of the range (exclusive).
     range_end: Option<OsString>,
-    /// Get the keys that begin with KEY.
+    /// Get all keys that start with KEY.
     #[arg(long)]
     prefix: bool,
-    /// Get the keys from KEY on.
+    /// Get KEY and all keys that sort after it.
     #[arg(long)]
     from_key: bool,
-    /// Get at most N keys; 0: all.
+    /// Get at most N keys. 0 means no limit.
     #[arg(long, default_value_t = 0, value_name = "N")]
     limit: i64,
-    /// ASCEND or DESCEND.
+    /// Sort order: ASCEND or DESCEND.
     #[arg(long, default_value = "", hide_default_value = true)]
     order: String,
-    /// CREATE, KEY, MODIFY, VALUE or VERSION.
+    /// Sort by CREATE, KEY, MODIFY, VALUE or VERSION.
     #[arg(long, default_value = "", hide_default_value = true, value_name = "TARGET")]
     sort_by: String,
-    /// Get the keys as they were at that revision.
+    /// Get the keys as they were at this revision.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     rev: i64,
-    /// Linearizable (l), or serializable (s): the data of the board that is asked, which may be old, also without a leader.
+    /// Read consistency: linearizable (l) or serializable (s). A serializable read works without a leader, but returns
+    /// the board's local data, which may be out of date.
     #[arg(long, default_value = "l")]
     consistency: String,
-    /// Get no values.
+    /// Get only the keys, without their values.
     #[arg(long)]
     keys_only: bool,
-    /// Get only the count; for `--write-out=fields`.
+    /// Get only the number of keys. Requires `--write-out=fields`.
     #[arg(long)]
     count_only: bool,
-    /// Print no keys; for `--write-out=simple`.
+    /// Print only the values. Requires `--write-out=simple`.
     #[arg(long)]
     print_value_only: bool,
-    /// Only keys that were changed at that revision or later.
+    /// Get only keys that were last modified at or after this revision.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     min_mod_rev: i64,
-    /// Only keys that were changed at that revision or earlier.
+    /// Get only keys that were last modified at or before this revision.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     max_mod_rev: i64,
-    /// Only keys that were created at that revision or later.
+    /// Get only keys that were created at or after this revision.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     min_create_rev: i64,
-    /// Only keys that were created at that revision or earlier.
+    /// Get only keys that were created at or before this revision.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     max_create_rev: i64,
 }

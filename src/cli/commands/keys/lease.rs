@@ -9,31 +9,32 @@ use crate::{CliError, CliResult, Response, Session, Status, go, print_line};
 
 #[derive(Subcommand)]
 pub(crate) enum LeaseCommand {
-    /// Create a lease of so many seconds.
+    /// Create a lease.
     Grant {
-        /// Time after which the lease ends unless it is kept alive: a number of seconds, or 10min, 1d.
+        /// Time until the lease expires unless it is kept alive: a number of seconds, or a duration such as 10min or
+        /// 1d.
         ttl: Option<String>,
     },
-    /// End a lease, and delete its keys.
+    /// Revoke a lease and delete its keys.
     Revoke {
-        /// The lease (hexadecimal).
+        /// The lease ID, in hexadecimal.
         id: Option<String>,
     },
-    /// Print the remaining time of a lease.
+    /// Show the time until a lease expires.
     Timetolive {
-        /// The lease (hexadecimal).
+        /// The lease ID, in hexadecimal.
         id: Option<String>,
-        /// Print its keys, too.
+        /// Also list the keys attached to the lease.
         #[arg(long)]
         keys: bool,
     },
-    /// List the leases.
+    /// List all leases.
     List,
-    /// Keep a lease alive, for as long as this runs.
+    /// Keep a lease alive until interrupted.
     KeepAlive {
-        /// The lease (hexadecimal).
+        /// The lease ID, in hexadecimal.
         id: Option<String>,
-        /// Renew it once, now.
+        /// Renew the lease once and exit.
         #[arg(long)]
         once: bool,
     },

@@ -22,14 +22,15 @@ use crate::{CliError, CliResult, Format, Output, Response, Session, Status, chil
 pub(crate) struct LockArgs {
     /// The name of the lock.
     name: Option<OsString>,
-    /// Time after which others get the lock if this command, or its machine, is gone.
+    /// Time until the lock expires if this process or its machine fails.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
-    /// Longest time to wait for the lock [default: no limit].
+    /// Maximum time to wait for the lock [default: no limit].
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration)]
     wait: Option<Duration>,
-    /// Run this command while the lock is held, with SOLDER_LOCK_KEY and SOLDER_LOCK_REVISION set; the revision is higher each time
-    /// that the lock is taken. ETCD_LOCK_KEY and ETCD_LOCK_REV are set as by etcdctl.
+    /// The command to run while the lock is held. It receives SOLDER_LOCK_KEY and SOLDER_LOCK_REVISION, the fencing
+    /// revision, which increases each time the lock is acquired. ETCD_LOCK_KEY and ETCD_LOCK_REV are also set, as in
+    /// etcdctl.
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }

@@ -10,9 +10,9 @@ use crate::{CliResult, Format, Output, Session, os_bytes, store};
 
 #[derive(Args)]
 pub(crate) struct LsArgs {
-    /// The directory; without it, the top.
+    /// The directory (key prefix) to list [default: the top level].
     prefix: Option<OsString>,
-    /// List all keys below, not only the children.
+    /// List all keys under the directory, not only its direct children.
     #[arg(short, long)]
     recursive: bool,
 }

@@ -17,14 +17,14 @@ use crate::{CliError, CliResult, Format, Output, Response, Session, go, os_bytes
 /// The flags of etcdctl's `put`, which `txn` also accepts.
 #[derive(Args)]
 pub(crate) struct PutOpArgs {
-    /// The key.
+    /// The key to write.
     key: Option<OsString>,
-    /// The value; if it is not given it is read from standard input.
+    /// The value to write. If you omit it, Solder reads the value from standard input.
     value: Option<OsString>,
-    /// Attach the key to that lease (hexadecimal).
+    /// Attach the key to the lease with this hexadecimal ID.
     #[arg(long, default_value = "0", hide_default_value = true, value_name = "ID")]
     lease: String,
-    /// Print the key and value that were there before.
+    /// Print the previous key and value.
     #[arg(long)]
     prev_kv: bool,
     /// Keep the key's current value.
@@ -39,22 +39,22 @@ pub(crate) struct PutOpArgs {
 pub(crate) struct PutArgs {
     #[command(flatten)]
     basic: PutOpArgs,
-    /// Delete the key after this time (it gets a lease of its own).
+    /// Delete the key after this time, by attaching it to a new lease.
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration, conflicts_with_all = ["lease", "ignore_lease"])]
     ttl: Option<Duration>,
-    /// Only if there is no such key.
+    /// Write only if the key does not exist.
     #[arg(long, conflicts_with_all = ["if_value", "if_rev", "ignore_value", "ignore_lease"])]
     if_absent: bool,
-    /// Only if the key has that value.
+    /// Write only if the key has this value.
     #[arg(long, value_name = "VALUE")]
     if_value: Option<OsString>,
-    /// Only if the key was last changed at that revision.
+    /// Write only if the key was last modified at this revision.
     #[arg(long, value_name = "REVISION")]
     if_rev: Option<i64>,
-    /// Only if the lock is still held: for a command that 'solder lock' runs.
+    /// Write only if the lock is still held. Use this inside a command that 'solder lock' runs.
     #[arg(long, conflicts_with = "in_order")]
     if_locked: bool,
-    /// Create a new key below KEY that sorts after all keys created there before, and print it.
+    /// Create a new key under KEY that sorts after all keys created there before, and print the new key.
     #[arg(long, conflicts_with_all = ["if_absent", "if_value", "if_rev", "ignore_value", "ignore_lease", "prev_kv"])]
     in_order: bool,
 }

@@ -18,21 +18,25 @@ const WRITER_WAIT: Duration = Duration::from_millis(50);
 
 #[derive(Subcommand)]
 pub(crate) enum WalCommand {
-    /// Print the log, one line a record.
+    /// Print the WAL, one record per line.
     Dump {
-        /// A data directory, or the `wal` in it.
+        /// A data directory, or its `wal` subdirectory.
         directory: PathBuf,
     },
-    /// Check the log; exit status 1 if it is damaged.
+    /// Check the WAL for damage
+    ///
+    /// The exit status is 1 if the WAL is damaged.
     Verify {
-        /// A data directory, or the `wal` in it.
+        /// A data directory, or its `wal` subdirectory.
         directory: PathBuf,
     },
-    /// For a single board whose log is damaged: tell what would have to be given up, and with --give-up do it.
+    /// Repair the damaged WAL of a standalone board
+    ///
+    /// By default, the command only shows which writes would be lost. Pass --give-up to discard those writes.
     Salvage {
-        /// A data directory, or the `wal` in it.
+        /// A data directory, or its `wal` subdirectory.
         directory: PathBuf,
-        /// Give up all from the damage on. Copies of the files are kept beside them.
+        /// Discard the damaged record and everything after it. Solder keeps copies of the files next to the originals.
         #[arg(long)]
         give_up: bool,
     },

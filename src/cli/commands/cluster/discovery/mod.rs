@@ -10,41 +10,43 @@ use crate::{CliError, CliResult, GlobalArgs, Session};
 
 #[derive(Subcommand)]
 pub(crate) enum DiscoveryCommand {
-    /// Make a discovery URL for a new cluster, and print it.
+    /// Create a discovery URL for a new cluster
     ///
-    /// Boards that are started with it find each other. The part after the # is a secret of 128 bits, by which they trust each
-    /// other: it is made on this machine and never sent, neither now nor by the boards. etcd members (up to 3.6) accept the URL,
-    /// too.
+    /// Boards that start with this URL find each other. The part after the # is a 128-bit secret that the boards use
+    /// to authenticate each other. The secret is made on this machine and never sent over the network, either by this
+    /// command or by the boards. Members that run etcd 3.6 or older also accept the URL.
     New(new::DiscoveryNewArgs),
-    /// Run a discovery service for all clients, and nothing else.
+    /// Run a standalone discovery service
+    ///
+    /// The service creates discovery URLs for any client. It does not serve the key-value API.
     Serve(DiscoveryServeArgs),
 }
 
 /// The flags of `solder serve` that apply here, with the same names and variables.
 #[derive(Args)]
 pub(crate) struct DiscoveryServeArgs {
-    /// Addresses on which it is served [default: http://[::]:2379].
+    /// URLs to listen on for clients [default: http://[::]:2379].
     #[arg(long, value_name = "URLS")]
     listen_client_urls: Option<String>,
-    /// Start of the URLs that are printed for clients that send no Host header [default: --listen-client-urls].
+    /// Base of the discovery URLs returned to clients that send no Host header [default: --listen-client-urls].
     #[arg(long, value_name = "URLS")]
     advertise_client_urls: Option<String>,
-    /// More addresses for /metrics and /health alone.
+    /// Additional URLs that serve only /metrics and /health.
     #[arg(long, value_name = "URLS")]
     listen_metrics_urls: Option<String>,
-    /// Data directory [default: systemd's StateDirectory, else solder-discovery].
+    /// Data directory [default: systemd's StateDirectory, or else solder-discovery].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Settings in TOML, as those of `solder serve`.
+    /// Read settings from this TOML config file, as `solder serve` does.
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
-    /// Profile of the board, as for `solder serve`.
+    /// The board profile to use, as in `solder serve`.
     #[arg(long)]
     board: Option<String>,
-    /// debug, info, warn, error, panic or fatal [default: info].
+    /// Log level: debug, info, warn, error, panic or fatal [default: info].
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// 'console': readable lines; 'json': a JSON object on each line [default: console].
+    /// Log format: 'console' for readable lines, or 'json' for one JSON object per line [default: console].
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
 }

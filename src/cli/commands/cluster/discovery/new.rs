@@ -9,7 +9,7 @@ use crate::{CliResult, Session, values};
 
 #[derive(Args)]
 pub(crate) struct DiscoveryNewArgs {
-    /// Number of boards that found the cluster together: 1 to 9. Others may join them later.
+    /// Number of boards that start the cluster together, from 1 to 9. More boards can join later.
     #[arg(long, default_value_t = 3, value_name = "N")]
     #[arg(value_parser = values::integer::<u8>(1..=i64::from(limits::DISCOVERY_SIZE_MAX)))]
     size: u8,

@@ -26,16 +26,17 @@ use crate::{CliError, CliResult, Output, Status};
 
 #[derive(Args)]
 pub(crate) struct JoinArgs {
-    /// What 'solder invite' or 'solder discovery new' has printed. Without it, or with '-', it is read from standard input or asked
-    /// for: so its secret is in no list of processes and no history of commands.
+    /// The URL from 'solder invite' or 'solder discovery new'. If you omit it or pass '-', Solder prompts for the URL
+    /// or reads it from standard input. This keeps the secret out of the process list and your shell history.
     url: Option<String>,
-    /// The same, as `solder serve` takes it.
+    /// Pass the URL as a flag, as in `solder serve`.
     #[arg(long, value_name = "URL", conflicts_with = "url", hide = true)]
     discovery: Option<String>,
-    /// Take the place of this member, which is gone for good: this board gets its name, and with it its devices' commands and wires.
+    /// Replace this permanently lost member. This board takes over the member's name, and with it the commands and
+    /// wires of the member's devices.
     #[arg(long, value_name = "NAME")]
     replace: Option<String>,
-    /// Join without the data that this board has. It is put aside, not deleted.
+    /// Join without this board's existing data. The data is moved to a backup, not deleted.
     #[arg(long)]
     fresh: bool,
 }

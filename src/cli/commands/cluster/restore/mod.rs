@@ -38,9 +38,9 @@ use crate::{CliError, CliResult, child, store};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// What 'solder snapshot save' has written. With FILE.authority beside it, its CA is restored, too.
+    /// A snapshot file from 'solder snapshot save'. If FILE.authority exists, the cluster's CA is restored too.
     file: PathBuf,
-    /// The accesses that stay valid: all, none, or their names. Without it, they are asked for.
+    /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder prompts for them.
     #[arg(long, value_name = "NAMES")]
     accesses: Option<String>,
 }

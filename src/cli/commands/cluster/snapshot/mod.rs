@@ -23,60 +23,63 @@ use crate::{CliError, CliResult, Response, Session, Status, go};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Save all that the store holds to a file.
+    /// Save a snapshot of the whole store to a file.
     Save {
-        /// The file; one of that name is replaced, but not with --data-dir.
+        /// The file to write. An existing file is replaced, except with --data-dir.
         file: Option<PathBuf>,
-        /// Read this data directory directly; its server must be stopped.
+        /// Read this data directory directly. Stop its server first.
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
-        /// Also save the cluster's CA and its key, in FILE.authority: from the data directory of a voter on
-        /// this machine, never over the network [default: --data-dir, or as for `solder serve`].
+        /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's data directory
+        /// on this machine, never over the network [default: --data-dir, or the data directory of `solder serve`].
         #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
         with_authority: Option<Option<PathBuf>>,
     },
-    /// Check a snapshot, and print a summary of it.
+    /// Verify a snapshot and print a summary.
     Status {
-        /// The file.
+        /// The snapshot file.
         file: PathBuf,
     },
-    /// Make a data directory of a snapshot, for a member of a new cluster.
+    /// Create a data directory from a snapshot
+    ///
+    /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this board, use 'sudo
+    /// solder restore' instead.
     Restore(SnapshotRestoreArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct SnapshotRestoreArgs {
-    /// The file.
+    /// The snapshot file.
     file: PathBuf,
-    /// The directory, which must not exist or be empty [default: NAME.solder].
+    /// The data directory to create. If it exists, it must be empty [default: NAME.solder].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
     /// The board's name [default: default].
     #[arg(long)]
     name: Option<String>,
-    /// Members of the new cluster, each of which is made of the same snapshot [default: the board alone].
+    /// The members of the new cluster. Restore the same snapshot on every member [default: only this board].
     #[arg(long, value_name = "NAME=URL,...")]
     initial_cluster: Option<String>,
-    /// Keeps the new cluster apart from others whose boards have the same URLs [default: etcd-cluster].
+    /// A token that distinguishes the new cluster from other clusters with the same peer URLs [default: etcd-cluster].
     #[arg(long, value_name = "TOKEN")]
     initial_cluster_token: Option<String>,
-    /// Peer URLs at which other members will connect to the board [default: http://localhost:2380].
+    /// The URLs at which other members will connect to this board [default: http://localhost:2380].
     #[arg(long, value_name = "URLS")]
     initial_advertise_peer_urls: Option<String>,
-    /// Profile of the board that it is for, as for `solder serve`.
+    /// The profile of the board that will use the directory, as in `solder serve`.
     #[arg(long)]
     board: Option<String>,
-    /// Raise the revision by N, if clients have seen revisions that are newer than the snapshot.
+    /// Increase the revision by N. Use this if clients have seen revisions newer than the snapshot.
     #[arg(long, default_value_t = 0, value_name = "N")]
     bump_revision: u64,
-    /// Mark the history as compacted: clients that continue a watch are told to start it anew.
+    /// Mark the history as compacted, so that clients that resume a watch are told to restart it.
     #[arg(long)]
     mark_compacted: bool,
-    /// Take a snapshot whose checksum is missing or wrong.
+    /// Accept a snapshot whose checksum is missing or wrong.
     #[arg(long)]
     skip_hash_check: bool,
-    /// Keep the old cluster's CA, from FILE.authority: the certificates that it has signed and the URLs with its fingerprint stay
-    /// valid.
+    /// Restore the old cluster's CA from FILE.authority. Certificates signed by that CA and URLs with its fingerprint
+    /// stay valid.
     #[arg(long, conflicts_with = "initial_cluster")]
     with_authority: bool,
 }

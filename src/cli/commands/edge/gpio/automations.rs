@@ -37,17 +37,18 @@ impl Limit {
 
 #[derive(Args)]
 pub(crate) struct WireArgs {
-    /// BOARD/NAME of the input or sensor.
+    /// The input or sensor, as BOARD/NAME.
     input: String,
-    /// BOARD/NAME of the output.
+    /// The output, as BOARD/NAME.
     output: String,
     /// Toggle the output with each press. By default, the output is on while the input is on.
     #[arg(long, conflicts_with = "hold")]
     toggle: bool,
-    /// Toggle on press, short-press, long-press, double-press, or change (for a rocker switch).
+    /// The event that toggles the output: press, short-press, long-press, double-press, or change (for a rocker
+    /// switch).
     #[arg(long, value_name = "EVENT", requires = "toggle", conflicts_with = "invert", value_parser = Gesture::parse)]
     on: Option<Gesture>,
-    /// Switch the output on with a press, and off this long after its end.
+    /// Switch the output on with a press, and off this long after the input is released.
     #[arg(long, value_name = "DURATION", value_parser = values::nonzero_duration)]
     hold: Option<Duration>,
     /// Treat the input as pressed while it is off.
@@ -56,7 +57,8 @@ pub(crate) struct WireArgs {
     /// Ignore the input for this time after each change.
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     debounce: Option<Duration>,
-    /// Set the output to off or on, or hold its level, while the input has failed or its board is offline.
+    /// What to do with the output while the input has failed or its board is offline: switch it off, switch it on, or
+    /// hold its level.
     #[arg(long, value_name = "off|on|hold", conflicts_with = "toggle", value_parser = IfUnknown::parse)]
     if_unknown: Option<IfUnknown>,
     #[command(flatten)]
@@ -85,7 +87,7 @@ pub(crate) struct WireArgs {
 
 #[derive(Args)]
 pub(crate) struct ScheduleArgs {
-    /// BOARD/NAME of the output.
+    /// The output, as BOARD/NAME.
     output: String,
     /// Start of the window, for example 18:00, sunrise or sunset-30m.
     #[arg(long, value_name = "TIME", requires = "to", conflicts_with_all = ["pause", "resume"], value_parser = TimeOfDay::parse)]
@@ -110,10 +112,10 @@ pub(crate) struct ScheduleArgs {
 #[derive(Args)]
 #[group(id = "change", multiple = false)]
 struct ChangeArgs {
-    /// Stop the automation, but keep its settings.
+    /// Pause the automation and keep its settings.
     #[arg(long)]
     pause: bool,
-    /// Start a paused automation again.
+    /// Resume a paused automation.
     #[arg(long)]
     resume: bool,
     /// Remove the automation.

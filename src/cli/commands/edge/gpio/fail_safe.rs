@@ -9,10 +9,10 @@ use crate::{CliError, CliResult};
 
 #[derive(Args)]
 pub(crate) struct FailSafeArgs {
-    /// Read this config file instead of the service's.
+    /// Read this config file instead of the systemd service's config file.
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
-    /// The server's data directory, if the config file does not name it.
+    /// The server's data directory, if the config file does not set it.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }

@@ -25,57 +25,70 @@ use crate::{CliError, CliResult, Format, Session, print_line, values};
 
 #[derive(Subcommand)]
 pub(crate) enum GpioCommand {
-    /// List the devices and lines of every board: name, state, direction, line, user, and since when and by what it has its state.
+    /// List the devices and GPIO lines of all boards
+    ///
+    /// Shows each device's name, state, direction, line and user, and the time and cause of its last change.
     List {
-        /// Only those of this board.
+        /// List only this board's devices and lines.
         board: Option<String>,
     },
-    /// Print the state of a device. Fails if that is not known now.
+    /// Print a device's state
+    ///
+    /// The command fails if the current state is unknown.
     Get {
-        /// BOARD/NAME, for example kitchen/lamp.
+        /// The device, as BOARD/NAME, for example kitchen/lamp.
         device: String,
     },
-    /// Switch an output of any board: on, off, toggle, or a percentage; 'input' or 'input pull-up' makes an input of a free line.
+    /// Switch an output on any board.
     Set {
-        /// BOARD/NAME, for example kitchen/lamp, kitchen/GPIO17 or kitchen/pin11.
+        /// The device or line, as BOARD/NAME, for example kitchen/lamp, kitchen/GPIO17 or kitchen/pin11.
         device: String,
+        /// on, off, toggle, or a percentage such as 40%. 'input' or 'input pull-up' turns an unused line into an
+        /// input.
         value: String,
-        /// If the board is away, let it carry out the command when it is back.
+        /// If the board is offline, apply the command when the board is back online.
         #[arg(long)]
         when_back: bool,
-        /// Keep the level for this time, for example 10min. Then the output goes off, or its automation takes over.
+        /// Keep the level for this time, for example 10min. The output then switches off, or its automation takes
+        /// over.
         #[arg(long = "for", value_name = "DURATION", value_parser = values::nonzero_duration)]
         duration: Option<Duration>,
     },
-    /// Trigger a momentary output once. Its config sets the length of the pulse.
+    /// Trigger a momentary output once
+    ///
+    /// The output's settings in the config file determine the length of the pulse.
     Pulse {
-        /// BOARD/NAME, for example garage/door.
+        /// The output, as BOARD/NAME, for example garage/door.
         device: String,
     },
-    /// Withdraw a command that waits for a board that is away.
+    /// Cancel a command that is waiting for an offline board.
     Cancel {
-        /// BOARD/NAME.
+        /// The device, as BOARD/NAME.
         device: String,
     },
     /// Let an input or a sensor switch an output on any board.
     Wire(automations::WireArgs),
-    /// Switch an output on during a daily window. Run it again to add more windows.
+    /// Switch an output on during a daily time window
+    ///
+    /// Run the command again to add more windows.
     Schedule(automations::ScheduleArgs),
-    /// List all wires, thresholds and schedules, with their next change.
+    /// List all wires, thresholds and schedules
+    ///
+    /// The list also shows each automation's next change.
     Automations {
-        /// Only those for outputs of this board.
+        /// List only the automations of this board's outputs.
         board: Option<String>,
     },
-    /// List what inputs switch.
+    /// List wires and thresholds, without schedules.
     Wires {
-        /// Only those to outputs of this board.
+        /// List only the wires to this board's outputs.
         board: Option<String>,
     },
     /// Press a simulated button.
     Press {
-        /// BOARD/NAME of an input.
+        /// The input, as BOARD/NAME.
         device: String,
-        /// How long it is held.
+        /// Hold the button down for this time.
         #[arg(long = "for", value_name = "DURATION", default_value = "200ms", value_parser = values::duration)]
         held: Duration,
     },

@@ -19,11 +19,13 @@ const REQUEST_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Args)]
 pub(crate) struct RunDeviceArgs {
-    /// The name in the board's settings, for example blinds, service/web for the check of a service, or alert/send for a test alert. '-': name and level are a line on standard input.
+    /// The device's name in the config file, for example blinds. Use service/web to run the health check of the
+    /// service web, or alert/send to send a test alert. With '-', read the name and level from a line on standard
+    /// input.
     device: String,
-    /// For an output: on, off, or a percentage.
+    /// The level to set, for an output: on, off, or a percentage.
     level: Option<String>,
-    /// The board's settings; default: those of the service.
+    /// Read this config file instead of the systemd service's config file.
     #[arg(long, value_name = "FILE")]
     config_file: Option<String>,
 }

@@ -17,9 +17,9 @@ use crate::{CliError, CliResult, Output, Response, Session, go};
 
 #[derive(Args)]
 pub(crate) struct TxnArgs {
-    /// Read it from that file rather than from standard input.
+    /// Read the transaction from this file instead of standard input.
     file: Option<PathBuf>,
-    /// Prompt for each part.
+    /// Prompt for each part of the transaction.
     #[arg(short, long)]
     interactive: bool,
 }

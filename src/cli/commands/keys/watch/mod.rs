@@ -19,25 +19,25 @@ use crate::{CliError, CliResult, Response, Session, Status, go, os_bytes, store,
 /// The arguments that an interactive line also accepts.
 #[derive(Args, Clone)]
 pub(crate) struct WatchOpArgs {
-    /// The key, or the first one of a range.
+    /// The key, or the start of a range.
     key: Option<OsString>,
-    /// The range ends before this key.
+    /// The end of the range (exclusive).
     range_end: Option<OsString>,
-    /// Watch the keys that begin with KEY.
+    /// Watch all keys that start with KEY.
     #[arg(long)]
     prefix: bool,
-    /// Start at this revision; 0: with the next change.
+    /// Start at this revision. 0 starts with the next change.
     #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "REVISION")]
     rev: i64,
-    /// Also print the key and value from before the change.
+    /// Also print the previous key and value.
     #[arg(long)]
     prev_kv: bool,
-    /// Print the current revision now and then while nothing changes.
+    /// Print the current revision periodically while nothing changes.
     #[arg(long)]
     progress_notify: bool,
-    /// Run this command for every event, with SOLDER_WATCH_KEY, SOLDER_WATCH_VALUE, SOLDER_WATCH_EVENT (PUT or DELETE) and
-    /// SOLDER_WATCH_REVISION set. ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_EVENT_TYPE and ETCD_WATCH_REVISION are set,
-    /// too, with quotation marks as etcdctl has them.
+    /// The command to run for each event. It receives SOLDER_WATCH_KEY, SOLDER_WATCH_VALUE, SOLDER_WATCH_EVENT (PUT or
+    /// DELETE) and SOLDER_WATCH_REVISION. ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_EVENT_TYPE and
+    /// ETCD_WATCH_REVISION are also set, with quotation marks as in etcdctl.
     #[arg(last = true)]
     command: Vec<OsString>,
 }
@@ -46,24 +46,24 @@ pub(crate) struct WatchOpArgs {
 pub(crate) struct WatchArgs {
     #[command(flatten)]
     basic: WatchOpArgs,
-    /// Read `watch` and `progress` lines from standard input.
+    /// Read `watch` and `progress` commands from standard input.
     #[arg(short, long)]
     interactive: bool,
-    /// Start with the current keys: run the command for them, then for each change. Waits for a server that is not up, and
-    /// implies --retry.
+    /// Start with the current keys: run the command for each key, then for each change. Waits for the server if it is
+    /// not running yet. Implies --retry.
     #[arg(long, conflicts_with_all = ["interactive", "rev"])]
     now: bool,
-    /// End after the first change.
+    /// Exit after the first change.
     #[arg(long, conflicts_with = "interactive")]
     once: bool,
-    /// Wait a random time, at most TIME, before the command runs, so that many boards do not run it at once. It then runs only for
-    /// the last of the changes in that time.
+    /// Wait a random time, up to TIME, before running the command, so that many boards do not run it simultaneously.
+    /// The command runs only for the last change in that time.
     #[arg(long, value_name = "TIME", value_parser = values::duration, requires = "command")]
     splay: Option<Duration>,
-    /// Run a command that has failed again, with growing pauses, until it works or its key has a newer value.
+    /// Retry a failed command with backoff, until it succeeds or its key has a newer value.
     #[arg(long, requires = "command", conflicts_with_all = ["interactive", "once"])]
     retry: bool,
-    /// With --now: go on after a command that has failed, and do not run it again.
+    /// With --now, continue after a failed command instead of retrying it.
     #[arg(long, requires = "now", conflicts_with = "retry")]
     no_retry: bool,
 }

@@ -35,10 +35,11 @@ use crate::{child, values};
 
 #[derive(Args)]
 pub(crate) struct DemoArgs {
-    /// How many members.
+    /// Number of members to start.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = values::integer::<u8>(1..=9))]
     size: u8,
-    /// Keep the data here, and go on from it the next time [default: a directory that is removed at the end].
+    /// Keep the data in this directory, and reuse it on the next run
+    /// [default: a temporary directory, deleted on exit].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }

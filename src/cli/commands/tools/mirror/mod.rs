@@ -50,19 +50,20 @@ const ATTEMPTS_MAX: u32 = 15;
 pub(crate) struct MirrorArgs {
     #[command(flatten)]
     remote: remote::RemoteArgs,
-    /// Copy the keys that begin with this [default: all keys].
+    /// Copy only the keys that start with this prefix [default: all keys].
     #[arg(long, value_name = "KEY")]
     prefix: Option<OsString>,
-    /// Copy from this cluster to the other one.
+    /// Reverse the direction: copy from this cluster to the other cluster.
     #[arg(long)]
     to: bool,
-    /// Copy keys and leases as they are now, and end. Run it again to bring what has changed since.
+    /// Copy the current keys and leases, then exit. Run the command again to copy later changes.
     #[arg(long)]
     once: bool,
-    /// Make the target's prefix equal to the source's, even if that deletes keys that this mirror did not bring.
+    /// Make the target match the source under the prefix, even if that deletes keys that this mirror did not copy.
     #[arg(long)]
     overwrite: bool,
-    /// Begin although the target has keys below the prefix. They stay, unless the source has keys of the same names.
+    /// Start even if the target already has keys under the prefix. Those keys are kept, unless the source has keys
+    /// with the same names.
     #[arg(long, conflicts_with = "overwrite")]
     merge: bool,
 }

@@ -13,18 +13,18 @@ use crate::{CliError, CliResult, GlobalArgs, commands::cluster::users, support::
 #[derive(Args)]
 #[group(id = "remote")]
 pub(super) struct RemoteArgs {
-    /// The other cluster, Solder or etcd: client addresses with commas between them, or the URL of an access.
+    /// The other Solder or etcd cluster: comma-separated client URLs, or a URL from 'solder access new'.
     url: Endpoints,
-    /// Certificate of the other cluster's CA [default: that of --cacert, or those of this system].
+    /// CA certificate for verifying the other cluster [default: --cacert, or the system's CA certificates].
     #[arg(long, value_name = "FILE")]
     remote_cacert: Option<PathBuf>,
-    /// This client's certificate for the other cluster [default: that of --cert].
+    /// Client certificate to present to the other cluster [default: --cert].
     #[arg(long, value_name = "FILE", requires = "remote_key")]
     remote_cert: Option<PathBuf>,
-    /// That certificate's key.
+    /// Private key for --remote-cert.
     #[arg(long, value_name = "FILE", requires = "remote_cert")]
     remote_key: Option<PathBuf>,
-    /// A user of the other cluster. The password is asked for if it is not given.
+    /// Log in to the other cluster as this user. If you omit the password, Solder prompts for it.
     #[arg(long, value_name = "NAME:PASSWORD", env = "SOLDER_REMOTE_USER", hide_env_values = true)]
     remote_user: Option<String>,
 }

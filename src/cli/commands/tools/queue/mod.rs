@@ -18,26 +18,28 @@ const JOB_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Subcommand)]
 pub(crate) enum QueueCommand {
-    /// Add a job to a queue, and print its ID.
+    /// Add a job to a queue and print the job's ID.
     Put {
         /// The name of the queue.
         name: QueueName,
-        /// What the taker gets [default: standard input].
+        /// The job's content, which the worker receives [default: standard input].
         value: Option<OsString>,
     },
-    /// Wait for the oldest job of a queue, and print it or run a command for it.
+    /// Take the oldest job from a queue
+    ///
+    /// Waits for a job, then prints the job or runs a command for it.
     Take(take::TakeArgs),
-    /// List the jobs of a queue, or all queues.
+    /// List all queues, or the jobs in one queue.
     #[command(alias = "ls")]
     List {
-        /// The name of the queue.
+        /// List the jobs in this queue.
         name: Option<QueueName>,
     },
-    /// Put failed jobs back into their queue.
+    /// Return failed jobs to their queue.
     Retry {
         /// The name of the queue.
         name: QueueName,
-        /// One job [default: all that have failed].
+        /// The ID of the job to retry [default: all failed jobs].
         id: Option<String>,
     },
 }

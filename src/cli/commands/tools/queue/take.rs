@@ -32,23 +32,23 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
 pub(crate) struct TakeArgs {
     /// The name of the queue.
     pub(super) name: QueueName,
-    /// Take one job after the other, also after failures and lost connections, until this is stopped.
+    /// Keep taking jobs until stopped, even after failures and lost connections.
     #[arg(long)]
     forever: bool,
-    /// Longest time to wait for a job [default: no limit].
+    /// Maximum time to wait for a job [default: no limit].
     #[arg(long, value_name = "TIME", value_parser = values::nonzero_duration, conflicts_with = "forever")]
     wait: Option<Duration>,
-    /// Time after which the job comes back if this command, or its machine, is gone.
+    /// Time until the job returns to the queue if this worker or its machine fails.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::nonzero_duration)]
     ttl: Duration,
-    /// A job that was tried this often is put aside as failed.
+    /// Mark a job as failed after this many tries.
     #[arg(long, value_name = "N", default_value = "5", value_parser = values::integer::<u32>(1..=1_000_000))]
     tries: u32,
-    /// Time until a job comes back after its command has failed. It doubles with each try.
+    /// Time until a job returns to the queue after its command fails. The pause doubles with each try.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration)]
     pause: Duration,
-    /// Run this command with the job on its standard input, and SOLDER_JOB_VALUE, SOLDER_JOB_ID and SOLDER_JOB_TRY set. The job is
-    /// done if its exit status is 0.
+    /// The command to run for the job. It receives the job on standard input, with SOLDER_JOB_VALUE, SOLDER_JOB_ID and
+    /// SOLDER_JOB_TRY set. The job is complete if the command exits with status 0.
     #[arg(last = true)]
     command: Vec<OsString>,
 }

@@ -49,32 +49,35 @@ const RENDER_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub(crate) struct RenderArgs {
-    /// A Jinja template with get('key'), keys('prefix/'), services('name') and self.
+    /// The Jinja template file. It can use get('key'), keys('prefix/'), services('name') and self.
     template: PathBuf,
-    /// The file to write. With - the text is printed once.
+    /// The file to write. With '-', print the output once and exit.
     file: PathBuf,
     #[command(flatten)]
     commands: ReloadArgs,
-    /// Reject line breaks from stored data even in a value that stands alone on its line, unless it has a filter such as `raw`.
+    /// Reject line breaks in a stored value even if the value is alone on its line, unless it has a filter such as
+    /// `raw`.
     #[arg(long)]
     strict: bool,
-    /// Overwrite the file instead of replacing it, so that a container that mounts it sees changes. Readers may see a partial file.
+    /// Overwrite the file instead of replacing it, so that a container that mounts the file sees changes. Readers may
+    /// see a partial file.
     #[arg(long)]
     in_place: bool,
     /// Write the file once and exit. The exit status is 1 if the template, the check or the reload fails.
     #[arg(long)]
     once: bool,
-    /// Wait a random time, at most TIME, after a change, so that many boards do not reload at once.
+    /// Wait a random time, up to TIME, after a change, so that many boards do not reload simultaneously.
     #[arg(long, value_name = "TIME", value_parser = values::duration)]
     splay: Option<Duration>,
 }
 
 #[derive(Args)]
 struct ReloadArgs {
-    /// A shell command that must accept the new file. With {} for its path, it runs before the old file is replaced.
+    /// Validate the new file with this shell command. If the command contains {}, it gets the new file's path there,
+    /// and runs before the old file is replaced.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
-    /// A shell command that makes the program read the file.
+    /// Run this shell command to make the program read the new file.
     #[arg(long, value_name = "COMMAND")]
     reload: Option<String>,
     /// Minimum time between two reloads. The default stays within systemd's limit of five starts in ten seconds.
