@@ -151,7 +151,7 @@ fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
         help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "")
     } else {
-        help::grouped(hide_global_flags(Cli::command()), help::GET_STARTED)
+        help::grouped(help::with_examples(hide_global_flags(Cli::command()), "solder"), help::GET_STARTED)
     }
 }
 

@@ -27,6 +27,9 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Other", &["version", "completion", "man", "help"]),
 ];
 
+/// Example command lines, one per line. Each appears in the help of the command that it starts with.
+const EXAMPLES: &str = include_str!("examples.txt");
+
 /// Completion candidates for flags that clap treats as plain strings. The real parsers ignore case, and some accept
 /// more values than these.
 const VALUES: [(&str, &[&str]); 5] = [
@@ -66,6 +69,23 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
     command.help_template(template).subcommand_help_heading("Commands")
 }
 
+/// Appends the examples to the help of each command. `path` is the full name of `command`, such as `solder member`.
+pub(crate) fn with_examples(command: Command, path: &str) -> Command {
+    if command.has_subcommands() {
+        return command.mut_subcommands(|inner| {
+            let path = format!("{path} {}", inner.get_name());
+            with_examples(inner, &path)
+        });
+    }
+    let is_example = |line: &&str| {
+        let args = line.trim_start_matches("sudo ").strip_prefix(path);
+        args.is_some_and(|args| args.is_empty() || args.starts_with(' '))
+    };
+    let examples = Vec::from_iter(EXAMPLES.lines().filter(is_example)).join("\n  ");
+    let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
+    command.after_help(format!("{notes}Examples:\n  {examples}"))
+}
+
 fn command_line(command: &Command, name: &str) -> Option<String> {
     let about = command.find_subcommand(name)?.get_about()?.to_string();
     Some(format!("  {name:<14}{about}\n"))
@@ -103,4 +123,32 @@ pub(crate) fn man(args: &ManArgs, command: Command) -> CliResult {
     let dir = &args.directory;
     let result = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
     result.map_err(|error| format!("cannot write the pages to {}: {error}", dir.display()).into())
+}
+
+#[cfg(all(test, feature = "gpio"))]
+mod tests {
+    use super::*;
+
+    fn check_examples(command: &Command) {
+        if command.has_subcommands() {
+            return command.get_subcommands().for_each(check_examples);
+        }
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        assert!(help.contains("solder "), "{} has no example", command.get_name());
+    }
+
+    #[test]
+    fn every_command_has_an_example() {
+        check_examples(&crate::command(false));
+    }
+
+    #[test]
+    fn every_example_parses() {
+        let error = |line: &str| {
+            let args = shlex::split(line.trim_start_matches("sudo ")).expect("valid quoting");
+            let result = crate::values::use_config_parsers(crate::command(false)).try_get_matches_from(args);
+            result.err().map(|error| format!("{line}: {error}"))
+        };
+        assert_eq!(Vec::from_iter(EXAMPLES.lines().filter_map(error)), [""; 0]);
+    }
 }

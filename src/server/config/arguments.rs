@@ -55,8 +55,8 @@ impl Args for Flags {
         let command =
             KEYS.iter().fold(command, |command, key| command.args(key.names().map(|name| arg(key, name))));
         command.after_help(
-            "Each flag is also an environment variable (--data-dir: SOLDER_DATA_DIR) and a key of the --config-file \
-             (data-dir); a flag goes before a variable, a variable before the file, the file before the board's profile.",
+            "Each flag is also an environment variable (SOLDER_DATA_DIR for --data-dir) and a config file key (data-dir).\n\
+             Flags override variables, variables override the file, and the file overrides the board profile.",
         )
     }
 

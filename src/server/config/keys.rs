@@ -119,115 +119,119 @@ macro_rules! table {
 /// All settings, in display order.
 pub(super) const KEYS: &[Key] = table! {
     #[cfg(true)] {
-        Member "config-file" "FILE" = "": "Settings in TOML, under the names of the flags; flags and environment variables go before it";
-        Member "name" "NAME" = "": "Human-readable name of this member; default: the host's name";
+        Member "config-file" "FILE" = "": "TOML config file whose keys are the flag names. Flags and environment variables override it";
+        Member "name" "NAME" = "": "Name of this member; default: the host name";
         Member "data-dir" "DIR" = "":
             "Data directory; default: $STATE_DIRECTORY (set by systemd and the container image), else NAME.solder or default.solder";
-        Member "listen-client-urls" "URLS" = "http://127.0.0.1:2379": "Addresses on which clients are served";
-        Member "advertise-client-urls" "URLS" = "": "Client URLs to publish to the cluster; default: those of --listen-client-urls";
+        Member "listen-client-urls" "URLS" = "http://127.0.0.1:2379": "URLs to listen on for clients";
+        Member "advertise-client-urls" "URLS" = "": "Client URLs to publish to the cluster; default: the URLs in --listen-client-urls";
         Clients "cert-file" "FILE" = "":
-            "Certificate for https client URLs, with that of its CA behind it; default: boards that joined by a URL make their own";
-        Clients "key-file" "FILE" = "": "The certificate's key";
-        Clients "trusted-ca-file" "FILE" = "": "Certificate of a CA. Clients with a certificate that it has signed need no access token";
-        Clients "client-cert-auth" "BOOL" = "false", switch(): "Require a certificate of --trusted-ca-file from every HTTPS client";
-        Clients "tls-min-version" "VERSION" = "TLS1.2": "Oldest TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3";
-        Member "listen-metrics-urls" "URLS" = "": "More addresses for /metrics and /health alone";
-        Cluster "listen-peer-urls" "URLS" = "http://127.0.0.1:2380": "Addresses on which peers are served";
+            "Certificate for HTTPS client URLs, followed by its CA certificate; default: boards that joined by URL generate one";
+        Clients "key-file" "FILE" = "": "Private key for --cert-file";
+        Clients "trusted-ca-file" "FILE" = "": "CA certificate. Clients with a certificate signed by this CA need no access token";
+        Clients "client-cert-auth" "BOOL" = "false", switch():
+            "Require every HTTPS client to have a certificate signed by --trusted-ca-file";
+        Clients "tls-min-version" "VERSION" = "TLS1.2": "Minimum TLS version for clients: TLS1.2 or TLS1.3. Peers always use TLS 1.3";
+        Member "listen-metrics-urls" "URLS" = "": "Additional URLs that serve only /metrics and /health";
+        Cluster "listen-peer-urls" "URLS" = "http://127.0.0.1:2380": "URLs to listen on for peers";
         Cluster "initial-advertise-peer-urls" "URLS" = "http://localhost:2380": "Peer URLs to publish to the other members";
-        Cluster "initial-cluster" "NAME=URL,..." = "": "Members of the new cluster, or of the one to join";
+        Cluster "initial-cluster" "NAME=URL,..." = "": "Members of the cluster to create or join";
         Cluster "initial-cluster-state" "STATE" = "new": "'new', or 'existing' to join a cluster to which this member was added";
         Cluster "initial-cluster-token" "TOKEN" = "etcd-cluster":
-            "Name that keeps this cluster apart from others founded with the same members";
+            "Token that distinguishes this cluster from other clusters with the same initial members";
         Cluster "discovery" "URL" = "":
-            "URL by which a board without data joins a cluster, as printed by 'solder invite' or 'solder discovery new'; a board with data \
-             uses it only to find the other members";
+            "URL from 'solder invite' or 'solder discovery new'. A board without data uses it to join a cluster. A board with data uses \
+             it only to find the other members";
         Cluster "replace" "NAME" = "":
-            "Member that is gone for good: a board without data that joins by --discovery takes its place, with its name and its devices' \
-             commands and wires; a board with data ignores it";
+            "Name of a lost member to replace when joining with --discovery. This board inherits its name, and its devices' commands and \
+             wires. Ignored if this board has data";
         Cluster "force-new-cluster" "BOOL" = "false", switch():
-            "Make a new cluster of this member alone, with its data: for when the majority is lost for good";
-        Cluster "peer-cert-file" "FILE" = "": "This member's certificate, for https peer URLs";
-        Cluster "peer-key-file" "FILE" = "": "The certificate's key";
+            "Create a one-member cluster from this member's data. Use this only if the quorum is permanently lost";
+        Cluster "peer-cert-file" "FILE" = "": "Certificate for HTTPS peer URLs";
+        Cluster "peer-key-file" "FILE" = "": "Private key for --peer-cert-file";
         Cluster "peer-trusted-ca-file" "FILE" = "": "Certificate of the CA that signed the members' certificates";
-        Cluster "peer-client-cert-auth" "BOOL" = "false", switch(): "Peers must show certificates; with https peer URLs they always must";
+        Cluster "peer-client-cert-auth" "BOOL" = "false", switch():
+            "Require certificates from peers. This is always on with HTTPS peer URLs";
         Cluster "heartbeat-interval" "MS" = "100", in_profiles(): "Milliseconds between heartbeats";
-        Cluster "election-timeout" "MS" = "1000", in_profiles(): "Milliseconds without a heartbeat after which there is an election";
-        Cluster "strict-reconfig-check" "BOOL" = "true", switch(): "Refuse membership changes that would lose the quorum";
+        Cluster "election-timeout" "MS" = "1000", in_profiles(): "Milliseconds without a heartbeat before an election starts";
+        Cluster "strict-reconfig-check" "BOOL" = "true", switch(): "Reject membership changes that would lose the quorum";
         Cluster "max-learners" "N" = "1", alias("experimental-max-learners"):
-            "Most learners (members that hold the data and do not vote) that the cluster may have at one time; default in a cluster that \
-             boards join by a URL: 100";
+            "Maximum number of learners (members that hold the data but do not vote); default if boards join by URL: 100";
         Cluster "voters" "N" = "0":
-            "When founding a cluster: let it choose its voters by itself, an odd number up to N; 0: operators choose them, until boards \
-             join by a URL, then the cluster chooses up to 5";
+            "When creating a cluster, select an odd number of voters automatically, up to N. With 0, operators select the voters. Once \
+             boards join by URL, 0 selects up to 5 automatically";
         Cluster "replace-after" "DURATION" = "10m":
-            "Where the cluster chooses its voters: time after which an unreachable voter is replaced by a learner";
+            "Time after which a learner replaces an unreachable voter, if voters are selected automatically";
         Store "quota-backend-bytes" "BYTES" = "0", in_profiles():
-            "Database size at which writes are refused; 0: 2 GiB, or half of what the database's map can hold; negative: no quota";
+            "Database size above which writes are rejected. 0 means 2 GiB, or half of the database's memory map. A negative value \
+             disables the quota";
         Store "auto-compaction-mode" "MODE" = "periodic", in_profiles():
-            "'periodic': keep history by time; 'revision': by number of revisions";
+            "'periodic' keeps history for a period of time, and 'revision' keeps a number of revisions";
         Store "auto-compaction-retention" "N" = "0", in_profiles():
-            "What auto-compaction keeps: '1h' or a number of hours, or of revisions; 0: everything";
+            "History to keep: a duration such as '1h', a number of hours, or a number of revisions. 0 keeps everything";
         Clients "auth-token" "TOKEN" = "simple":
-            "Tokens of users that log in: 'simple', or 'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'";
-        Clients "auth-token-ttl" "SECONDS" = "300": "Time after which a simple token ends that is not used";
-        Clients "bcrypt-cost" "COST" = "10", in_profiles(): "What it costs to check a password; each step doubles the time";
-        Clients "max-request-bytes" "BYTES" = "1572864", in_profiles(): "Largest request";
-        Clients "max-txn-ops" "N" = "128", in_profiles(): "Most operations in one transaction";
+            "Type of login token: 'simple', or 'jwt,pub-key=FILE,priv-key=FILE,sign-method=ES256,ttl=5m'";
+        Clients "auth-token-ttl" "SECONDS" = "300": "Time after which an unused simple token expires";
+        Clients "bcrypt-cost" "COST" = "10", in_profiles(): "Cost of hashing a password. Each step doubles the time";
+        Clients "max-request-bytes" "BYTES" = "1572864", in_profiles(): "Maximum size of a request";
+        Clients "max-txn-ops" "N" = "128", in_profiles(): "Maximum number of operations in a transaction";
         // etcd defaults to '*', which would let any web page write to a board on its visitor's network.
-        Clients "cors" "ORIGINS" = "": "Web origins that may use this member, besides its own; '*': all";
+        Clients "cors" "ORIGINS" = "": "Other web origins that may send requests to this member. '*' allows all";
         // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests from 127.0.0.1.
         Clients "host-whitelist" "HOSTS" = "":
-            "Host names that requests to loopback addresses may have, besides this board's own; '*': all";
+            "Host names that clients may use in addition to this board's own. '*' allows all. Setting this enables the check for all \
+             clients";
         Clients "watch-progress-notify-interval" "DURATION" = "10m", alias("experimental-watch-progress-notify-interval") in_profiles():
-            "Time between progress notifications to idle watches that asked for them";
+            "Interval of progress notifications for idle watches that request them";
         Clients "warning-unary-request-duration" "DURATION" = "300ms", alias("experimental-warning-unary-request-duration") in_profiles():
-            "Requests that take longer are named in the log";
-        Clients "discovery-public" "BOOL" = "false", switch(): "Make discovery URLs (/new) for clients on other boards, too";
+            "Log a warning for requests that take longer than this";
+        Clients "discovery-public" "BOOL" = "false", switch(): "Allow clients on other machines to create discovery URLs (/new)";
         Log "log-level" "LEVEL" = "info", in_profiles(): "debug, info, warn, error, panic or fatal";
         // etcd defaults to json. Solder's log is meant for people to read.
-        Log "log-format" "FORMAT" = "console", in_profiles(): "'console': readable lines; 'json': a JSON object on each line";
-        Board "board" "BOARD" = "none": "Profile that sets defaults: its name, 'auto', 'none', or the path of a file";
+        Log "log-format" "FORMAT" = "console", in_profiles(): "'console' for readable lines, or 'json' for one JSON object per line";
+        Board "board" "BOARD" = "none": "Board profile that provides defaults: a profile name, 'auto', 'none', or the path of a file";
         Board "pending-bytes-max" "BYTES" = "8388608", in_profiles():
-            "Changes held in memory until they are flushed to the database; beyond three quarters of it writes are slowed down";
-        Board "flush-interval" "DURATION" = "5m", in_profiles(): "Longest time that a change waits for its flush; it is in the log already";
+            "Memory for changes that are not yet flushed to the database. Writes are throttled above three quarters of this limit";
+        Board "flush-interval" "DURATION" = "5m", in_profiles():
+            "Maximum time before a change is flushed to the database. The change is already durable in the WAL";
         Board "flush-pages-max" "PAGES" = "192", in_profiles():
-            "Pages of the database that a flush writes at a time: a put waits behind them on a slow card";
-        Board "wal-segment-bytes" "BYTES" = "4194304", in_profiles(): "Size of a file of the log";
+            "Maximum number of database pages that a flush writes at a time. On a slow SD card, a put waits for these pages";
+        Board "wal-segment-bytes" "BYTES" = "4194304", in_profiles(): "Size of each WAL file";
         Board "db-map-bytes" "BYTES" = "17179869184", in_profiles():
-            "Address space that the database may take; with 32-bit words at most 1 GiB";
-        Board "max-connections" "N" = "16384", in_profiles(): "Clients connected at one time";
+            "Maximum address space for the database. 32-bit systems allow at most 1 GiB";
+        Board "max-connections" "N" = "16384", in_profiles(): "Maximum number of client connections";
         Board "card-endurance" "BYTES" = "0":
-            "What can be written to a new card before it is worn out, as its maker states it, for example 30TB: 'solder endpoint status' \
-             tells how long it lasts; 0: not known";
+            "Total writes that the SD card is rated for, such as 30TB. 'solder endpoint status' then estimates its lifetime. 0 means \
+             unknown";
         Services "dns" "ADDRESSES" = "":
-            "Answer DNS for names like web.solder.internal at these addresses, or 'off'; default: 127.0.0.1:8600 on boards that joined by \
-             a URL, have a profile, or have services in the configuration file";
+            "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: 127.0.0.1:8600 on boards that joined by \
+             URL, have a profile, or have services in the config file";
         Services "no-mdns" "BOOL" = "false", switch(): "Do not publish healthy services as names like web.local";
         Services "on-alert" "PROGRAM" = "":
             "Run this program when a problem from `solder status` has lasted a minute, and again when it is resolved";
     }
     #[cfg(feature = "gpio")] {
         Devices "gpio" "CHIPS" = "":
-            "'auto': publish this board's lines, and serve the devices that the configuration file names; 'simulated': lines in memory, \
-             wired together with for example simulated:GPIO22=GPIO27; 'off'; default: auto if there are devices";
-        Devices "gpio-all" "BOOL" = "false", switch(): "Let any board drive all free lines by their names, for example kitchen/GPIO17";
+            "'auto' publishes this board's GPIO lines and serves the devices in the config file. 'simulated' uses lines in memory, which \
+             you can connect as in simulated:GPIO22=GPIO27. 'off' disables devices; default: auto if devices are configured";
+        Devices "gpio-all" "BOOL" = "false", switch():
+            "Allow any board to drive this board's unconfigured lines by name, such as kitchen/GPIO17";
         Devices "location" "DEGREES" = "": "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset in schedules";
         Devices "trust-clock" "BOOL" = "false", switch(): "Run schedules even if neither NTP nor a real-time clock confirms the time";
         Devices "device-report-bytes" "BYTES" = "20971520":
-            "What this board's devices may write into the log in a day; beyond it their changes are published more rarely";
+            "Daily budget for the WAL writes of this board's devices. Above it, changes are published less often";
         Devices "command-socket" "PATH" = "":
-            "The socket of the unit that runs the programs of devices, which the package sets; default: this process runs them";
+            "Socket of the systemd unit that runs device programs. The package sets this; default: the server runs them itself";
         Devices "pigpio" "ADDRESSES" = "":
-            "Serve pigpiod's protocol for programs such as gpiozero, for example at 127.0.0.1:8888; 127.0.0.1:8889=kitchen serves another \
-             board's lines";
-        Devices "pigpio-allow" "ADDRESSES" = "": "Other machines that may use --pigpio, by their IP addresses";
+            "Addresses that serve the pigpiod protocol for programs such as gpiozero, such as 127.0.0.1:8888. 127.0.0.1:8889=kitchen \
+             serves the lines of the board kitchen";
+        Devices "pigpio-allow" "ADDRESSES" = "": "IP addresses of other machines that may use --pigpio";
         Devices "pigpio-first-write" "WORD" = "obey":
-            "'keep': the first write of a connection switches no output off, as some programs write zeros when they start; 'obey'";
+            "'obey' applies every write. 'keep' does not let a connection's first write to a line switch it off, because some programs \
+             write zeros at startup";
         Devices "mqtt" "URL" = "":
-            "Publish the devices of all boards at this broker, where Home Assistant finds them: mqtt://USER:PASSWORD@HOST, or mqtts:// for \
-             TLS";
-        Devices "mqtt-ca" "FILE" = "":
-            "Certificate of the CA that signed the broker's, or the broker's own, for mqtts://; default: the CAs that this system trusts";
+            "MQTT broker that receives the devices of all boards, for Home Assistant: mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS";
+        Devices "mqtt-ca" "FILE" = "": "CA certificate for mqtts://, or the broker's own certificate; default: the system's trusted CAs";
     }
     {
         // Not implemented yet, or contrary to Solder's guarantees.
