@@ -213,10 +213,10 @@ fn parse<T: clap::FromArgMatches>(
         let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
         let (flag, command) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidSubcommand));
         if let Some(reason) = flags::unsupported_command(&command) {
-            return CliError::new(status, format_args!("there is no command {command:?}: {reason}"));
+            return CliError::new(status, format_args!("unknown command {command:?}. {reason}"));
         }
         match flags::unsupported_flag(&flag) {
-            Some(reason) => CliError::new(status, format_args!("unknown flag {flag}: {reason}")),
+            Some(reason) => CliError::new(status, format_args!("unknown flag {flag}. {reason}")),
             None => {
                 eprint!("{}", error.render());
                 CliError::silent(status)

@@ -122,7 +122,7 @@ fn add_candidates(arg: Arg) -> Arg {
 pub(crate) fn man(args: &ManArgs, command: Command) -> CliResult {
     let dir = &args.directory;
     let result = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
-    result.map_err(|error| format!("cannot write the pages to {}: {error}", dir.display()).into())
+    result.map_err(|error| format!("cannot write the man pages to {}: {error}", dir.display()).into())
 }
 
 #[cfg(all(test, feature = "gpio"))]

@@ -34,7 +34,7 @@ fn parse(bytes: &[u8], command: &str) -> Result<Vec<String>, String> {
         // Between words, the line break alone is enough. shlex would make an empty word of the backslash.
         let ends_word = continued.is_some_and(|start| start.is_empty() || start.ends_with([' ', '\t']));
         if continued.is_some() && !(ends_word && shlex::split(&lines.join("\n")).is_some()) {
-            lines.last_mut().expect("it was just added").push('\\');
+            lines.last_mut().expect("a line was just pushed").push('\\');
         }
     }
     let words_until = |line: usize| shlex::split(&(lines[..line].join("\n") + "\n"));

@@ -1,4 +1,4 @@
-//! Delays for long-running commands: backoff between retries, and random jitter so that boards do not all act at once.
+//! Delays for long-running commands: backoff between retries, and jitter so that boards act at different times.
 
 use std::time::Duration;
 

@@ -44,7 +44,8 @@ pub(crate) fn replace(
     if is_mount_point(&dir) {
         if is_used {
             return Err(CliError::other(format!(
-                "{0} is a disk of its own, so its data cannot be put aside: move the files in {0} to another place, then run this again",
+                "cannot move {0} to a backup, because it is a mount point. Move the files out of {0}, then \
+                 try again",
                 dir.display()
             )));
         }
@@ -92,7 +93,7 @@ impl Replacement {
         };
         exchange(old, &self.dir).map_err(|error| {
             let (old, dir) = (old.display(), self.dir.display());
-            format!("the former data is in {old}, and cannot be moved back to {dir}: {error}")
+            format!("cannot move the old data from {old} back to {dir}: {error}")
         })?;
         // After the exchange, `old` holds the new data.
         let _ = fs::remove_dir_all(old);
@@ -143,7 +144,7 @@ fn with_suffix(dir: &Path, suffix: &str) -> PathBuf {
 fn unused_path(path: &Path) -> PathBuf {
     let numbered = (2..).map(|number| with_suffix(path, &format!("-{number}")));
     let mut names = std::iter::once(path.to_owned()).chain(numbered);
-    names.find(|name| fs::symlink_metadata(name).is_err()).expect("there are more numbers than files")
+    names.find(|name| fs::symlink_metadata(name).is_err()).expect("an unused file name exists")
 }
 
 /// Swaps the two directories. If `dir` does not exist, renames `new` to `dir`.
@@ -194,28 +195,28 @@ mod tests {
         let dir = scratch.path().join("solder");
         let found = fs::metadata(scratch.path()).expect("it is there");
         let owner = (found.uid(), found.gid());
-        fs::create_dir(&dir).expect("room");
-        fs::write(dir.join("member.toml"), "old").expect("room");
-        fs::write(dir.join(SERVICES_FILE), "format = 1").expect("room");
+        fs::create_dir(&dir).expect("a writable directory");
+        fs::write(dir.join("member.toml"), "old").expect("a writable directory");
+        fs::write(dir.join(SERVICES_FILE), "format = 1").expect("a writable directory");
 
         let refused = replace(&dir, owner, |new| {
-            fs::create_dir(new).expect("room");
-            Err(CliError::other("no room"))
+            fs::create_dir(new).expect("a writable directory");
+            Err(CliError::other("disk full"))
         });
         assert!(refused.is_err());
         assert_eq!(names(scratch.path()), ["solder"]);
 
-        let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours");
+        let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("permission");
         let old = replacement.backup.clone().expect("there was data");
         assert_eq!(names(&dir), [SERVICES_FILE]);
         assert_eq!(names(&old), ["member.toml", SERVICES_FILE]);
         assert!(old.display().to_string().contains("/solder.old-"), "{}", old.display());
-        replacement.undo().expect("it is ours");
+        replacement.undo().expect("permission");
         assert_eq!(names(scratch.path()), ["solder"]);
         assert_eq!(names(&dir), ["member.toml", SERVICES_FILE]);
 
         let twice =
-            [(); 2].map(|()| replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours").backup);
+            [(); 2].map(|()| replace(&dir, owner, |new| create_empty(new, &dir)).expect("permission").backup);
         assert!(twice[0].is_some() && twice[0] != twice[1], "{twice:?}");
     }
 
@@ -233,13 +234,13 @@ mod tests {
         for is_there in [false, true] {
             let dir = scratch.path().join(is_there.to_string());
             if is_there {
-                fs::create_dir(&dir).expect("room");
-                fs::write(dir.join("LOCK"), "").expect("room");
+                fs::create_dir(&dir).expect("a writable directory");
+                fs::write(dir.join("LOCK"), "").expect("a writable directory");
             }
-            let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("it is ours");
+            let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("permission");
             assert_eq!((replacement.backup.as_ref(), names(&dir)), (None, Vec::new()));
-            fs::write(dir.join("member.toml"), "new").expect("room");
-            replacement.undo().expect("it is ours");
+            fs::write(dir.join("member.toml"), "new").expect("a writable directory");
+            replacement.undo().expect("permission");
             assert_eq!(names(&dir), Vec::<String>::new());
         }
     }

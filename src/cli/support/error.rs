@@ -78,7 +78,8 @@ impl CliError {
                 "the server needs a valid client certificate from its --trusted-ca-file. Check --cert and --key"
             }
             ClientError::Broken { unknown: false, .. } => {
-                "is it an address for clients? That for peers, at port 2380 by default, takes no commands"
+                "check that this is a client address. The peer port (2380 by default) does not accept \
+                 commands"
             }
             _ => {
                 let needs_diagnosis = needs_diagnosis(error);
@@ -107,7 +108,7 @@ impl CliError {
     /// have been connected for 5 seconds.
     pub(crate) fn too_early_hint(&self) -> Option<String> {
         let is_early = self.message.as_ref()?.ends_with(&Error::UnhealthyCluster.to_string());
-        is_early.then(|| "the voters have been connected for a few seconds only: try again in 5 s".to_owned())
+        is_early.then(|| "the voters connected only a few seconds ago. Try again in 5 s".to_owned())
     }
 
     /// Exits with `status` without printing anything.

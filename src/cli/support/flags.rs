@@ -14,24 +14,25 @@ const UNSUPPORTED_FLAGS: [(&str, &str); 10] = [
     ("-d", DISCOVERY),
     ("--discovery-srv-name", DISCOVERY),
     ("--insecure-discovery", DISCOVERY),
-    ("--wal-dir", "the log is in the data directory: leave it out"),
-    ("--debug", "there is no debug output: leave it out"),
-    ("--max-request-bytes", "a client has no such bounds: leave it out"),
-    ("--max-recv-bytes", "a client has no such bounds: leave it out"),
+    ("--wal-dir", "Omit it: the WAL is always in the data directory"),
+    ("--debug", "Omit it: Solder's client has no debug output"),
+    ("--max-request-bytes", "Omit it: Solder's client has no such setting"),
+    ("--max-recv-bytes", "Omit it: Solder's client has no such setting"),
 ];
 
-const TLS: &str = "write http:// or https:// before the endpoints";
-const AUTH: &str = "use --user, or `solder login`";
-const DISCOVERY: &str = "endpoints cannot be looked up in DNS yet: name them with --endpoints";
+const TLS: &str = "Start each endpoint with http:// or https:// instead";
+const AUTH: &str = "Use --user or `solder login` instead";
+const DISCOVERY: &str = "Solder cannot look up endpoints in DNS yet. List them with --endpoints";
 
 /// Commands of etcdctl that this version does not have, and what to do instead.
 const UNSUPPORTED_COMMANDS: [(&str, &str); 3] = [
-    ("check", "`solder endpoint status` and `solder endpoint health` show the state of boards"),
+    ("check", "To check the boards, use `solder endpoint status` or `solder endpoint health`"),
     (
         "make-mirror",
-        "`solder mirror --to URL` keeps a copy of keys in another cluster, and continues after a break",
+        "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after an \
+         interruption",
     ),
-    ("downgrade", "there is nothing to prepare for it"),
+    ("downgrade", "Solder needs no preparation for a downgrade"),
 ];
 
 /// Returns advice if `name` is an etcdctl command that Solder does not have.

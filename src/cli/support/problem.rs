@@ -56,7 +56,10 @@ impl ProblemReporter {
                 Err(ClientError::Refused { code: ClientError::NOT_FOUND, .. }) if lease.take().is_some() => {}
                 Err(error) => {
                     let key = self.key.escape_ascii();
-                    errln!("Warning: `solder status` does not show this: cannot write {key}: {error}");
+                    errln!(
+                        "Warning: cannot write {key}: {error}. `solder status` will not show this command's \
+                         error"
+                    );
                     self.changed.notified().await;
                 }
             }

@@ -81,7 +81,7 @@ pub(crate) fn new_password(name: &str, is_interactive: bool) -> CliResult<String
     if read_password(&format!("Type password of {name} again for confirmation: "))? == password {
         Ok(password)
     } else {
-        Err(CliError::usage("the two passwords differ: try again"))
+        Err(CliError::usage("the passwords do not match. Try again"))
     }
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct GlobalArgs {
     keepalive_timeout: Duration,
 }
 
-/// The value of one endpoints flag or variable: a list of addresses, or an access URL. Errors in an access URL are
+/// The value of one endpoints flag or variable: a list of addresses, or an access token's URL. Errors in a URL are
 /// reported later, because clap would print the value, which contains a secret.
 #[derive(Clone)]
 pub(crate) struct Endpoints(pub(crate) Result<Vec<Endpoint>, String>);
@@ -88,7 +88,7 @@ impl FromStr for Endpoints {
         }
         let endpoints: Vec<Endpoint> = input::split_words(list).map(str::parse).collect::<Result<_, _>>()?;
         if endpoints.is_empty() {
-            Err("it names no endpoint: write host:port or http://host:port".to_owned())
+            Err("no endpoint given. Use host:port or http://host:port".to_owned())
         } else {
             Ok(Endpoints(Ok(endpoints)))
         }
@@ -171,7 +171,7 @@ impl Session {
     /// command that needs no server ignores the login and never prompts for a password.
     pub(crate) fn new(globals: GlobalArgs, needs_server: bool, as_etcdctl: bool) -> CliResult<Session> {
         let format = Format::from_str(input::unquote(&globals.write_out), true).map_err(|_| {
-            let what = "unsupported output format: write simple, json, table or fields";
+            let what = "unsupported output format. Use simple, json, table or fields";
             CliError::new(Status::BadFeature, what)
         })?;
         let found = if needs_server { Login::load()? } else { None };
@@ -236,7 +236,10 @@ impl Session {
         if let Some(line) =
             error.message.as_mut().filter(|line| self.has_login() && line.contains("cannot connect"))
         {
-            line.push_str(" (the boards are those of `solder login`; `solder logout` forgets them, --endpoints names others)");
+            line.push_str(
+                " (these boards were saved by `solder login`. Run `solder logout` to forget them, or pass \
+                 --endpoints to use other boards)",
+            );
         }
         error
     }
@@ -281,8 +284,8 @@ impl Session {
     /// Warns that the output is only one board's view, and why.
     pub(crate) async fn warn_local_view(&self, what: &str) {
         let reason =
-            self.client.why().await.unwrap_or_else(|| "the cluster did not answer in time".to_owned());
-        errln!("Warning: these are the {what} as this board itself knows them, which may be old: {reason}");
+            self.client.why().await.unwrap_or_else(|| "the cluster did not respond in time".to_owned());
+        errln!("Warning: showing this board's local view of the {what}, which may be out of date: {reason}");
     }
 
     /// Prints a response and flushes standard output.
@@ -315,7 +318,8 @@ fn local_server() -> CliResult<Endpoint> {
         [one] => *one,
         several => {
             let several = Vec::from_iter(several.iter().map(ToString::to_string)).join(" or ");
-            let message = format!("several servers run on this board: name one with --endpoints: {several}");
+            let message =
+                format!("several servers are running on this board. Choose one with --endpoints: {several}");
             return Err(CliError::usage(message));
         }
     };

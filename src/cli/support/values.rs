@@ -15,13 +15,13 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 /// A duration that is not zero.
 pub(crate) fn nonzero_duration(text: &str) -> Result<Duration, String> {
     match duration(text)? {
-        Duration::ZERO => Err("it is no time at all: write for example 10s, 5min or 1 day".to_owned()),
+        Duration::ZERO => Err("must be greater than zero, for example 10s, 5min or 1 day".to_owned()),
         time => Ok(time),
     }
 }
 
 pub(crate) fn boolean(text: &str) -> Result<bool, String> {
-    input::parse_bool(text).ok_or_else(|| "it is neither true nor false".to_owned())
+    input::parse_bool(text).ok_or_else(|| "must be true or false".to_owned())
 }
 
 /// A whole number of a type that `range` fits into.

@@ -53,7 +53,7 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
             // An empty prefix is probably an unset variable in a script.
             if prefix.as_ref().is_some_and(String::is_empty) {
                 return Err(CliError::usage(
-                    "--prefix is empty, so the access would have no limits: leave --prefix out if it is for all keys",
+                    "--prefix is empty, so the token could access all keys. To allow that, omit --prefix",
                 ));
             }
             let (ttl, prefix) = (input::ceil_seconds(ttl), prefix.unwrap_or_default());
@@ -66,7 +66,7 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
         AccessCommand::Revoke { name, wires } => {
             let request = AccessEndRequest { name: name.clone(), wires };
             let revoked = session.client.access_end(&request).await?;
-            outln!("access {name} revoked");
+            outln!("access token {name} revoked");
             for WireEnds { input, output } in revoked.wires.iter().filter(|_| wires) {
                 outln!("{input} no longer switches {output}");
             }
@@ -84,13 +84,13 @@ fn print_instructions(name: &str, web_ui_url: &str) {
         let scan = if code.is_some() { "scan this code, or " } else { "" };
         eprint!("{}", code.map_or_else(String::new, |code| format!("\n{code}\n")));
         errln!(
-            "on a phone: {scan}open {web_ui_url}\n  It works once, for 10 minutes. The browser warns of an unknown certificate \
-             the first time: go on to the page"
+            "on a phone: {scan}open {web_ui_url}\n  The link works once and expires in 10 minutes. On the \
+             first visit, the browser warns about an unknown certificate. Choose to continue"
         );
     }
     errln!(
-        "on a laptop: run `solder login` and paste the URL that begins with https:// and has /access/. It holds the secret, which is \
-         shown only now\nto end the access, run\n  solder access revoke {name}"
+        "on a laptop: run `solder login` and paste the https:// URL that contains /access/. The URL \
+         includes the secret and is shown only once\nto revoke the token, run\n  solder access revoke {name}"
     );
 }
 
@@ -100,8 +100,8 @@ fn warn_after_revoke(revoked: &AccessEndResponse, are_wires_removed: bool) {
         let wires = revoked.wires.iter();
         let wires: Vec<String> = wires.map(|wire| format!("  {} {}", wire.input, wire.output)).collect();
         errln!(
-            "these wires switch outputs that the access could command, and go on working:\n{}\nif one should not, run\n  solder gpio \
-             wire INPUT OUTPUT --remove",
+            "these wires switch outputs that the token could control, and they keep working:\n{}\nto remove \
+             a wire, run\n  solder gpio wire INPUT OUTPUT --remove",
             wires.join("\n")
         );
     }

@@ -135,7 +135,7 @@ pub(crate) async fn cluster(command: ClusterCommand, session: &Session) -> CliRe
 fn milliseconds(text: &str) -> Result<u32, String> {
     let ms = input::parse_duration(text, input::MILLISECOND)?.as_millis();
     let valid = u32::try_from(ms).ok().filter(|ms| (1..=limits::ELECTION_MS_MAX).contains(ms));
-    valid.ok_or_else(|| format!("it can be 1 to {} ms", limits::ELECTION_MS_MAX))
+    valid.ok_or_else(|| format!("must be between 1 and {} ms", limits::ELECTION_MS_MAX))
 }
 
 /// Parses `--replace-after` into whole seconds.
@@ -143,7 +143,7 @@ fn seconds(text: &str) -> Result<u32, String> {
     const RANGE: RangeInclusive<u32> = limits::REPLACE_AFTER_S_MIN..=limits::REPLACE_AFTER_S_MAX;
     let seconds = values::duration(text)?.as_secs();
     let valid = u32::try_from(seconds).ok().filter(|seconds| RANGE.contains(seconds));
-    valid.ok_or_else(|| format!("it can be {} s to {} days", RANGE.start(), RANGE.end() / 86_400))
+    valid.ok_or_else(|| format!("must be between {} s and {} days", RANGE.start(), RANGE.end() / 86_400))
 }
 
 /// Finds the leader among the endpoints and sends it the transfer request.
@@ -190,7 +190,7 @@ async fn leader_hint(session: &Session) -> String {
     let list = session.client.member_list(&MemberListRequest::default()).await.unwrap_or_default();
     match list.members.iter().find(|member| member.id == status.leader) {
         Some(leader) => format!(
-            ": {} leads, and serves clients at {}: run this command on that board, or name it with --endpoints",
+            ". The leader is {}, at {}. Run this command on the leader, or pass its URL to --endpoints",
             name_and_id(leader),
             leader.client_urls.join(",")
         ),

@@ -110,7 +110,8 @@ async fn health(targets: &[Target], session: &Session) -> CliResult {
     match failures.count() {
         0 => Ok(()),
         unhealthy if unhealthy == misrouted => {
-            Err(format!("{unhealthy} of {} endpoints could not be asked from here", results.len()).into())
+            Err(format!("{unhealthy} of {} endpoints cannot be checked from this machine", results.len())
+                .into())
         }
         _ => Err(CliError::other("unhealthy cluster")),
     }

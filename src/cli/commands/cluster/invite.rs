@@ -64,29 +64,29 @@ fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
         uses => format!("{uses} boards"),
     };
     let time = match response.ttl {
-        0 => "for ever".to_owned(),
-        ttl => format!("for {}", format_duration(ttl.unsigned_abs(), Rounding::Exact)),
+        0 => "and never expires".to_owned(),
+        ttl => format!("and expires in {}", format_duration(ttl.unsigned_abs(), Rounding::Exact)),
     };
     errln!(
-        "this URL admits {boards} {time}: on each, run `sudo solder join` and paste it; where Solder does not run as a service, run
-  \
-         solder serve --discovery '{}'",
+        "this URL admits {boards} {time}. On each new board, run `sudo solder join` and paste the URL. If \
+         Solder does not run as a service there, run\n  solder serve --discovery '{}'",
         response.url
     );
     if !response.near_url.is_empty() {
         errln!(
-            "or, in this board's network, with a URL that stays valid when addresses change\n  solder serve --discovery '{}'",
+            "on this board's network, you can instead use a URL that stays valid when addresses change:\n  \
+             solder serve --discovery '{}'",
             response.near_url
         );
     }
     errln!(
-        "start this board with the same --discovery from now on: it keeps its data, and if its card is ever lost, it joins the \
-         cluster again instead of starting an empty store"
+        "from now on, start this board with the same --discovery. The board keeps its data. If its SD card \
+         is ever lost, the board rejoins the cluster instead of starting an empty store"
     );
     if response.ttl == 0 {
         errln!(
-            "this URL does not expire: anyone who finds it, on a lost card or in an image, can join the cluster and read all \
-             its data. To revoke it, run\n  solder invite --revoke {}",
+            "this URL does not expire. Anyone with a copy, for example from a lost SD card or an image, can \
+             join the cluster and read all its data. To revoke it, run\n  solder invite --revoke {}",
             response.id
         );
     }
@@ -114,7 +114,7 @@ pub(crate) fn row(invite: &InviteStatus) -> Row {
         ("ID", invite.id.clone()),
         ("Role", if invite.replica { "replica" } else { "auto" }.into()),
         ("Used", uses),
-        ("Left", time_left(invite.ttl, "for ever")),
+        ("Left", time_left(invite.ttl, "forever")),
     ]
 }
 
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn what_people_read() {
-        let message = [7, 119, 150, 86_399, 604_790].map(|ttl_s| time_left(ttl_s, "for ever"));
+        let message = [7, 119, 150, 86_399, 604_790].map(|ttl_s| time_left(ttl_s, "forever"));
         assert_eq!(message, ["7 s", "119 s", "3 min", "24 h", "7 days"]);
     }
 }

@@ -28,7 +28,7 @@ const BOARDS_MAX: usize = 8;
 const NAMES_MAX: usize = 3;
 
 const FILE_HEADER: &str =
-    "# Made by `solder login`. Keep it secret: anyone who has it can use the cluster.\n";
+    "# Made by `solder login`. Keep this file secret: anyone with a copy can use the cluster.\n";
 
 #[derive(Args)]
 pub(crate) struct LoginArgs {
@@ -68,7 +68,7 @@ impl Login {
         };
         let read = toml::from_str(&text).map_err(|error| error.message().to_owned());
         let unusable =
-            |error| format!("{} cannot be used: {error}: run `solder login` again", path.display()).into();
+            |error| format!("cannot use {}: {error}. Run `solder login` again", path.display()).into();
         read.and_then(|login: Login| login.url().map(|_| login)).map(Some).map_err(unusable)
     }
 
@@ -109,14 +109,14 @@ impl Login {
     }
 
     fn to_toml(&self) -> String {
-        format!("{FILE_HEADER}{}", toml::to_string(self).expect("it is text"))
+        format!("{FILE_HEADER}{}", toml::to_string(self).expect("a login serializes to TOML"))
     }
 
     /// The TLS trust settings and credentials for this cluster's HTTPS endpoints.
     pub(crate) fn security(&self) -> Result<Security, String> {
         let url = self.url()?;
         let keys: Option<Vec<[u8; 32]>> = self.keys.iter().map(|key| from_hex(key)).collect();
-        match keys.ok_or("a key of a board is not complete")? {
+        match keys.ok_or("login.toml contains an invalid board key")? {
             keys if keys.is_empty() => security(&url),
             keys => Security::new(&Trust::Known(keys), None, Some(authorization(&url))),
         }
@@ -128,7 +128,7 @@ impl Login {
     }
 
     fn save(&self, ca: &[u8]) -> CliResult<PathBuf> {
-        let dir = config_dir().ok_or("this user has no home directory for the access")?;
+        let dir = config_dir().ok_or("cannot save the login, because this user has no home directory")?;
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
         created.map_err(|error| CliError::file(&dir, &error))?;
         let text = self.to_toml();
@@ -142,7 +142,7 @@ impl Login {
     }
 }
 
-/// The endpoints in an access URL, configured with its secret and its pinned CA.
+/// The endpoints in an access token's URL, configured with its secret and its pinned CA.
 pub(crate) fn endpoints(url: &AccessUrl) -> Result<Vec<Endpoint>, String> {
     secure_endpoints(url, security(url)?)
 }
@@ -169,21 +169,21 @@ fn config_dir() -> Option<PathBuf> {
 
 /// Discards the saved key hashes and fetches them again, trusting only the CA, as a new login would.
 fn forget_boards(globals: &GlobalArgs) -> CliResult {
-    let login = Login::load()?.ok_or("this machine has no access: run `solder login`")?;
+    let login = Login::load()?.ok_or("not logged in. Run `solder login`")?;
     let login = Login { keys: Vec::new(), ..login };
     let url = login.url()?;
     let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
     let login = login.with_members(&list);
     login.save(&ca)?;
-    print_line(format!("the boards are known anew: {}", login.boards.join(", ")))
+    print_line(format!("updated the list of boards: {}", login.boards.join(", ")))
 }
 
-/// Reads an access URL, checks the cluster's CA against the fingerprint (the "pin") in the URL, and saves the login.
+/// Reads an access token's URL, checks the cluster's CA against the URL's fingerprint ("pin"), and saves the login.
 pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
     if args.forget_boards {
         return forget_boards(globals);
     }
-    let prompt = "URL that `solder access new` has printed on a board";
+    let prompt = "Login URL (run `solder access new` on a board)";
     let given = prompt::secret_url(args.url, prompt, |text| AccessUrl::parse(text).is_ok())?;
     let url = AccessUrl::parse(&given)?;
     let (list, ca) = async_io::block_on(fetch_cluster(&url, globals))?;
@@ -191,13 +191,13 @@ pub(crate) fn run(args: LoginArgs, globals: &GlobalArgs) -> CliResult {
     let ca_path = login.save(&ca)?;
     let (board, credential) = (&login.boards[0], &url.credential);
     outln!(
-        "commands on this machine use the cluster at {} now, as {}",
+        "logged in to the cluster at {} as {}. Commands on this machine now use this cluster",
         login.boards.join(", "),
         credential.name
     );
     errln!(
-        "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nother programs: header Authorization, token {}\n`solder logout` \
-         ends this",
+        "with curl: curl --cacert {} -u {}:{} https://{board}/kv/KEY\nwith other programs: send the token \
+         {} in the Authorization header\nto log out, run `solder logout`",
         ca_path.display(),
         credential.name,
         credential.secret,
@@ -211,7 +211,7 @@ async fn fetch_cluster(url: &AccessUrl, globals: &GlobalArgs) -> CliResult<(Know
     let client = Client::new(globals.options(endpoints(url)?));
     let chain = client.certificates().await?;
     let ca = chain.into_iter().find(|der| sha256(der) == url.pin);
-    let ca = ca.ok_or("the board does not show the certificate whose fingerprint is in the URL")?;
+    let ca = ca.ok_or("the board's certificates do not match the fingerprint in the URL")?;
     Ok((client.known_members().await?, ca))
 }
 
@@ -246,15 +246,13 @@ pub(crate) fn logout() -> CliResult {
     let path = dir.join("login.toml");
     match fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(CliError::other("there is no access here to give up"));
+            return Err(CliError::other("not logged in"));
         }
         removed => removed.map_err(|error| CliError::file(&path, &error))?,
     }
     // The CA certificate is not secret, so a failure to delete it does not matter.
     let _ = fs::remove_file(dir.join("ca.crt"));
-    print_line(
-        "this machine has no access any more; to end it on the boards, too, run `solder access revoke` there",
-    )
+    print_line("logged out. To also revoke the access token, run `solder access revoke` on a board")
 }
 
 #[cfg(test)]
@@ -286,11 +284,11 @@ mod tests {
                 .join(" ")
         };
         assert_eq!(learned(&[], &["0a", "0b"]), "0a 0b");
-        assert_eq!(learned(&[], &["0a", ""]), "", "a board of an older build");
+        assert_eq!(learned(&[], &["0a", ""]), "", "a board that runs an older version");
         assert_eq!(
             learned(&["0a", "0b"], &["0a", ""]),
             "0a",
-            "0b was removed, and the new board tells its key soon"
+            "0b was removed, and the new board will publish its key soon"
         );
         assert_eq!(learned(&["0a"], &[""]), "0a");
     }
@@ -302,12 +300,12 @@ mod tests {
             "0f".repeat(16),
             "a0".repeat(32)
         );
-        let url = AccessUrl::parse(&given).expect("a good one");
+        let url = AccessUrl::parse(&given).expect("a valid URL");
         let login = Login::new(&url, &given);
-        let text = toml::to_string(&login).expect("it is text");
+        let text = toml::to_string(&login).expect("a login serializes to TOML");
         assert_eq!(toml::from_str::<Login>(&text).as_ref(), Ok(&login));
         assert_eq!(login.url(), Ok(url));
-        let endpoints = login.endpoints().expect("good ones");
+        let endpoints = login.endpoints().expect("valid endpoints");
         assert_eq!(
             endpoints.iter().map(ToString::to_string).collect::<Vec<_>>(),
             ["https://10.0.0.5:2379", "https://10.0.0.6:2379"]

@@ -111,7 +111,8 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
 async fn renew_key(session: &Session) -> CliResult {
     if session.endpoints().len() > 1 {
         return Err(CliError::usage(format!(
-            "only a member itself can renew its key: name that member, or give one endpoint, not [{}]",
+            "cannot choose a member from several endpoints [{}]. Name the member whose key to renew, or \
+             pass only its endpoint",
             session.endpoint_list()
         )));
     }
@@ -131,28 +132,32 @@ fn removed_id(member: &[String]) -> Option<u64> {
 /// Tells the user what someone could still do with the removed board's SD card.
 fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
     let invitations = response.invitations.join(", ");
-    // `is_shut_out`: the server has acted on `stolen`. `accesses` lists the access tokens that depend on the old CA.
+    // `is_shut_out`: the server has acted on `stolen`. The response also lists the tokens that depend on the old CA.
     match (stolen, response.is_shut_out) {
         // Version 0.1 does not know `stolen`.
         (true, false) => errln!(
-            "Warning: this board has an older build and has ended no invitation: `solder invite --list` shows those that are left, and \
-             `solder invite --revoke ID` ends one"
+            "Warning: no invitations were revoked, because this board runs an older version. List them with \
+             `solder invite --list`, and revoke each with `solder invite --revoke ID`"
         ),
         (true, true) => {
             if !invitations.is_empty() {
-                errln!("ended the invitations {invitations}: `solder invite` makes new ones");
+                errln!(
+                    "revoked the invitations {invitations}. To create a new invitation, run `solder invite`"
+                );
             }
             if !response.accesses.is_empty() {
                 errln!(
-                    "the card of a voter holds the CA key, so the boards make a new CA for https, as soon as all of them run a build that \
-                     can take it. Then phones, browsers and curl need a new access: {}. For each, run\n  solder access revoke NAME\n  \
-                     solder access new NAME",
+                    "a voter's SD card holds the CA key, so the boards will create a new CA for HTTPS once \
+                     they all run a version that supports this. Phones, browsers and curl will then need new \
+                     access tokens: {}. For each token, run\n  solder access revoke NAME\n  solder access \
+                     new NAME",
                     response.accesses.join(", ")
                 );
             }
         }
         (false, _) if !invitations.is_empty() => errln!(
-            "its card can still join by the invitations {invitations}. If it is lost or stolen, run\n  solder member remove {id:x} --stolen"
+            "the removed board can still rejoin with the invitations {invitations}. If its SD card is lost \
+             or stolen, run\n  solder member remove {id:x} --stolen"
         ),
         (false, _) => {}
     }
@@ -178,7 +183,8 @@ async fn list(wants_positions: bool, session: &Session) -> CliResult {
     // Version 0.1 does not report positions.
     if wants_positions && positions.is_empty() && members.members.len() > 1 {
         errln!(
-            "Warning: the positions are not known: there is no leader, or its build or that of the asked member is older"
+            "Warning: the positions are unknown. Either there is no leader, or the leader or the queried \
+             member runs an older version"
         );
     }
     session.print(&Response::Members(&members, &roles, &positions))
@@ -281,7 +287,7 @@ fn parse_peer_urls(urls: &str, as_etcdctl: bool) -> CliResult<Vec<String>> {
     } else {
         input::split_words(urls).map(str::to_owned).collect()
     };
-    let hint = if as_etcdctl { "" } else { ": write for example http://192.168.1.20:2380" };
+    let hint = if as_etcdctl { "" } else { ". Use a URL such as http://192.168.1.20:2380" };
     let invalid = |error| CliError::other(format!("{error}{hint}"));
     urls.iter().try_for_each(|url| peer_url::check(url)).map_err(invalid)?;
     Ok(urls)

@@ -24,8 +24,8 @@ pub(crate) async fn resolve(text: &str, session: &Session) -> CliResult<u64> {
 pub(crate) fn single<'a>(members: &'a [String], missing: &str) -> CliResult<&'a str> {
     match members {
         [member] => Ok(member),
-        [] => Err(CliError::usage(format!("{missing}: give the name or the id of a member"))),
-        several => Err(CliError::usage(format!("give one member, by name or id, not {}", several.len()))),
+        [] => Err(CliError::usage(format!("{missing}. Pass a member's name or ID"))),
+        several => Err(CliError::usage(format!("expected one member name or ID, but got {}", several.len()))),
     }
 }
 
@@ -54,14 +54,17 @@ fn match_member(text: &str, members: &[Member]) -> Result<u64, String> {
         ([], None) => match id.filter(|_| text.len() >= ID_DIGITS_MIN) {
             // It may be the ID of a removed member. Let the server decide.
             Some(id) => Ok(id),
-            None => Err(format!("no member is called {text:?}: there are {}", describe_all(members.iter()))),
+            None => {
+                Err(format!("no member is named {text:?}. The members are {}", describe_all(members.iter())))
+            }
         },
         (named, None) => {
             let named = describe_all(named.iter().copied());
-            Err(format!("several members are called {text:?}: give the id of one of {named}"))
+            Err(format!("several members are named {text:?}. Use an ID instead: {named}"))
         }
         (named, Some(other)) => Err(format!(
-            "{text:?} is the id of {}, and the name of {}: write 0x{text} for the former, or the id of the latter",
+            "{text:?} is both the ID of {} and the name of {}. Use 0x{text} for the first member, or the ID \
+             of the second",
             name_and_id(other),
             describe_all(named.iter().copied())
         )),
@@ -109,15 +112,16 @@ mod tests {
         for (text, expected) in [
             (
                 "b",
-                "\"b\" is the id of hall (b), and the name of b (c) at http://12:1: write 0xb for the former",
+                "\"b\" is both the ID of hall (b) and the name of b (c) at http://12:1. Use 0xb for the \
+                 first",
             ),
             (
                 "attic",
-                "several members are called \"attic\": give the id of one of attic (d) at http://13:1; attic (e)",
+                "several members are named \"attic\". Use an ID instead: attic (d) at http://13:1; attic (e)",
             ),
-            ("shedd", "no member is called \"shedd\": there are shed (8e9e05c52164694d) at http://"),
-            ("beef", "no member is called \"beef\": there are shed (8e9e05c52164694d)"),
-            ("", "no member is called \"\": there are"),
+            ("shedd", "no member is named \"shedd\". The members are shed (8e9e05c52164694d) at http://"),
+            ("beef", "no member is named \"beef\". The members are shed (8e9e05c52164694d)"),
+            ("", "no member is named \"\". The members are"),
         ] {
             let error = found(text).expect_err(text);
             assert!(error.starts_with(expected), "{error}");

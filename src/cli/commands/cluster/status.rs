@@ -38,7 +38,7 @@ impl BoardStatus {
             "good" => "good",
             "warning" => "needs attention",
             "away" => "offline",
-            _ => "no answer yet",
+            _ => "no response yet",
         };
         let card = self.card.clone().or_else(|| Some(format!("wrote {}", self.written.as_ref()?)));
         [format!("  {}", self.name), self.role.clone(), state.to_owned(), card.unwrap_or_default()]
@@ -100,7 +100,7 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     let is_json = session.style.format == Format::Json;
     let to_cli_error = |error: ClientError| match &error {
         ClientError::Refused { message, .. } if message.contains("answered 404") => CliError::other(
-            "this server is too old for this command: use `solder endpoint health` and `solder member list`",
+            "this server is too old for this command. Use `solder endpoint health` and `solder member list`",
         ),
         ClientError::Unreachable(tried) if is_json => {
             Output::new().line(json!({ "conditions": [server_down(tried.iter().map(|(at, _)| &**at))] }));
@@ -127,12 +127,12 @@ pub(crate) async fn run(session: &Session) -> CliResult {
 
 /// Returns the line that tells the user how to open the web UI.
 fn web_ui_hint(session: &Session) -> String {
-    let phone = "`solder access new phone` opens it on a phone";
+    let phone = "run `solder access new phone` to open it on a phone";
     match session.endpoints() {
         [endpoint, ..] if !endpoint.is_tls() => {
             let address = endpoint.to_string();
-            format!("web UI: http://{} here; {phone}", address.trim_start_matches("http://"))
+            format!("web UI: http://{} on this machine, or {phone}", address.trim_start_matches("http://"))
         }
-        _ => format!("web UI: {phone}, or in another browser"),
+        _ => format!("web UI: {phone} or in another browser"),
     }
 }

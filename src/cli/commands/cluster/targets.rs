@@ -109,22 +109,22 @@ impl Target {
         let is_remote = || is_unreachable && !member.peer_urls.iter().any(|url| member::is_local_url(url));
         match self.is_loopback() {
             true if self.is_down && (is_another || is_remote()) => Some(format!(
-                "{name} is not reached by the other members: check that it runs and that its network is up. (It serves only \
-                 clients on the board itself, at {url})"
+                "{name} is unreachable from the other members. Check that it is running and that its \
+                 network is up. It serves only local clients, at {url}"
             )),
             true if is_another || is_remote() => Some(format!(
-                "{name} was not asked: it serves only clients on the board itself, at {url}; `solder access new NAME` \
-                 there opens https for other machines"
+                "{name} was skipped, because it serves only local clients, at {url}. To enable HTTPS for \
+                 other machines, run `solder access new NAME` on that board"
             )),
             false if is_another && self.is_down => Some(format!(
-                "{name} is not reached by the other members, and {url}, where it was, leads to member {:x}: if that board took its place, \
-                 remove the old one: `solder member remove {:x}`",
+                "{name} is unreachable from the other members, and its URL {url} now leads to member {:x}. \
+                 If the board was replaced, remove the old member with `solder member remove {:x}`",
                 responder.unwrap_or_default(),
                 member.id
             )),
             false if is_another => Some(format!(
-                "{name} was not asked: {url}, which it publishes, leads to member {:x}: start it with --advertise-client-urls and \
-                 an address that leads to it",
+                "{name} was skipped, because its advertised URL {url} leads to member {:x}. Start the \
+                 skipped member with its own address in --advertise-client-urls",
                 responder.unwrap_or_default()
             )),
             _ => None,
@@ -145,14 +145,18 @@ impl Target {
             (ClientError::Unreachable(tried), Some(member)) => {
                 let why = Vec::from_iter(tried.iter().map(|(_, reason)| &**reason)).join(", ");
                 let (name, url) = (name_and_id(member), &self.endpoint);
-                format!("cannot connect to {name} at {url}: {why}: does it run, and is its network up?")
+                format!(
+                    "cannot connect to {name} at {url}: {why}. Check that the member is running and that \
+                     its network is up"
+                )
             }
             (ClientError::Unreachable(_), None) => {
                 format!("{error}: {}", server_down([&*self.endpoint.to_string()]))
             }
             (ClientError::DeadlineExceeded, _) => {
                 format!(
-                    "{error}: it accepts connections but does not answer: check whether its process is stopped or its disk is stuck"
+                    "{error}: the server accepts connections but does not respond. Check whether its \
+                     process is stopped or its disk is stuck"
                 )
             }
             _ => error.to_string(),
@@ -187,7 +191,7 @@ mod tests {
         let away = "https://192.0.2.7:2380";
         let only_itself = |reason: Option<String>| {
             reason.is_some_and(|reason| {
-                reason.starts_with("shed (b) was not asked: it serves only clients on the board itself")
+                reason.starts_with("shed (b) was skipped, because it serves only local clients")
             })
         };
         for url in ["http://localhost:2379", "http://127.0.0.1:2379", "http://[::1]:2379"] {
@@ -199,15 +203,18 @@ mod tests {
         }
         let down = Target { is_down: true, ..target("http://localhost:2379", away) };
         let reason = down.misrouting(Some(0xa), false).expect("another answered");
-        assert!(reason.starts_with("shed (b) is not reached by the other members"), "{reason}");
+        assert!(reason.starts_with("shed (b) is unreachable from the other members"), "{reason}");
         let named = target("http://raspberrypi:2379", away);
         assert_eq!((named.misrouting(Some(0xb), false), named.misrouting(None, true)), (None, None));
         let reason = named.misrouting(Some(0xa), false).expect("another answered");
-        assert!(reason.contains("leads to member a: start it with --advertise-client-urls"), "{reason}");
+        assert!(
+            reason.contains("leads to member a. Start the skipped member with its own address"),
+            "{reason}"
+        );
         let replaced = Target { is_down: true, ..target("http://10.0.0.2:2379", away) };
         let reason = replaced.misrouting(Some(0xa), false).expect("another answered");
         assert!(
-            reason.contains("leads to member a: if that board took its place, remove the old one"),
+            reason.contains("leads to member a. If the board was replaced, remove the old member"),
             "{reason}"
         );
         let refused = ClientError::Unreachable(vec![(String::new(), "connection refused".into())]);

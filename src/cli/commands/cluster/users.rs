@@ -50,7 +50,10 @@ pub(crate) enum UserCommand {
         input: PasswordArgs,
     },
     /// Delete a user and end the user's login sessions.
-    Delete { name: String },
+    Delete {
+        /// The user's name.
+        name: String,
+    },
     /// Show a user's roles.
     Get {
         /// The user's name.
@@ -71,9 +74,19 @@ pub(crate) enum UserCommand {
         input: PasswordArgs,
     },
     /// Grant a role to a user.
-    GrantRole { user: String, role: String },
+    GrantRole {
+        /// The user's name.
+        user: String,
+        /// The role to grant.
+        role: String,
+    },
     /// Revoke a role from a user.
-    RevokeRole { user: String, role: String },
+    RevokeRole {
+        /// The user's name.
+        user: String,
+        /// The role to revoke.
+        role: String,
+    },
 }
 
 #[derive(Args)]
@@ -87,11 +100,20 @@ pub(crate) struct PasswordArgs {
 #[derive(Subcommand)]
 pub(crate) enum RoleCommand {
     /// Add a role with no permissions.
-    Add { name: String },
+    Add {
+        /// The role's name.
+        name: String,
+    },
     /// Delete a role and revoke it from all users.
-    Delete { name: String },
+    Delete {
+        /// The role's name.
+        name: String,
+    },
     /// Show a role's permissions.
-    Get { name: String },
+    Get {
+        /// The role's name.
+        name: String,
+    },
     /// List all roles.
     List,
     /// Allow a role to read or write a key or a range of keys.
@@ -151,10 +173,11 @@ impl KeyRangeArgs {
         match (self.end.is_some() || self.from_key, self.prefix) {
             (true, _) => None,
             _ if start != key => Some(format!(
-                "{key:?} is no pattern: the star is a part of the key. For all keys that begin with {start:?}, write: '{start}' --prefix"
+                "the * in {key:?} is part of the key, not a wildcard. For all keys that start with \
+                 {start:?}, use '{start}' --prefix"
             )),
             (_, false) if key.ends_with('/') => Some(format!(
-                "this permits the key {key:?} alone. For all keys that begin with it, add --prefix"
+                "this permission covers only the key {key:?}. For all keys that start with it, add --prefix"
             )),
             _ => None,
         }
@@ -174,7 +197,8 @@ const ADVICE: [(AuthError, &str); 8] = [
     (AuthError::RoleNotGranted, "`solder user get NAME` shows the user's roles"),
     (
         AuthError::PermissionNotGranted,
-        "the keys must be exactly those that were granted, with --prefix if they had it; `solder role get NAME` shows them",
+        "pass exactly the key or range that was granted, including any --prefix. `solder role get NAME` \
+         shows the role's permissions",
     ),
     (AuthError::InvalidChange, "the user root and its role are needed while authentication is enabled"),
 ];
@@ -196,8 +220,9 @@ pub(crate) async fn auth(command: AuthCommand, session: &Session) -> CliResult {
             outln!("Authentication Enabled");
             if !session.as_etcdctl {
                 errln!(
-                    "every client needs a credential now, scripts on the boards, too: --user NAME:PASSWORD, SOLDER_USER, or an access made by \
-                 `solder --user root access new NAME`. Invitations made before have ended"
+                    "every client now needs credentials, including scripts on the boards. Use --user \
+                     NAME:PASSWORD, SOLDER_USER, or an access token from \
+                     `solder --user root access new NAME`. Existing invitations were revoked"
                 );
             }
         }
@@ -249,8 +274,8 @@ pub(crate) async fn user(command: UserCommand, session: &Session) -> CliResult {
             print_change(session, &client.user_add(&request).await?, format_args!("User {name} created"))?;
             if let Some((start, _)) = name.split_once(':').filter(|_| !no_password && !session.as_etcdctl) {
                 errln!(
-                    "Warning: the user is called {name:?}, but --user and `curl -u` take what is before the first colon, {start:?}, as \
-                     the name: a name without a colon is better"
+                    "Warning: the user name {name:?} contains a colon, so --user and `curl -u` will read it \
+                     as {start:?}. Prefer a name without a colon"
                 );
             }
             Ok(())
@@ -317,7 +342,7 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
                 "write" => PermissionType::Write,
                 "readwrite" => PermissionType::ReadWrite,
                 _ => {
-                    let hint = ": write read, write or readwrite, and behind it the key";
+                    let hint = ". Use read, write or readwrite, followed by the key";
                     let hint = if session.as_etcdctl { "" } else { hint };
                     return Err(CliError::usage(format!("invalid permission type: {kind}{hint}")));
                 }
@@ -326,7 +351,7 @@ pub(crate) async fn role(command: RoleCommand, session: &Session) -> CliResult {
             if !session.as_etcdctl && (range.key.is_empty() || range.is_empty()) {
                 let refused = AuthError::InvalidChange;
                 return Err(CliError::other(format!(
-                    "{refused}: this range has no keys: END must sort behind KEY. For all keys, write: '' --prefix"
+                    "{refused}: the range is empty. END must sort after KEY. For all keys, use '' --prefix"
                 )));
             }
             let KeyRange { key, range_end } = range;
@@ -369,8 +394,8 @@ pub(crate) fn credential(user: &str, password: Option<&str>) -> CliResult<String
         (Some(_), None) => Ok(user.to_owned()),
         (None, Some(password)) => Ok(format!("{user}:{password}")),
         (None, None) => prompt::read_password("Password: ").map(|password| format!("{user}:{password}")),
-        (Some(_), Some(_)) => {
-            Err(CliError::usage("the password is given twice: write --user NAME with --password"))
-        }
+        (Some(_), Some(_)) => Err(CliError::usage(
+            "the password was given twice. With --password, pass only the name to --user",
+        )),
     }
 }

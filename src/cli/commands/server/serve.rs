@@ -19,7 +19,7 @@ pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
 /// happened, so this also checks that the parent PID is still `parent`.
 fn exit_with_parent(parent: &str) -> Result<(), String> {
     set_parent_process_death_signal(Some(Signal::KILL))
-        .map_err(|error| format!("cannot be made to end with process {parent}: {error}"))?;
+        .map_err(|error| format!("cannot arrange to exit with parent process {parent}: {error}"))?;
     let is_alive = getppid().is_some_and(|pid| pid.as_raw_nonzero().to_string() == parent);
-    if is_alive { Ok(()) } else { Err(format!("process {parent}, which started this one, has ended")) }
+    if is_alive { Ok(()) } else { Err(format!("parent process {parent} has exited")) }
 }

@@ -80,7 +80,7 @@ impl WalPaths {
         };
         match FileLock::try_lock(lock) {
             Ok(Ok(lock)) => Ok(Some(lock)),
-            Ok(Err(_)) => Err(format!("{} is in use: stop the daemon first", self.wal.display())),
+            Ok(Err(_)) => Err(format!("{} is in use. Stop the server first", self.wal.display())),
             Err(error) => Err(format!("cannot lock {}: {error}", self.lock.display())),
         }
     }
@@ -91,7 +91,7 @@ fn inspect(paths: &WalPaths, item: &mut dyn FnMut(WalItem<'_>)) -> Result<WalSum
     let mut inspector = Inspector { on_item: item, pause: &mut || thread::sleep(WRITER_WAIT) };
     let summary = inspector.inspect(&mut disk).map_err(|error| error.to_string())?;
     match summary.segments {
-        0 => Err(format!("there is no log in {}", paths.wal.display())),
+        0 => Err(format!("there is no WAL in {}", paths.wal.display())),
         _ => Ok(summary),
     }
 }
@@ -122,35 +122,35 @@ fn salvage(paths: &WalPaths, give_up: bool) -> Result<(), String> {
     let mut has_printed = false;
     let plan = SalvagePlan::build(&mut paths.read_only()?, &mut |item| {
         if !std::mem::replace(&mut has_printed, true) {
-            output.line("# behind the damage, and to be given up:");
+            output.line("# records after the damage, to be discarded:");
         }
         output.line(item);
     });
     let Some(plan) = plan.map_err(|error| explain_unsalvageable(&error))? else {
         inspect(paths, &mut |_| {})?;
-        output.line("the log is not damaged: there is nothing to give up");
+        output.line("the WAL is not damaged, so there is nothing to discard");
         return Ok(());
     };
     if !has_printed {
-        output.line("# nothing behind the damage can be read");
+        output.line("# nothing after the damage is readable");
     }
-    output.line("# what is kept:");
+    output.line("# to be kept:");
     output.line(&plan.kept);
     require_single_voter(&plan)?;
     if !give_up {
         return Err(format!(
-            "{}: nothing was changed: with --give-up all of the above that is not kept is given up",
+            "{}. Nothing was changed. To discard the damaged record and everything after it, pass --give-up",
             plan.damage
         ));
     }
     output.flush();
     for slot in plan.slots() {
-        output.line(format_args!("# a copy is kept: {}", back_up_segment(paths, slot)?.display()));
+        output.line(format_args!("# saved a copy: {}", back_up_segment(paths, slot)?.display()));
     }
     let mut disk = WalDirectory::open(&paths.wal)
         .map_err(|error| format!("cannot open {}: {error}", paths.wal.display()))?;
     plan.execute(&mut disk).map_err(|error| error.to_string())?;
-    output.line("# the log is now:");
+    output.line("# the WAL after the repair:");
     output.line(inspect(paths, &mut |_| {})?);
     Ok(())
 }
@@ -160,7 +160,8 @@ fn explain_unsalvageable(error: &WalError) -> String {
     match error {
         WalError::Damaged { file, offset, what } => {
             format!(
-                "nothing of the log can be kept: {file} at offset {offset}: {what}: restore this board from a snapshot"
+                "no part of the WAL can be salvaged ({file} at offset {offset}: {what}). Restore this board \
+                 from a snapshot"
             )
         }
         error => error.to_string(),
@@ -173,22 +174,23 @@ fn require_single_voter(plan: &SalvagePlan) -> Result<(), String> {
     match plan.kept.members.voters.len() {
         1 => Ok(()),
         0 => Err(format!(
-            "{}: the log does not show whether this board is alone: restore it from a snapshot",
+            "{}. The WAL does not show whether this board is the only voter. Restore the board from a \
+             snapshot",
             plan.damage
         )),
         voters => Err(format!(
-            "{}: this board is one of {voters} voters, which must not lose log entries: remove it from the cluster, empty its \
-             data directory, and let it join again",
+            "{}. This board is one of {voters} voters, so it must not lose WAL entries. Remove the board \
+             from the cluster, empty its data directory, and join again",
             plan.damage
         )),
     }
 }
 
-/// Copies a segment's file to an unused name beside it, durably.
+/// Copies a segment's file to an unused name in the same directory, durably.
 fn back_up_segment(paths: &WalPaths, slot: Slot) -> Result<PathBuf, String> {
     let file = paths.read_only()?.path(slot);
     let free = |number: &u32| !backup_path(&file, *number).exists();
-    let number = (1..).find(free).expect("there are more numbers than files");
+    let number = (1..).find(free).expect("an unused file name exists");
     let copy = backup_path(&file, number);
     let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
     match copied.and_then(|()| sync_directory(&paths.wal)) {

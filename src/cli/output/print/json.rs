@@ -151,7 +151,7 @@ fn array(items: impl Iterator<Item = String>) -> String {
 /// Go escapes characters that are special in HTML and JavaScript.
 fn string(text: &str) -> String {
     let escape = |json: String, char: char| json.replace(char, &format!("\\u{:04x}", u32::from(char)));
-    let json = serde_json::to_string(text).expect("it is text");
+    let json = serde_json::to_string(text).expect("a string serializes to JSON");
     ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(json, escape)
 }
 

@@ -134,7 +134,7 @@ impl EndpointHealth {
 impl Format {
     /// The error of a command that has no output in this format.
     pub(crate) fn unsupported(self) -> CliError {
-        let value = self.to_possible_value().expect("no format is left out");
+        let value = self.to_possible_value().expect("every format has a name");
         CliError::new(Status::BadFeature, format!("{} not supported as output format", value.get_name()))
     }
 }

@@ -110,7 +110,7 @@ fn position(member: &Member, all: &[Member], positions: &[MemberPosition]) -> Ro
         Some(&MemberPosition { source, behind, age, .. }) => {
             let named = all.iter().find(|item| item.id == source && !item.name.is_empty());
             let behind = match (behind, age) {
-                (..0, _) => "not known".to_owned(),
+                (..0, _) => "unknown".to_owned(),
                 (_, 0) => format!("{behind} behind"),
                 _ => format!("{behind} behind {age} s ago"),
             };

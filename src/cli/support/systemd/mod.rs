@@ -100,16 +100,18 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
         })
     };
     let Some(unit) = endpoints.into_iter().any(is_local).then(Unit::find).flatten() else {
-        return SERVER_DOWN.with("is a server running there? `solder serve` starts one", "");
+        return SERVER_DOWN
+            .with("check that a server is running there, or start one with `solder serve`", "");
     };
     let last = if unit.status_text.is_empty() { String::new() } else { format!(" ({})", unit.status_text) };
     let (details, fix) = match (unit.has_failed, unit.is_running) {
         (true, _) => (
             format!("the solder service has failed{last}"),
-            "fix that, then run `sudo systemctl restart solder`. The log: `sudo journalctl -u solder`",
+            "check the log with `sudo journalctl -u solder`, fix the problem, then run \
+             `sudo systemctl restart solder`",
         ),
         (false, true) => (
-            format!("the solder service is starting, or listens elsewhere{last}"),
+            format!("the solder service is starting, or listens on another address{last}"),
             "see `systemctl status solder`",
         ),
         (false, false) => ("the solder service is stopped".to_owned(), "run `sudo systemctl start solder`"),

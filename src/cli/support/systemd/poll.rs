@@ -27,7 +27,7 @@ pub(crate) enum PollResult<T> {
 /// A client of the service's server.
 pub(crate) fn client(settings: &Settings) -> Result<Client, String> {
     let address = local_server::local_address(&settings.listen_client)
-        .ok_or("the service serves no clients: see --listen-client-urls")?;
+        .ok_or("the service does not listen for clients. Check --listen-client-urls")?;
     let endpoint: Endpoint = address.to_string().parse()?;
     Ok(Client::new(Options::new(vec![endpoint])))
 }
@@ -49,7 +49,9 @@ pub(crate) fn until<T>(
             UnitState::Restarting => String::new(),
             UnitState::Starting(reason) => reason,
             UnitState::Failed(reason) if reason.is_empty() => {
-                return Err("the service does not start: `journalctl --unit=solder` says why".to_owned());
+                return Err(
+                    "the service failed to start. Run `journalctl --unit=solder` for details".to_owned()
+                );
             }
             UnitState::Failed(reason) => return Err(reason),
             UnitState::Ready => match async_io::block_on(check()) {
@@ -58,7 +60,7 @@ pub(crate) fn until<T>(
                 Ok(PollResult::Pending(reason)) => reason,
                 Err(error) => {
                     if failing_since.get_or_insert_with(Instant::now).elapsed() > UNRESPONSIVE_MAX {
-                        return Err(format!("the service runs, but does not answer: {error}"));
+                        return Err(format!("the service is running but does not respond: {error}"));
                     }
                     String::new()
                 }

@@ -51,7 +51,7 @@ impl Unit {
         let mut environment = parse_environment(&self.environment);
         let env_file = match fs::read(ENVIRONMENT_FILE) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(format!("cannot read {ENVIRONMENT_FILE}: {error}: run this command with sudo"));
+                return Err(format!("cannot read {ENVIRONMENT_FILE}: {error}. Run this command with sudo"));
             }
             file => file.unwrap_or_default(),
         };

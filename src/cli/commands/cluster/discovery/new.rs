@@ -23,8 +23,10 @@ struct DiscoveryUrl {
 
 pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult {
     let body = session.client.page("POST", &format!("/new?size={}", args.size)).await?;
-    let mut url = DiscoveryUrl::parse(&body)
-        .ok_or("the server's answer is no discovery URL: is it an older solder, or something else?")?;
+    let mut url = DiscoveryUrl::parse(&body).ok_or(
+        "the server did not return a discovery URL. It may be an older version of Solder, or a different \
+         program",
+    )?;
     let mut warning = None;
     if url.is_loopback() {
         match external_host(&url, session).await {
@@ -40,11 +42,10 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
     }
     let (size, days) = (args.size, limits::DISCOVERY_TTL_S / 86_400);
     let boards = if size == 1 { "board" } else { "boards" };
+    errln!("Run `solder serve --discovery 'URL'` on {size} {boards}. The URL expires in {days} days.");
     errln!(
-        "Start `solder serve --discovery 'URL'` on {size} {boards}, within {days} days: then the URL expires."
-    );
-    errln!(
-        "Anyone who has the URL can join the cluster: the part after the # is the secret, which was made here and never sent."
+        "Anyone with the URL can join the cluster. The part after the # is a secret that was generated on \
+         this machine and never sent."
     );
     Ok(())
 }
@@ -53,7 +54,10 @@ pub(super) async fn run(args: &DiscoveryNewArgs, session: &Session) -> CliResult
 /// why other boards cannot reach the service.
 async fn external_host(url: &DiscoveryUrl, session: &Session) -> Result<String, String> {
     let address = member::primary_address().ok_or_else(|| {
-        format!("no other board can reach {}: write an address of this one in its place", url.host)
+        format!(
+            "other boards cannot reach {}. Replace it in the URL with this board's network address",
+            url.host
+        )
     })?;
     let host = url.with_address(address);
     let endpoint: Endpoint = host.parse()?;
@@ -61,11 +65,11 @@ async fn external_host(url: &DiscoveryUrl, session: &Session) -> Result<String, 
     match found {
         Ok(_) => Ok(host),
         Err(ClientError::Unreachable(_)) => Err(
-            "no other board can reach the service, which listens on loopback only: start it with --listen-client-urls \
-             http://[::]:2379"
+            "other boards cannot reach the discovery service, because it listens only on loopback. Start it \
+             with --listen-client-urls http://[::]:2379"
                 .to_owned(),
         ),
-        Err(error) => Err(format!("no other board may reach {host}: {error}")),
+        Err(error) => Err(format!("other boards may be unable to reach {host}: {error}")),
     }
 }
 

@@ -28,7 +28,7 @@ impl ConfigFile<'_> {
         let path = path.canonicalize().unwrap_or(path);
         let is_writable = |path: &Path| access(path, Access::WRITE_OK).is_ok();
         if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(is_writable) {
-            return Err(format!("{} is for root to change: run `sudo solder join`", path.display()).into());
+            return Err(format!("only root can change {}. Run `sudo solder join`", path.display()).into());
         }
         let original = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -71,9 +71,8 @@ impl ConfigFile<'_> {
         let temp = self.temp_path();
         let settings = self.unit.settings(Some(&temp)).and_then(|settings| {
             let name = key.to_ascii_uppercase();
-            let overridden = format!(
-                "SOLDER_{name} in {ENVIRONMENT_FILE} is used instead of the settings file: remove it there"
-            );
+            let overridden =
+                format!("SOLDER_{name} in {ENVIRONMENT_FILE} overrides the config file. Remove the variable");
             if is_set(&settings) { Ok(settings) } else { Err(overridden) }
         });
         settings.map(|settings| (text, settings)).map_err(|error| {
@@ -98,8 +97,8 @@ impl ConfigFile<'_> {
     /// `system::write_atomic` cannot set the group, and would rename the file before it is validated.
     fn write_temp(&self, text: &[u8]) -> CliResult {
         let group = self.unit.group().ok_or(
-            "the group that the service runs as is unknown, so it could not read its settings: \
-                 start it once with `sudo systemctl start solder`, then run this again",
+            "cannot find the service's group, which needs to read the config file. Run \
+             `sudo systemctl start solder` once, then try again",
         )?;
         let write = || {
             fs::create_dir_all(self.path.parent().unwrap_or(Path::new("/")))?;

@@ -47,12 +47,13 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
         return Err(no_service_error(url_arg.as_deref(), replaces.as_deref()));
     };
     let file = ConfigFile::open(&unit)?;
-    let prompt = "URL that `solder invite` has printed on a member";
+    let prompt = "Invite URL (run `solder invite` on a member)";
     let url = prompt::secret_url(url_arg, prompt, |text| JoinUrl::parse(text).is_ok())?;
     let parsed = JoinUrl::parse(&url)?;
     if parsed.discovery == Discovery::AnnounceOnly {
         return Err(CliError::other(
-            "`mdns` names no cluster: give the URL that `solder invite` prints on a member of it",
+            "`mdns` does not identify a cluster. Run `solder invite` on a member, and use the URL that it \
+             prints",
         ));
     }
     let settings = file.write_discovery(&url, &parsed, replaces.as_deref())?;
@@ -62,7 +63,7 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
             Output::new().line(&message);
             if let Some(old) = joining.backup.and_then(Replacement::commit) {
                 let old = old.display();
-                errln!("The data that this board had is in {old}. Delete it once nothing in it is needed");
+                errln!("This board's old data is in {old}. Delete it when you no longer need it");
             }
             replace_error.map_or(Ok(()), |reason| Err(CliError::other(reason)))
         }
@@ -74,11 +75,11 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
             undone?;
             let before = if had_backup { "The settings and the data are" } else { "The settings are" };
             let advice = if is_data_conflict && !had_backup && !reason.contains("--fresh") {
-                "\nTo join without the data that this board has: `sudo solder join --fresh` puts it aside"
+                "\nTo move this board's data to a backup and join without it, run `sudo solder join --fresh`"
             } else {
                 ""
             };
-            Err(CliError::other(format!("{reason}\n{before} as they were before{advice}")))
+            Err(CliError::other(format!("{reason}\n{before} unchanged{advice}")))
         }
     }
 }
@@ -100,14 +101,14 @@ impl JoinAttempt<'_> {
         let had_data = member::has_data(&self.settings.data_dir);
         match wait::restart_and_wait(self.unit, self.settings, had_data) {
             Err(JoinError { reason, is_data_conflict: true }) if self.backup.is_none() => {
-                let text = format!("{reason}\nPut the data that this board has aside, and join without it?");
+                let text = format!("{reason}\nMove this board's data to a backup and join without it?");
                 match prompt::confirm(&text) {
                     Some(true) => {
                         self.back_up_data()?;
                         wait::restart_and_wait(self.unit, self.settings, false)
                     }
                     Some(false) => {
-                        let reason = "this board keeps its data, and is no member of that cluster".to_owned();
+                        let reason = "this board kept its data and did not join the cluster".to_owned();
                         Err(JoinError { reason, is_data_conflict: false })
                     }
                     None => Err(JoinError { reason, is_data_conflict: true }),
@@ -120,7 +121,7 @@ impl JoinAttempt<'_> {
     fn back_up_data(&mut self) -> Result<(), String> {
         self.unit.stop()?;
         let dir = &self.settings.data_dir;
-        let owner = self.unit.owner(dir).ok_or("the user that the service runs as is unknown")?;
+        let owner = self.unit.owner(dir).ok_or("cannot find the user that the service runs as")?;
         let backup = data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir));
         self.backup = Some(backup.map_err(|error| error.reason())?);
         Ok(())
@@ -140,7 +141,8 @@ fn no_service_error(url: Option<&str>, replaces: Option<&str>) -> CliError {
     CliError::new(
         Status::BadConnection,
         format!(
-            "Solder does not run as a service here, and a board joins when its server starts. Run\n  solder serve --discovery '{url}'{replace}"
+            "Solder does not run as a service here. To join, start the server with the URL:\n  solder serve \
+             --discovery '{url}'{replace}"
         ),
     )
 }

@@ -26,7 +26,7 @@ pub(super) struct JoinError {
 
 /// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has substrings of the messages
 /// that mean it has data from a former membership.
-const FOREIGN_DATA: [&str; 2] = ["--discovery is ignored", "this board's data is of another cluster"];
+const FOREIGN_DATA: [&str; 2] = ["--discovery is ignored", "this board's data belongs to another cluster"];
 const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
 
 /// Restarts the service and waits until the board is a member.
@@ -43,7 +43,7 @@ pub(super) fn restart_and_wait(
     let mut is_first = true;
     let report = |reason: &str| {
         if std::mem::take(&mut is_first) {
-            errln!("The board goes on by itself if this command is ended.");
+            errln!("If you stop this command, the board keeps trying to join.");
         }
         errln!("{reason}");
     };
@@ -70,8 +70,8 @@ async fn poll_status(
     let status = match client.status().await {
         // Authentication is enabled in the cluster's data, so this error shows that the board has that data.
         Err(error) if needs_login(&error) => {
-            let message =
-                "This board is a member of the cluster. `solder --user NAME member list` shows all of them";
+            let message = "This board is a member of the cluster. To list the members, run \
+                 `solder --user NAME member list`";
             return Ok(PollResult::Done(Joined { message: message.to_owned(), replace_error: None }));
         }
         status => status?,
@@ -85,7 +85,7 @@ async fn poll_status(
         return Ok(PollResult::Failed(format!("{}, which was replaced by a recovery", FOREIGN_DATA[1])));
     }
     if let Some(forming) = find(conditions::FORMING) {
-        let message = format!("This board has begun the cluster. It is {forming}");
+        let message = format!("This board has started a new cluster, which is {forming}");
         return Ok(PollResult::Done(Joined { message, replace_error: None }));
     }
     let (list, is_local_view) = client.members().await?;
@@ -103,7 +103,7 @@ async fn poll_status(
         } else {
             ""
         };
-        PollResult::Pending(format!("waiting for a leader; `solder status` shows why{fresh}"))
+        PollResult::Pending(format!("waiting for a leader. Run `solder status` for details{fresh}"))
     } else {
         let not_replaced = find(conditions::NOT_REPLACED);
         PollResult::Done(join_result(&list, own_id, settings.replaces.as_deref(), not_replaced))
@@ -118,7 +118,7 @@ async fn check_same_cluster(client: &Client, settings: &Settings) -> Result<Opti
     let is_known = client.invites().await?.invites.iter().any(|invite| invite.id == url.token);
     Ok((!is_known).then(|| {
         format!(
-            "{}, or the URL is no longer valid: the cluster in which this board is a member does not know the URL",
+            "{}, or the URL is no longer valid. This board's current cluster does not recognize the URL",
             FOREIGN_DATA[1]
         )
     }))
@@ -144,8 +144,8 @@ fn join_result(
     }
     let reason = not_replaced.map(Condition::to_string).unwrap_or_else(|| {
         format!(
-            "{name} is not replaced: this board was a member before. If {name} is gone for good, run `solder member remove {name}`, and \
-             set `name = \"{name}\"` for this board"
+            "{name} was not replaced, because this board was already a member. If {name} is permanently \
+             lost, run `solder member remove {name}` and set `name = \"{name}\"` for this board"
         )
     });
     Joined { message, replace_error: Some(reason) }

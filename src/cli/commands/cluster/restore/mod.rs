@@ -49,7 +49,8 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let file = &args.file;
     let Some(unit) = Unit::find() else {
         return Err(CliError::other(format!(
-            "Solder does not run as a service here. To make a data directory of the snapshot, run\n  solder snapshot restore '{}' --data-dir DIR",
+            "Solder does not run as a service here. To create a data directory from the snapshot, run\n  \
+             solder snapshot restore '{}' --data-dir DIR",
             file.display()
         )));
     };
@@ -82,9 +83,9 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
 /// Checks that this user can replace the data directory, and returns the user and group of the service.
 fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<(u32, u32)> {
     if dir.parent().is_none_or(|parent| access(parent, Access::WRITE_OK).is_err()) {
-        return Err(format!("{} is for root to replace: run `sudo solder {command}`", dir.display()).into());
+        return Err(format!("only root can replace {}. Run `sudo solder {command}`", dir.display()).into());
     }
-    unit.owner(dir).ok_or_else(|| CliError::other("the user that the service runs as is unknown"))
+    unit.owner(dir).ok_or_else(|| CliError::other("cannot find the user that the service runs as"))
 }
 
 /// What was restored.
@@ -203,7 +204,10 @@ fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &s
         Ok(())
     };
     match revert() {
-        Ok(()) => CliError::other(format!("{reason}\nNothing was {verb}: the data is as it was before")),
-        Err(other) => CliError::other(format!("{reason}\nNothing was {verb}, and: {}", other.reason())),
+        Ok(()) => CliError::other(format!("{reason}\nNothing was {verb}. The data is unchanged")),
+        Err(other) => CliError::other(format!(
+            "{reason}\nNothing was {verb}, and the rollback failed: {}",
+            other.reason()
+        )),
     }
 }

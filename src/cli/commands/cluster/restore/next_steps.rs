@@ -17,19 +17,20 @@ pub(super) fn print(
     backup: Option<&Path>,
 ) {
     if let Some(backup) = backup {
-        errln!("The data from before is in {}. Delete it once nothing in it is needed", backup.display());
+        errln!("The old data is in {}. Delete it when you no longer need it", backup.display());
     }
     if outcome.awaits_quorum {
         errln!(
-            "The cluster serves once a majority of the boards in --initial-cluster is restored from the same snapshot"
+            "To start the cluster, restore the same snapshot on a majority of the boards in \
+             --initial-cluster"
         );
     }
     if !outcome.kept_tokens.is_empty() {
-        errln!("These accesses are still valid: {}", outcome.kept_tokens.join(", "));
+        errln!("These access tokens are still valid: {}", outcome.kept_tokens.join(", "));
     }
     if !outcome.lost_tokens.is_empty() {
         errln!(
-            "These accesses are no longer valid: {}. `solder access new NAME` makes new ones",
+            "These access tokens are no longer valid: {}. Create new tokens with `solder access new NAME`",
             outcome.lost_tokens.join(", ")
         );
     }
@@ -37,17 +38,18 @@ pub(super) fn print(
     let boards = other_boards(outcome, contents);
     // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
     if !boards.is_empty() && settings.initial_cluster.len() <= 1 {
-        let urls = if outcome.has_ca { "" } else { "; earlier URLs are no longer valid" };
+        let urls = if outcome.has_ca { "" } else { ". Earlier invite URLs are no longer valid" };
         errln!(
-            "Other boards have to join again: {}. On each, run `sudo solder join --fresh` with the URL that `solder invite` prints \
-             here{urls}",
+            "These boards must join again: {}. Run `solder invite` here, then `sudo solder join --fresh` \
+             with that URL on each board{urls}",
             boards.join(", ")
         );
     }
     let commands = service_commands(outcome, contents, settings).join("\n");
     if !commands.is_empty() {
         errln!(
-            "This board served more than its settings say. To add it again, with the checks that it had, run\n{commands}"
+            "This board had services that are not in its config file. To add them again, run these commands \
+             and include each service's health check:\n{commands}"
         );
     }
 }
@@ -56,7 +58,8 @@ fn print_users(outcome: &RestoreOutcome, contents: &SnapshotExtract) {
     let saved = member::snapshot_users(&contents.members);
     match &outcome.users {
         None if !saved.is_empty() => errln!(
-            "The users and passwords are those of the backup: {}. Delete those that were deleted since: `solder user delete NAME`",
+            "These users and their passwords were restored from the backup: {}. If you deleted a user after \
+             the backup, run `solder user delete NAME` again",
             saved.join(", ")
         ),
         Some(current) => {

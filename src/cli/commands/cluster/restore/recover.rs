@@ -42,7 +42,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     let (client, prober) = (poll::client(&settings)?, Prober::new(&settings)?);
 
     if !unit.is_running {
-        errln!("Starting the solder service, which knows the other boards.");
+        errln!("Starting the solder service to look up the other boards.");
     }
     let start = if unit.is_running { Restart::default() } else { unit.restart()? };
     let unreachable = |reason| ClientError::Unreachable(vec![("its peer port".to_owned(), reason)]);
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     check_recoverable(&probe, args.yes)?;
     print_probe(&probe);
     if !args.yes {
-        match prompt::confirm("Are all other boards powered off, or lost for good?") {
+        match prompt::confirm("Are all other boards powered off, or permanently lost?") {
             // A board may have come back while the user was thinking.
             Some(true) => check_recoverable(&block_on(prober.probe())?, false)?,
             Some(false) => return Err(CliError::other("nothing was changed")),
@@ -80,7 +80,7 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
         Ok(tokens) => tokens,
         Err(error) => return Err(roll_back(&unit, backup, error, "recovered")),
     };
-    outln!("recovered: this board is now a cluster of its own, and accepts writes");
+    outln!("recovered: this board is now a one-board cluster and accepts writes");
     if let Some(old) = backup.and_then(Replacement::commit) {
         errln!("A backup of the old data directory is in {}.", old.display());
     }
@@ -177,10 +177,12 @@ fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<
     if !tokens.is_empty() && has_ca_key == Some(false) {
         errln!("This board did not have the CA key, so it has made a new CA:");
         errln!(
-            "  Laptops with `solder login` keep working. If one reports a certificate error, give it a new token with `solder access new NAME`."
+            "  Laptops with `solder login` keep working. If a laptop reports a certificate error, give it a \
+             new token with `solder access new NAME`."
         );
         errln!(
-            "  Phones and browsers must accept the new certificate. One that has never opened this board needs a new token."
+            "  Phones and browsers must accept the new certificate. They need a new token if they have \
+             never opened this board's web UI."
         );
         let ca = member::tls_dir(dir).join("ca.crt");
         errln!("  curl and other programs need the new CA certificate, {}.", ca.display());

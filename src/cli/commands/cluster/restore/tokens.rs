@@ -38,7 +38,8 @@ impl TokenChoice {
                 let names: Vec<String> = input::split_words(names).map(str::to_owned).collect();
                 match names.iter().find(|name| !tokens.contains(name)) {
                     Some(unknown) => {
-                        Err(format!("there is no access {unknown}: there are {}", tokens.join(", ")).into())
+                        Err(format!("unknown access token {unknown}. The tokens are: {}", tokens.join(", "))
+                            .into())
                     }
                     None => Ok(names),
                 }
@@ -50,7 +51,7 @@ impl TokenChoice {
 /// Prompts for the tokens to keep. Returns `None` if there is no terminal.
 fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
     prompt::read_reply(&format!(
-        "These accesses are known: {}. Which of them stay valid? [all, none, or names; Enter: all]",
+        "Access tokens: {}. Which should stay valid? [all, none, or names; default: all]",
         tokens.join(", ")
     ))
 }

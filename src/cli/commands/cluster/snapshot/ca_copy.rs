@@ -42,14 +42,14 @@ pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> CliResult {
     let is_holder = |row: &[u8]| MemberRow::decode(row).is_ok_and(|row| row.key == *member_key);
     if !snapshot::members(snapshot).map_err(CliError::other)?.iter().any(|(_, row)| is_holder(row)) {
         return Err(CliError::other(
-            "the CA was not saved: the key in that data directory belongs to no member of the saved cluster: name the data \
-             directory of a member with --with-authority=DIR",
+            "the CA was not saved, because the data directory's key does not belong to a member of the \
+             snapshot's cluster. Pass a member's data directory with --with-authority=DIR",
         ));
     }
     let path = path(snapshot);
     copy.write(&path).map_err(CliError::other)?;
     print_line(format!(
-        "CA saved at {}: keep this file secret, because anyone who has it can join the cluster",
+        "CA saved at {}. Keep this file secret: anyone with a copy can join the cluster",
         path.display()
     ))
 }
@@ -66,9 +66,13 @@ pub(super) fn print_status(snapshot: &Path, cluster: ClusterId) {
     }
     match CaBackup::read(&path) {
         Ok(copy) if copy.cluster() == cluster => {
-            errln!("{} has the CA of its cluster: SHA-256 {}", path.display(), hex(copy.ca_fingerprint()));
+            errln!(
+                "{} contains the CA of the snapshot's cluster: SHA-256 {}",
+                path.display(),
+                hex(copy.ca_fingerprint())
+            );
         }
-        Ok(copy) => errln!("{} has the CA of another cluster, {}", path.display(), copy.cluster()),
+        Ok(copy) => errln!("{} contains the CA of another cluster, {}", path.display(), copy.cluster()),
         Err(error) => errln!("{error}"),
     }
 }

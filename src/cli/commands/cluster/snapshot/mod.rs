@@ -72,7 +72,7 @@ pub(crate) struct SnapshotRestoreArgs {
     /// Increase the revision by N. Use this if clients have seen revisions newer than the snapshot.
     #[arg(long, default_value_t = 0, value_name = "N")]
     bump_revision: u64,
-    /// Mark the history as compacted, so that clients that resume a watch are told to restart it.
+    /// Mark the history as compacted, so that clients must restart their watches instead of resuming them.
     #[arg(long)]
     mark_compacted: bool,
     /// Accept a snapshot whose checksum is missing or wrong.
@@ -90,7 +90,7 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
             Err(CliError::usage("snapshot save expects one argument"))
         }
         SnapshotCommand::Save { file: Some(file), .. } if file.is_dir() => Err(CliError::usage(format!(
-            "{} is a directory: name a file in it, such as {}",
+            "{} is a directory. Pass a file name, such as {}",
             file.display(),
             file.join("solder.snapshot").display()
         ))),
@@ -139,12 +139,12 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
     };
     let restored = member::restore(&args.file, &options, restore_config).map_err(CliError::other)?;
     let directory = options.data_dir.display();
-    outln!("{directory} holds the snapshot, at revision {}", restored.revision.0);
+    outln!("restored the snapshot to {directory}, at revision {}", restored.revision.0);
     warn_about_credentials(&args.file, copy.is_some());
     if copy.is_none() && ca_copy::path(&args.file).exists() {
         errln!(
-            "{} was not used, so the new cluster has a new CA: it accepts no boards and URLs of the old one. To keep the old \
-             CA, restore with --with-authority",
+            "{} was not used, so the new cluster has a new CA and rejects the old cluster's boards and \
+             URLs. To keep the old CA, restore with --with-authority",
             ca_copy::path(&args.file).display()
         );
     }
@@ -221,7 +221,7 @@ impl Download {
     fn finish(mut self, file: &Path) -> CliResult {
         if self.hash.clone().finish().as_ref() != &self.tail[..] {
             return Err(CliError::other(
-                "the snapshot is broken or cut off: its checksum does not match: try again",
+                "the snapshot is corrupt or incomplete (checksum mismatch). Try again",
             ));
         }
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
@@ -279,7 +279,7 @@ fn warn_about_credentials(file: &Path, has_ca: bool) {
     let Ok(contents) = snapshot::extract(file, is_private) else { return };
     let tokens = if has_ca { InheritedTokens::from_snapshot(&contents) } else { InheritedTokens::default() };
     let kinds = [
-        ("accesses", tokens.token_names(), "solder access revoke NAME"),
+        ("access tokens", tokens.token_names(), "solder access revoke NAME"),
         ("invitations", tokens.invitations(), "solder invite --revoke ID"),
         ("users", member::snapshot_users(&contents.members), "solder user delete NAME"),
     ];
@@ -287,6 +287,10 @@ fn warn_about_credentials(file: &Path, has_ca: bool) {
     let lines: Vec<String> =
         valid.map(|(kind, names, how)| format!("  {kind}: {}   (`{how}`)", names.join(", "))).collect();
     if !lines.is_empty() {
-        errln!("Valid again as in the backup, so end what was ended since:\n{}", lines.join("\n"));
+        errln!(
+            "These credentials from the backup are valid again. Remove any that you revoked or deleted \
+             after the backup:\n{}",
+            lines.join("\n")
+        );
     }
 }
