@@ -11,8 +11,8 @@ use super::{Restart, Unit, UnitState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A server that has reported readiness should respond. So a failed request is fatal once this long has passed since
-/// the first failed request.
+/// A server that has reported readiness should respond. So polling fails once requests have failed for this long
+/// without a success in between.
 const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
 
 /// The result of one poll of the server.
@@ -34,8 +34,7 @@ pub(crate) fn client(settings: &Settings) -> Result<Client, String> {
 
 /// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that reason changes.
 ///
-/// Fails if the service fails, `check` returns `Failed`, or requests still fail `UNRESPONSIVE_MAX` after the first
-/// failure.
+/// Fails if the service fails, `check` returns `Failed`, or every request fails for `UNRESPONSIVE_MAX`.
 pub(crate) fn until<T>(
     unit: &Unit,
     restart: &Restart,
@@ -57,7 +56,10 @@ pub(crate) fn until<T>(
             UnitState::Ready => match async_io::block_on(check()) {
                 Ok(PollResult::Done(done)) => return Ok(done),
                 Ok(PollResult::Failed(reason)) => return Err(reason),
-                Ok(PollResult::Pending(reason)) => reason,
+                Ok(PollResult::Pending(reason)) => {
+                    failing_since = None;
+                    reason
+                }
                 Err(error) => {
                     if failing_since.get_or_insert_with(Instant::now).elapsed() > UNRESPONSIVE_MAX {
                         return Err(format!("the service is running but does not respond: {error}"));
