@@ -55,7 +55,8 @@ impl Jwt {
         let private = keys.private.as_deref();
         let (encoding_key, decoding_key) = match method.family() {
             AlgorithmFamily::Hmac => {
-                let secret = private.ok_or("priv-key is missing: it names a file with the secret")?;
+                let secret =
+                    private.ok_or("priv-key is missing. Set it to the file that contains the secret")?;
                 let text = |error: Error| error.to_string();
                 let encoding_key = EncodingKey::from_secret(secret).map_err(text)?;
                 (Some(encoding_key), DecodingKey::from_secret(secret).map_err(text)?)
@@ -63,7 +64,8 @@ impl Jwt {
             family => {
                 let derived = private.map(|private| derive_public_key(method, private)).transpose()?;
                 let public = keys.public.clone().or(derived);
-                let public = public.ok_or("pub-key is missing: it names a file with the public key")?;
+                let public =
+                    public.ok_or("pub-key is missing. Set it to the file that contains the public key")?;
                 match family {
                     AlgorithmFamily::Rsa => {
                         (private.map(EncodingKey::from_rsa_der), DecodingKey::from_rsa_der(&public))
@@ -75,9 +77,10 @@ impl Jwt {
         let jwt = Jwt { method, encoding_key, decoding_key, ttl: keys.ttl };
         if jwt.encoding_key.is_some() {
             let far_future = Duration::from_secs(u64::from(u32::MAX));
-            let token =
-                jwt.issue("", 0, far_future).map_err(|error| format!("priv-key cannot sign: {error}"))?;
-            jwt.verify(&token).ok_or("priv-key and pub-key do not belong together")?;
+            let token = jwt
+                .issue("", 0, far_future)
+                .map_err(|error| format!("cannot sign with priv-key: {error}"))?;
+            jwt.verify(&token).ok_or("priv-key and pub-key do not match")?;
         }
         Ok(jwt)
     }
@@ -85,7 +88,7 @@ impl Jwt {
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
         let key = self.encoding_key.as_ref();
-        let key = key.ok_or("this board has no priv-key for tokens: log in at another member")?;
+        let key = key.ok_or("this board has no priv-key to sign tokens. Log in to another member")?;
         let claims = Claims { username: user.to_owned(), revision, exp: (now + self.ttl).as_secs() };
         encode(&Header::new(self.method), &claims, key).map_err(|error| error.to_string())
     }
@@ -105,20 +108,20 @@ impl Jwt {
     }
 }
 
-const METHOD_ADVICE: &str = "use ES256, or RS, PS, HS with 256, 384 or 512, or ES384";
+const METHOD_ADVICE: &str = "Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512";
 
 fn parse_method(name: &str) -> Result<Algorithm, String> {
     match name.parse() {
         Ok(method) if method != Algorithm::EdDSA => Ok(method),
-        _ if name.is_empty() => Err(format!("sign-method is missing: {METHOD_ADVICE}")),
-        _ => Err(format!("unknown sign-method {name:?}: {METHOD_ADVICE}")),
+        _ if name.is_empty() => Err(format!("sign-method is missing. {METHOD_ADVICE}")),
+        _ => Err(format!("unknown sign-method {name:?}. {METHOD_ADVICE}")),
     }
 }
 
 fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, String> {
     RsaKeyPair::from_pkcs8(private)
         .or_else(|_| RsaKeyPair::from_der(private))
-        .map_err(|error| format!("priv-key is no RSA key that can be used: {error}"))
+        .map_err(|error| format!("priv-key is not a usable RSA key: {error}"))
 }
 
 fn ecdsa_key_pair(method: Algorithm, private: &[u8]) -> Result<EcdsaKeyPair, String> {
@@ -127,7 +130,10 @@ fn ecdsa_key_pair(method: Algorithm, private: &[u8]) -> Result<EcdsaKeyPair, Str
         _ => &ring_signature::ECDSA_P384_SHA384_FIXED_SIGNING,
     };
     EcdsaKeyPair::from_pkcs8(algorithm, private, &SystemRandom::new()).map_err(|error| {
-        format!("priv-key is no key for {method:?} in PKCS #8 (`openssl pkcs8 -topk8 -nocrypt`): {error}")
+        format!(
+            "priv-key is not an {method:?} key in PKCS #8 format: {error}. Convert it with `openssl \
+            pkcs8 -topk8 -nocrypt`"
+        )
     })
 }
 
@@ -157,7 +163,9 @@ impl RingSigner {
             }
             Algorithm::ES256 | Algorithm::ES384 => {
                 let signed = ecdsa_key_pair(method, key)?.sign(&random, message);
-                return signed.map(|signed| signed.as_ref().to_vec()).map_err(|_| "no random numbers".into());
+                return signed
+                    .map(|signed| signed.as_ref().to_vec())
+                    .map_err(|_| "cannot generate random numbers".into());
             }
             Algorithm::RS256 => &ring_signature::RSA_PKCS1_SHA256,
             Algorithm::RS384 => &ring_signature::RSA_PKCS1_SHA384,

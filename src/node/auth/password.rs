@@ -12,9 +12,9 @@ pub const COST_MAX: u32 = 31;
 pub fn hash(password: &str, cost: u32) -> Result<PasswordHash, String> {
     non_truncating_hash(password, cost).map(PasswordHash).map_err(|error| match error {
         BcryptError::Truncation(_) => {
-            "bcrypt: password length exceeds 71 bytes: choose a shorter one".to_owned()
+            "bcrypt: password length exceeds 71 bytes. Choose a shorter password".to_owned()
         }
-        error => format!("the password cannot be hashed: {error}"),
+        error => format!("cannot hash the password: {error}"),
     })
 }
 

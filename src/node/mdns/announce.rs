@@ -33,15 +33,22 @@ async fn run_responder<T>(service: &MdnsService, reason: &str, logger: &DedupLog
     let _responder = loop {
         match Responder::start(service) {
             Ok(responder) => break responder,
-            Err(error) => {
-                logger.log(Level::Warn, format!("boards cannot find this one by mDNS: {reason}, and {error}"))
-            }
+            Err(error) => logger.log(
+                Level::Warn,
+                format!(
+                    "cannot announce this board by mDNS: {reason}, and the built-in responder failed: \
+                     {error}"
+                ),
+            ),
         }
         Timer::after(RETRY_DELAY).await;
     };
     logger.log(
         Level::Info,
-        format!("boards find this one by mDNS as {:?}, answered by Solder itself: {reason}", service.name),
+        format!(
+            "announcing this board by mDNS as {:?} with the built-in responder, because {reason}",
+            service.name
+        ),
     );
     pending().await
 }

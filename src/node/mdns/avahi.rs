@@ -55,10 +55,10 @@ impl Avahi {
         let mut publisher = Publisher { service, name: service.name.clone(), was_published: false, logger };
         let reason = match self.try_publish(&mut publisher).await {
             Ok(()) => "avahi is not running".into(),
-            Err(Error::Remote { text, .. }) => format!("avahi refuses it: {text}"),
+            Err(Error::Remote { text, .. }) => format!("avahi rejected the announcement: {text}"),
             Err(Error::Connection(error)) => {
                 self.bus = None;
-                format!("avahi cannot be reached by D-Bus: {error}")
+                format!("avahi is unreachable over D-Bus: {error}")
             }
         };
         Unpublished { reason, was_published: publisher.was_published }
@@ -86,7 +86,7 @@ impl Avahi {
             bus.add_match(&format!("type='signal',member='NameOwnerChanged',arg0='{AVAHI}'")).await?;
             self.bus = Some(bus);
         }
-        Ok(self.bus.as_mut().expect("it is connected"))
+        Ok(self.bus.as_mut().expect("the bus is connected"))
     }
 
     /// Waits until avahi starts.
@@ -138,7 +138,7 @@ impl Publisher<'_> {
                 RUNNING if signal.interface == SERVER => self.add_service(bus, group).await?,
                 ESTABLISHED if is_group => {
                     self.was_published = true;
-                    let text = format!("boards find this one by mDNS as {:?}, through avahi", self.name);
+                    let text = format!("announcing this board by mDNS as {:?} through avahi", self.name);
                     self.logger.log(Level::Info, text);
                 }
                 COLLISION if is_group => {
@@ -165,7 +165,7 @@ impl Publisher<'_> {
                 Ok(_) => return bus.call(group_method(group, "Commit"), Body::default()).await.map(drop),
             }
         }
-        Err(refused(format!("{NAMES_MAX} names are taken, the last was {:?}", self.name)))
+        Err(refused(format!("tried {NAMES_MAX} names, but all are taken. The last was {:?}", self.name)))
     }
 
     async fn rename(&mut self, bus: &mut Bus) -> Result<(), Error> {

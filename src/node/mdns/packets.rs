@@ -180,7 +180,7 @@ mod tests {
         }
     }
 
-    /// Phones ask for several types at once, also for some that were invented later.
+    /// Phones ask for several types in one query, including newer types.
     #[test]
     fn a_query_with_types_that_are_unknown_here() {
         let own_names = BTreeSet::from(["web.local".to_owned()]);

@@ -83,7 +83,7 @@ impl SharedNames {
         let mut logged = self.logged.borrow_mut();
         for name in &desired.names {
             if logged.insert(name.clone()) {
-                log::info!("a service is found in this network as {name}, at {}", addresses.join(" and "));
+                log::info!("announcing a service on this network as {name}, at {}", addresses.join(" and "));
             }
         }
     }
@@ -101,7 +101,7 @@ pub async fn publish_names<T>(names: &SharedNames) -> T {
         match publish_via_avahi(&mut avahi, names).await {
             Ok(()) => {}
             Err(Error::Remote { text, .. }) => {
-                logger.log(Level::Warn, format!("avahi does not publish the names of services: {text}"));
+                logger.log(Level::Warn, format!("avahi rejected the service names: {text}"));
                 // Closing the connection makes avahi remove the partly published records.
                 avahi.bus = None;
                 Timer::after(RETRY_DELAY).await;
@@ -111,7 +111,7 @@ pub async fn publish_names<T>(names: &SharedNames) -> T {
         }
         let responder = async {
             if let Err(error) = run_responder(names).await {
-                logger.log(Level::Warn, format!("the names of services cannot be found by mDNS: {error}"));
+                logger.log(Level::Warn, format!("cannot announce service names by mDNS: {error}"));
                 Timer::after(RETRY_DELAY).await;
             }
         };

@@ -60,7 +60,7 @@ impl MulticastSockets {
 /// Only logs the error, because one unreachable host or network must not stop responses to the others.
 fn log_failure(sent: io::Result<usize>) {
     if let Err(error) = sent {
-        log::debug!("an answer by mDNS was not sent: {error}");
+        log::debug!("cannot send an mDNS response: {error}");
     }
 }
 

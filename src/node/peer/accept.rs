@@ -33,7 +33,7 @@ pub(super) async fn accept_loop(shared: Rc<Shared>, listener: PeerListener) {
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 let address = listener.address();
-                log::warn!("accepting peers on {address}: {error}; trying again in {RETRY_DELAY:?}");
+                log::warn!("cannot accept peers on {address}: {error}. Retrying in {RETRY_DELAY:?}");
                 Timer::after(RETRY_DELAY).await;
             }
         }
@@ -57,14 +57,14 @@ fn spawn_connection(shared: &Rc<Shared>, socket: Async<TcpStream>, address: Sock
 async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
     let timeout = shared.limits.greeting_timeout;
     let result = with_timeout(timeout, handshake(&shared, socket, is_tls)).await;
-    let result = result.unwrap_or_else(|| Err(io::Error::new(ErrorKind::TimedOut, "no greeting in time")));
+    let result = result
+        .unwrap_or_else(|| Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for the greeting")));
     let release_slot = || remove_pending(&shared, id);
     match result {
         Err(error) => {
             release_slot();
             shared.metrics.borrow_mut().handshakes_failed += 1;
-            let message =
-                format!("a connection from {address} ended before it was accepted as a peer's: {error}");
+            let message = format!("peer handshake with {address} failed: {error}");
             // A peer closes silently if this board is not the member that it wanted to reach.
             match error.kind() {
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => log::debug!("{message}"),
@@ -114,7 +114,7 @@ async fn handshake(
 
 /// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.
 ///
-/// Whether or not the caller is accepted, the engine is told of two findings:
+/// Whether or not the caller is accepted, the engine is notified of two findings:
 ///
 /// - An authenticated caller knows this board with another *incarnation* (the random ID of its data directory).
 /// - The caller belongs to the cluster from whose data an operator recovered this board into a new cluster.

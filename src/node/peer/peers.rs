@@ -175,7 +175,7 @@ impl Peers {
         self.shared.inbox.take(events, waker);
     }
 
-    /// Sets the handler for join requests. Without a handler, joining boards are told to retry later.
+    /// Sets the handler for join requests. Without a handler, joining boards are asked to retry later.
     pub fn set_join_handler(&self, handler: Rc<dyn JoinHandler>) {
         *self.shared.join_handler.borrow_mut() = Some(handler);
     }
@@ -300,7 +300,8 @@ fn start_tls(
 fn warn_if_plaintext(peer: &Peer) {
     for url in peer.urls.borrow().iter().filter(|url| !url.is_tls && !url.is_loopback()) {
         log::warn!(
-            "member {} is reached at {url} without TLS: any machine on the network path can read and change everything",
+            "the peer URL of member {} is {url}, which does not use TLS. Any machine on the network path can \
+             read and change all data",
             peer.id
         );
     }

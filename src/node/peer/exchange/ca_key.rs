@@ -29,7 +29,7 @@ pub(crate) type CaKeys = (Bytes, Option<Bytes>);
 pub(crate) async fn request(shared: Rc<Shared>, only: Option<NodeId>) -> Result<CaKeys, String> {
     let exchange = async |stream: &mut PeerStream| {
         let Frame::CaKey(CaKey(key)) = read_frame(stream, CA_FRAME_BYTES_MAX).await? else {
-            return Err(io::Error::other("its answer is no key"));
+            return Err(io::Error::other("the response is not a key"));
         };
         let https_key = match read_frame(stream, CA_FRAME_BYTES_MAX).await {
             Ok(Frame::CaKey(CaKey(key))) => Some(key),

@@ -24,7 +24,7 @@ pub(crate) async fn request_certificate(shared: Rc<Shared>, request: Frame) -> R
         write_frame(stream, &request, CA_FRAME_BYTES_MAX).await?;
         match read_frame(stream, CA_FRAME_BYTES_MAX).await? {
             Frame::Certificate(certificate) => Ok(certificate),
-            _ => Err(io::Error::other("its answer is no certificate")),
+            _ => Err(io::Error::other("the response is not a certificate")),
         }
     };
     voters::request_any(&shared, None, "a certificate", Purpose::Certificate, exchange).await
@@ -39,7 +39,7 @@ pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Gree
     let ours = shared.greeting(theirs.from, Purpose::Certificate, refusal);
     if let Some(reason) = refusal {
         shared.metrics.borrow_mut().refused += 1;
-        shared.warn_throttled(&format!("refused to make a certificate: {}", reason.describe(theirs, &ours)));
+        shared.warn_throttled(&format!("refused to issue a certificate: {}", reason.describe(theirs, &ours)));
     }
     if write_greeting(&mut stream, &ours).await.is_err() {
         return;
@@ -47,7 +47,7 @@ pub(crate) async fn serve(shared: &Shared, mut stream: PeerStream, theirs: &Gree
     if refusal.is_none()
         && let Err(error) = handle_request(shared, &mut stream, theirs).await
     {
-        shared.warn_throttled(&format!("cannot make a certificate for member {}: {error}", theirs.from));
+        shared.warn_throttled(&format!("cannot issue a certificate for member {}: {error}", theirs.from));
     }
     stream::close_and_drain(stream).await;
 }
@@ -62,19 +62,19 @@ async fn handle_request(shared: &Shared, stream: &mut PeerStream, theirs: &Greet
     }
     let sent = write_frame(stream, &Frame::Certificate(certificate), CA_FRAME_BYTES_MAX).await;
     sent.map_err(|error| error.to_string())?;
-    log::info!("made a certificate for member {}", theirs.from);
+    log::info!("issued a certificate for member {}", theirs.from);
     Ok(())
 }
 
 /// Signs on another thread, because signing is slow on a small board.
 async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, String> {
-    let dir = dir.ok_or("this board has no keys")?;
+    let dir = dir.ok_or("this board has no TLS keys")?;
     let signing = smol::unblock(move || {
-        let identity = TlsIdentity::open(&dir)?.ok_or("this board's keys are missing")?;
+        let identity = TlsIdentity::open(&dir)?.ok_or("this board's TLS keys are missing")?;
         match &frame {
             Frame::Certify(public_key) => identity.issue_certificate(public_key, member),
             Frame::CertifyListener(request) => identity.issue_https_certificate(request),
-            _ => Err("it did not name a key".into()),
+            _ => Err("the request contains no key".into()),
         }
     });
     signing.await

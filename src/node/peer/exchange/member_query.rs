@@ -48,7 +48,7 @@ impl MemberListClient {
             match with_timeout(timeout, self.fetch_from(url, addresses, timeout)).await {
                 Some(Ok(response)) => return Ok(response),
                 Some(Err(error)) => errors.push(error),
-                None => errors.push(format!("{url}: no answer in {timeout:?}")),
+                None => errors.push(format!("{url}: no response within {timeout:?}")),
             }
         }
         Err(errors.join("; "))
@@ -72,7 +72,7 @@ impl MemberListClient {
         let greeting = greeting.map_err(|reason| format!("{url}: {reason}"))?;
         match read_frame(&mut stream, MEMBER_LIST_BYTES_MAX).await.map_err(describe)? {
             Frame::MemberList(response) => Ok((greeting, response)),
-            _ => Err(format!("{url}: its answer cannot be read: it is no list of members")),
+            _ => Err(format!("{url}: the response is not a member list")),
         }
     }
 }
@@ -88,7 +88,7 @@ pub(crate) async fn serve(shared: &Shared, stream: PeerStream, theirs: &Greeting
     if refusal.is_none() {
         let response = Frame::MemberList(shared.member_list());
         if let Err(error) = response.encode(&mut bytes, theirs.frame_bytes_max.min(MEMBER_LIST_BYTES_MAX)) {
-            let message = format!("cannot send the list of members to a board that asked for it: {error}");
+            let message = format!("cannot send the member list to another board: {error}");
             shared.warn_throttled(&message);
             return;
         }

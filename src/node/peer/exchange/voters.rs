@@ -36,7 +36,7 @@ pub(crate) async fn request_any<T>(
                     Ok(response)
                 };
                 let response = with_timeout(shared.limits.greeting_timeout, request).await;
-                response.unwrap_or_else(|| Err(format!("{url}: no answer in time")))
+                response.unwrap_or_else(|| Err(format!("{url}: timed out")))
             };
             match attempt.await {
                 Ok(response) => return Ok(response),
@@ -45,7 +45,7 @@ pub(crate) async fn request_any<T>(
         }
     }
     if errors.is_empty() {
-        return Err(format!("no other voter is known that could send {what}"));
+        return Err(format!("this board knows no other voter to ask for {what}"));
     }
     Err(errors.join("; "))
 }

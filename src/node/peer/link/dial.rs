@@ -53,13 +53,13 @@ impl DialError {
     pub(crate) fn describe(&self, url: &Url) -> String {
         match self {
             Self::Io(error) => describe(url, error),
-            Self::TimedOut => format!("{url}: no answer in time"),
+            Self::TimedOut => format!("{url}: timed out"),
             Self::WipedDisk => format!(
-                "{url}: the board there has other data than this member had: its disk may have been wiped"
+                "{url}: the remote board no longer has this member's data. Its disk may have been wiped"
             ),
             Self::WrongKey => format!(
-                "{url}: the board there has not shown the key that the list of members has for this member: it may be another \
-                 board"
+                "{url}: the remote board did not present the key recorded for this member. It may be a \
+                 different board"
             ),
             Self::OtherMember(id) => format!("{url} belongs to member {id}"),
             Self::LeftCluster => {
@@ -73,7 +73,7 @@ impl DialError {
 /// Returns the error's text. Replaces rustls's message for a missing `close_notify`, which is a link to its manual.
 pub(crate) fn error_text(error: &io::Error) -> String {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => "the connection was closed there".into(),
+        io::ErrorKind::UnexpectedEof => "the peer closed the connection".into(),
         _ => error.to_string(),
     }
 }
@@ -81,8 +81,9 @@ pub(crate) fn error_text(error: &io::Error) -> String {
 /// Describes a connection error for users, with advice.
 pub(crate) fn describe(url: &Url, error: &io::Error) -> String {
     let advice = if url.is_tls && error.kind() == io::ErrorKind::InvalidData {
-        "; both boards need certificates of one CA: with --peer-trusted-ca-file, for the names in their URLs; without, both \
-             must have joined one cluster"
+        ". Both boards need certificates from the same CA. With --peer-trusted-ca-file, the certificates \
+         must match the names in the peer URLs. Without that flag, both boards must have joined the same \
+         cluster"
     } else {
         ""
     };
@@ -166,8 +167,8 @@ async fn wait_until_needed(peer: &Peer, lane: &Lane) {
 }
 
 /// Handles a failed attempt. `last_warning` ensures that a repeated failure is logged only once.
-/// Unless the lane has another connection, its queue drops its data. The engine is told if the peer rejected this board
-/// or has left the cluster.
+/// Unless the lane has another connection, its queue drops its data. Notifies the engine if the peer
+/// rejected this board or has left the cluster.
 fn handle_failure(
     shared: &Shared,
     peer: &Peer,
@@ -293,8 +294,7 @@ pub(crate) async fn resolve(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<V
     if let Ok(address) = url.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, url.port)]);
     }
-    let timed_out =
-        || io::Error::new(io::ErrorKind::TimedOut, format!("{} could not be looked up in time", url.host));
+    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("timed out resolving {}", url.host));
     within(LOOKUP_TIMEOUT, resolve_blocking(lookups, url)).await.ok_or_else(timed_out)?
 }
 

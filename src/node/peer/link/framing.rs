@@ -25,7 +25,8 @@ pub(crate) async fn write_greeting(stream: &mut PeerStream, greeting: &Greeting)
 
 /// Reads exactly one frame, without reading ahead.
 pub(crate) async fn read_frame(stream: &mut PeerStream, bytes_max: u32) -> io::Result<Frame> {
-    let invalid = |what: &dyn fmt::Display| io::Error::other(format!("its answer cannot be read: {what}"));
+    let invalid =
+        |what: &dyn fmt::Display| io::Error::other(format!("cannot read the peer's message: {what}"));
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
     stream.read_exact(&mut bytes).await?;
     let length = Frame::length(&bytes, bytes_max).map_err(|error| invalid(&error))?;
@@ -33,7 +34,7 @@ pub(crate) async fn read_frame(stream: &mut PeerStream, bytes_max: u32) -> io::R
     stream.read_exact(&mut bytes[FRAME_HEADER_BYTES..]).await?;
     match Frame::decode(&bytes, bytes_max) {
         Ok(Some((frame, _))) => Ok(frame),
-        Ok(None) => Err(invalid(&"it is shorter than it says")),
+        Ok(None) => Err(invalid(&"the frame is truncated")),
         Err(error) => Err(invalid(&error)),
     }
 }
@@ -53,7 +54,7 @@ pub(crate) async fn greet_anonymously(
     write_greeting(stream, &ours).await?;
     let theirs = read_greeting(stream).await.map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
-            io::Error::other("the connection was closed without an answer: is its build older than this?")
+            io::Error::other("the peer closed the connection without a response. It may run an older version")
         }
         _ => error,
     })?;

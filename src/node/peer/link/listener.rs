@@ -30,8 +30,8 @@ impl PeerListener {
         let listener = bind(url, listen).map_err(explain)?;
         if !url.is_tls && !url.is_loopback() {
             log::warn!(
-                "peers are listened to at {url} without TLS: any machine that reaches it can read and change everything; use \
-                 https:// with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
+                "listening for peers at {url} without TLS. Any machine that can connect can read and change \
+                 all data. Use https:// with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
             );
         }
         Ok(listener)

@@ -18,7 +18,7 @@ pub(crate) struct PendingConnections<T> {
 
 impl<T> PendingConnections<T> {
     pub(super) fn new(capacity: usize) -> PendingConnections<T> {
-        assert!(capacity > 0, "room for {capacity} strangers");
+        assert!(capacity > 0, "invalid capacity {capacity} for pending connections");
         PendingConnections { connections: BTreeMap::new(), next_id: 0, capacity }
     }
 
@@ -66,6 +66,6 @@ mod tests {
         assert_eq!(pending.add(address(3), 7), Some(4), "not the two that are alone");
         assert_eq!(pending.remove(0), Some(0));
         assert_eq!(pending.remove(0), None);
-        assert_eq!(pending.add(address(1), 8), None, "there is room again");
+        assert_eq!(pending.add(address(1), 8), None, "a slot is free again");
     }
 }

@@ -59,10 +59,10 @@ impl DialError {
         match self {
             DialError::Io(error) => summarize_io_error(url.is_tls, error),
             DialError::TimedOut => "timed out".to_owned(),
-            DialError::WipedDisk => "the board there has other data than this member had".to_owned(),
-            DialError::WrongKey => "another board answers there".to_owned(),
-            DialError::OtherMember(id) => format!("member {id} answers there"),
-            DialError::LeftCluster => "it belongs to another cluster now".to_owned(),
+            DialError::WipedDisk => "the board no longer has this member's data".to_owned(),
+            DialError::WrongKey => "the address belongs to another board".to_owned(),
+            DialError::OtherMember(id) => format!("the address belongs to member {id}"),
+            DialError::LeftCluster => "the member now belongs to another cluster".to_owned(),
             DialError::Rejected { text, .. } => text.clone(),
         }
     }
@@ -72,9 +72,9 @@ fn summarize_io_error(is_tls: bool, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::TimedOut => "timed out".to_owned(),
-        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => "no route to it".to_owned(),
+        io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable => "no route to host".to_owned(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-            "the connection was closed there".to_owned()
+            "the peer closed the connection".to_owned()
         }
         kind => {
             let text = error.to_string();
@@ -113,6 +113,6 @@ mod tests {
         peer.record_failure(&tls, &DialError::OtherMember(NodeId(3)));
         peer.urls.borrow_mut().pop();
         let reach = peer.reachability();
-        assert_eq!(reach.attempts[1], (tls, Some("member 3 answers there".to_owned())));
+        assert_eq!(reach.attempts[1], (tls, Some("the address belongs to member 3".to_owned())));
     }
 }

@@ -142,11 +142,15 @@ impl PeerSession<'_> {
             SessionEnd::Bye(CloseReason::NotMember) => self.shared.on_rejected(id, PeerRejection::NotMember),
             SessionEnd::Io(error) => log::debug!("{purpose} connection with member {id}: {error}"),
             SessionEnd::Bye(CloseReason::Replaced) => self.shared.warn_throttled(&format!(
-                "member {id} has a newer {purpose} connection from member {}: is there another board with this id?",
+                "member {id} has a newer {purpose} connection from member {}. Check whether another board \
+                 uses this ID",
                 self.shared.local_id
             )),
-            SessionEnd::Bye(reason) => log::debug!("{purpose} connection with member {id}: it says {reason:?}"),
-            SessionEnd::ClosedByPeer | SessionEnd::ClosedLocally | SessionEnd::Malformed(_) | SessionEnd::Misdirected => {}
+            SessionEnd::Bye(reason) => log::debug!("member {id} closed the {purpose} connection: {reason:?}"),
+            SessionEnd::ClosedByPeer
+            | SessionEnd::ClosedLocally
+            | SessionEnd::Malformed(_)
+            | SessionEnd::Misdirected => {}
         }
         if purpose != Purpose::Urgent || !is_last {
             return;
@@ -246,7 +250,7 @@ impl PeerSession<'_> {
             Ok(()) => true,
             Err(error) => {
                 self.peer.counters.borrow_mut().dropped += 1;
-                log::error!("a message to member {} was not sent: {error}", self.peer.id);
+                log::error!("cannot send a message to member {}: {error}", self.peer.id);
                 false
             }
         }
@@ -268,13 +272,12 @@ impl PeerSession<'_> {
         let end = self.read_loop(&mut reader, &mut buffer).await;
         let problem = match &end {
             SessionEnd::Malformed(error) => error.to_string(),
-            SessionEnd::Misdirected => "a message from or for another member".to_owned(),
+            SessionEnd::Misdirected => "a message with the wrong sender or recipient".to_owned(),
             _ => return end,
         };
         self.peer.counters.borrow_mut().malformed += 1;
         let (id, purpose) = (self.peer.id, self.lane.purpose);
-        self.shared
-            .warn_throttled(&format!("member {id} sent {problem}: its {purpose} connection is closed"));
+        self.shared.warn_throttled(&format!("member {id} sent {problem}. Closing its {purpose} connection"));
         self.connection.close(CloseReason::Malformed);
         drop(buffer);
         // Discard input until the other side closes, so that this side's `Bye` is not lost in a reset.
@@ -422,7 +425,11 @@ impl ReadBuffer {
         }
         if self.filled == self.bytes.len() {
             let bytes = needed.min(2 * self.bytes.len());
-            assert!(bytes > self.filled, "{} bytes hold a frame of {needed}", self.filled);
+            assert!(
+                bytes > self.filled,
+                "a buffer of {} bytes already fits a frame of {needed} bytes",
+                self.filled
+            );
             self.bytes.resize(bytes, 0);
         }
         Ok(())

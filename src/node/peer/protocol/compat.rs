@@ -61,7 +61,7 @@ pub(crate) fn hmac_join_key(verifier: JoinVerifier) -> Result<[u8; 16], &'static
     match verifier {
         JoinVerifier::Secret(secret) => Ok(secret),
         JoinVerifier::PublicKey(_) => Err(
-            "this board's build is older than the cluster's, and cannot join it: install the newer build on this board",
+            "this board runs an older version than the cluster and cannot join. Upgrade Solder on this board",
         ),
     }
 }

@@ -94,14 +94,14 @@ pub enum CloseReason {
 /// A framing error. The connection is unusable afterwards, because the start of the next frame is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    #[error("a frame of {bytes} bytes, where {bytes_max} are allowed")]
+    #[error("a frame of {bytes} bytes (the limit is {bytes_max})")]
     TooLong { bytes: u32, bytes_max: u32 },
     #[error("a frame with a wrong checksum")]
     Checksum,
-    #[error("a frame that cannot be read: {0}")]
+    #[error("a malformed frame: {0}")]
     Malformed(postcard::Error),
     /// There are extra bytes after the payload's last field.
-    #[error("a frame with bytes behind its end")]
+    #[error("a frame with trailing bytes")]
     Trailing,
 }
 
@@ -110,7 +110,7 @@ impl Frame {
     pub fn encode(&self, out: &mut Vec<u8>, bytes_max: u32) -> Result<(), FrameError> {
         let start = out.len();
         out.extend([0; FRAME_HEADER_BYTES]);
-        *out = postcard::to_extend(self, mem::take(out)).expect("a vector takes what memory takes");
+        *out = postcard::to_extend(self, mem::take(out)).expect("writing to a Vec cannot fail");
         let payload = &out[start + FRAME_HEADER_BYTES..];
         let (bytes, checksum) = (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
         if bytes > bytes_max {
@@ -152,7 +152,7 @@ impl Frame {
 pub(crate) fn wire_bytes(message: &PeerMessage) -> u64 {
     let size = postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default());
     // One byte for the variant of `Frame`, and the header.
-    (size.expect("counting takes no room") + 1 + FRAME_HEADER_BYTES) as u64
+    (size.expect("counting bytes cannot fail") + 1 + FRAME_HEADER_BYTES) as u64
 }
 
 #[cfg(test)]
@@ -208,7 +208,7 @@ mod tests {
             assert!(!matches!(decoded, Ok(Some(_))), "byte {offset} is wrong: {decoded:?}");
         }
         let too_long = FrameError::TooLong { bytes: u32::MAX, bytes_max: MAX };
-        assert_eq!(Frame::decode(&[0xff; 4], MAX).err(), Some(too_long), "told before the rest has come");
+        assert_eq!(Frame::decode(&[0xff; 4], MAX).err(), Some(too_long), "rejected from the header alone");
         let with_sum = |payload: &[u8]| {
             let length = u32::try_from(payload.len()).expect("small").to_le_bytes();
             [&length[..], &crc32fast::hash(payload).to_le_bytes(), payload].concat()

@@ -197,62 +197,70 @@ impl PeerRejection {
         let Greeting { from: callee_id, min_version: callee_min, max_version: callee_max, .. } = callee;
         match self {
             PeerRejection::VersionMismatch => format!(
-                "member {caller_id} speaks protocol versions {caller_min} to {caller_max}, member {callee_id} {callee_min} to \
-                 {callee_max}: install the newer build on both, one after the other"
+                "member {caller_id} supports protocol versions {caller_min} to {caller_max}, but member \
+                 {callee_id} supports {callee_min} to {callee_max}. Upgrade both boards to the same version, \
+                 one at a time"
             ),
             PeerRejection::OtherCluster => format!(
-                "member {} belongs to cluster {}, member {} to cluster {}: a peer URL leads to a board of another cluster, or \
-                 a board has the data of an earlier one",
+                "member {} belongs to cluster {}, but member {} belongs to cluster {}. Either a peer URL \
+                 points to a board in another cluster, or a board has data from an earlier cluster",
                 caller.from, caller.cluster, callee.from, callee.cluster
             ),
             PeerRejection::WrongMember => format!(
-                "the peer URL of member {} belongs to member {}: correct it with `solder member update`",
+                "the peer URL of member {} belongs to member {}. Correct the URL with `solder member update`",
                 caller.to, callee.from
             ),
+            // `solder join` matches "was removed from the cluster".
             PeerRejection::Removed => format!(
-                "member {caller_id} was removed from the cluster: to have it back, stop it, clear its whole data directory, and start it \
-                 with a URL of `solder invite`; or, where the cluster was set up by --initial-cluster, add it with `solder \
-                 member add`"
+                "member {caller_id} was removed from the cluster. To add the board again, stop it, clear its \
+                 whole data directory, and start it with a URL from `solder invite`. If the cluster was set \
+                 up with --initial-cluster, use `solder member add` instead of a URL"
             ),
             PeerRejection::NotMember => format!(
-                "member {caller_id} is not in the cluster's list of members: start it with a URL of `solder invite`; or, where the \
-                 cluster was set up by --initial-cluster, add it with `solder member add`"
+                "member {caller_id} is not in the cluster's member list. Start it with a URL from `solder \
+                 invite`. If the cluster was set up with --initial-cluster, use `solder member add` instead"
             ),
             PeerRejection::DuplicateId => format!(
-                "two boards are member {caller_id}: a data directory was copied, or a peer URL leads back to its own board; only one \
-                 may run"
+                "two boards claim to be member {caller_id}, but only one may run. Either a data directory \
+                 was copied, or a peer URL points back to the connecting board"
             ),
             PeerRejection::Busy => {
                 format!(
-                    "member {callee_id} has too many connections from boards that it does not know yet: it accepts more in a moment"
+                    "member {callee_id} has too many connections from unknown boards. It will accept more \
+                     shortly"
                 )
             }
+            // `solder join` matches "has already been bootstrapped".
             PeerRejection::WipedDisk => format!(
-                "member {caller_id} has already been bootstrapped, with other data than this board has: what it voted for is lost with \
-                 its disk, so it must not come back under its old id: remove it with `solder member remove {caller_id}`, clear its whole \
-                 data directory and start it with a URL of `solder invite`; or, where the cluster was set up by \
-                 --initial-cluster, add it with `solder member add`, and start it with --initial-cluster-state existing"
+                "member {caller_id} has already been bootstrapped with different data. The board has lost \
+                 its voting record, so it must not rejoin with its old ID. Run `solder member remove \
+                 {caller_id}`, clear the board's whole data directory, and start it with a URL from `solder \
+                 invite`. If the cluster was set up with --initial-cluster, use `solder member add` and \
+                 --initial-cluster-state existing instead of a URL"
             ),
             PeerRejection::WrongKey => format!(
-                "the board that connects as member {caller_id} has not shown the key that the list of members has for it, nor a \
-                 certificate for that id: it is another board, or has another board's tls folder: put back the folder that it \
-                 had, or clear its data directory and let it join again"
+                "the board that connects as member {caller_id} presented neither that member's key nor a \
+                 certificate for that ID. It is a different board, or it has another board's tls directory. \
+                 Restore its original tls directory, or clear its data directory and join again"
             ),
             PeerRejection::NoCertificate => format!(
-                "member {callee_id} accepts only boards that show a certificate of its cluster: reach it at an https:// peer URL, as a \
-                 board that has joined with the URL of `solder invite`"
+                "member {callee_id} only accepts boards that present a certificate from its cluster. Join \
+                 with a URL from `solder invite`, and connect to an https:// peer URL"
             ),
             PeerRejection::TlsRequired => {
-                "joining needs TLS: use a URL that `solder invite` has printed, with https://".into()
+                "joining needs TLS. Use an https:// URL from `solder invite`".into()
             }
             PeerRejection::NotVoter => {
                 format!("member {caller_id} is not a voter, according to member {callee_id}")
             }
             PeerRejection::NoCaKey => {
-                format!("member {callee_id} does not have the CA key itself")
+                format!("member {callee_id} does not have the CA key")
             }
             PeerRejection::Unknown(code) => {
-                format!("member {callee_id} refuses for reason {code}, which only newer builds know")
+                format!(
+                    "member {callee_id} rejected the connection with reason code {code}, which this \
+                    version does not know"
+                )
             }
         }
     }
@@ -262,16 +270,16 @@ impl PeerRejection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GreetingError {
     /// Another protocol, or none.
-    #[error("it does not speak the peer protocol")]
+    #[error("the remote side does not speak the peer protocol")]
     Magic,
-    #[error("a greeting of {0} bytes")]
+    #[error("invalid greeting length of {0} bytes")]
     Length(u16),
-    #[error("a greeting with a wrong checksum")]
+    #[error("wrong checksum in the greeting")]
     Checksum,
-    #[error("a greeting for the unknown purpose {0}")]
+    #[error("unknown purpose {0} in the greeting")]
     Purpose(u8),
     /// The lowest version is above the highest.
-    #[error("a greeting without a version")]
+    #[error("invalid version range in the greeting")]
     Versions,
 }
 

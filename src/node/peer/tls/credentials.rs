@@ -57,7 +57,7 @@ pub(super) struct TlsConfigs {
 pub(super) fn watch(tls: Tls, clock: Clock) -> Result<WatchedConfigs, String> {
     let (files, is_board) = (tls.files(), matches!(tls, Tls::Board(_)));
     let paths = vec![files.cert.clone(), files.key.clone(), files.trusted_ca.clone()];
-    Reloadable::load("certificates of peers", paths, clock, move || load(&files, is_board, clock))
+    Reloadable::load("peer certificates", paths, clock, move || load(&files, is_board, clock))
 }
 
 fn load(files: &TlsFiles, is_board: bool, clock: Clock) -> Result<(TlsConfigs, Expiry), String> {

@@ -127,8 +127,8 @@ pub(crate) async fn upgrade(
         Some(tls) if url.is_tls => tls.connect(socket, &url.host).await,
         None if url.is_tls => Err(missing_tls_error()),
         Some(tls) if tls.key_dir.is_some() => Err(io::Error::other(
-            "this board identifies itself by its TLS key, so it connects to https:// peer URLs only: correct it with `solder \
-             member update`",
+            "this board authenticates with its TLS key, so it only connects to https:// peer URLs. Correct \
+             the URL with `solder member update`",
         )),
         _ => Ok(PeerStream::Plain(socket)),
     }

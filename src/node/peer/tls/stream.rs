@@ -51,7 +51,9 @@ impl PeerStream {
 
     /// Exports TLS keying material, which only the two ends of this connection know. It differs for each label.
     pub(crate) fn exporter(&self, label: &[u8]) -> io::Result<[u8; 32]> {
-        let tls = self.tls().ok_or_else(|| io::Error::other("a plain connection has no keys"))?;
+        let tls = self
+            .tls()
+            .ok_or_else(|| io::Error::other("the connection does not use TLS, so it has no keys"))?;
         let exported = match &tls.session {
             TlsStream::Client(session) => session.get_ref().1.export_keying_material([0; 32], label, None),
             TlsStream::Server(session) => session.get_ref().1.export_keying_material([0; 32], label, None),

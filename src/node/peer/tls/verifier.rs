@@ -62,7 +62,7 @@ pub(super) fn check_server(
     certificate: &CertificateDer<'_>,
     name: &str,
 ) -> Result<(), Error> {
-    let name = ServerName::try_from(name).expect("it is a name");
+    let name = ServerName::try_from(name).expect("a valid server name");
     let servers = ServerVerifier::new(roots([ca.clone().into_owned()])?)?;
     servers.verify_server_cert(certificate, &[], &name, &[], FIXED_CLOCK.now()).map(drop)
 }
@@ -71,7 +71,8 @@ pub(super) fn check_server(
 /// Without a fingerprint any server is accepted, and the join protocol authenticates it.
 pub(crate) fn anonymous_client_config(fingerprint: Option<Bytes>) -> ClientConfig {
     let trust = fingerprint.map_or(Trust::Any, |hash| Trust::Pinned(hash[..].try_into().unwrap_or_default()));
-    let mut config = trust.config_with(None, ONLY_TLS13).expect("it has no files that could be wrong");
+    let mut config =
+        trust.config_with(None, ONLY_TLS13).expect("a configuration without files is always valid");
     config.alpn_protocols = vec![JOIN_BY_SIGNATURE.to_vec()];
     config
 }

@@ -132,8 +132,9 @@ impl JoiningHandle<'_> {
             let urls = self.candidates(network).into_iter().take(LOGGED_URLS_MAX);
             let urls: Vec<String> = urls.map(|url| url.to_string()).collect();
             log::warn!(
-                "{} for {} s; trying {}. Check that they run and can be reached from here. If this board was removed meanwhile, \
-                 clear its whole data directory and start it with a URL that `solder invite` prints on a member",
+                "{} for {} s, trying {}. Check that those members are running and reachable. If this board \
+                 has been removed, clear its whole data directory and start it with a URL from `solder \
+                 invite` on a member",
                 if knows_no_members {
                     "this board was admitted to the cluster, but no member has connected to it"
                 } else {
@@ -233,7 +234,7 @@ impl JoiningHandle<'_> {
     fn set_initial_members(self, list: MemberList, url: PeerUrl) {
         let by = list.member;
         if self.engine.with_core(|core| core.set_initial_members(list, url.clone())) {
-            log::info!("member {by} was found at {url} and has sent the list of members: connecting to them");
+            log::info!("found member {by} at {url}. Connecting to the members that it listed");
             self.engine.schedule_turn();
         }
     }

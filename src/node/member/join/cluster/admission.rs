@@ -86,7 +86,7 @@ impl JoiningHandle<'_> {
         match self.try_admit(token, request).await {
             Ok((id, name)) => self.welcome(id, name, request).await,
             Err(AdmissionError::Rejected(why)) => {
-                log::warn!("a board that asked to join as {:?} was refused: {why}", request.name);
+                log::warn!("rejected the join request of board {:?}: {why}", request.name);
                 JoinResponse::Refused { why }
             }
             Err(AdmissionError::RetryLater(why)) => JoinResponse::Later { why },
@@ -98,7 +98,7 @@ impl JoiningHandle<'_> {
         let infos = self.member.membership().others().filter(|info| !info.is_learner);
         let urls: Vec<String> = infos.flat_map(|info| info.peer_urls).collect();
         if urls.is_empty() {
-            JoinResponse::Later { why: "this member cannot make certificates yet".into() }
+            JoinResponse::Later { why: "this member cannot issue certificates yet".into() }
         } else {
             JoinResponse::Elsewhere { urls }
         }
@@ -120,9 +120,9 @@ impl JoiningHandle<'_> {
         if let Some((id, row)) = self.member_with_key(&key) {
             return if row.has_served() {
                 Err(AdmissionError::Rejected(format!(
-                    "member {id} has this board's key already: either this board has lost its data, and with it its votes, or \
-                     its card is a copy of that member's: clear this board's whole data directory, tls/ in it too, and it joins \
-                     under a new id"
+                    "member {id} already has this board's key. Either this board lost its data and its \
+                     voting record, or its disk is a copy of that member's disk. Clear this board's whole \
+                     data directory, including tls/, to join with a new ID"
                 )))
             } else {
                 Ok((id, row.name))
@@ -132,8 +132,8 @@ impl JoiningHandle<'_> {
         let level = membership.cluster_level();
         if request.level < level {
             return Err(AdmissionError::Rejected(format!(
-                "the cluster uses feature level {level}, and this board's build supports levels up to {}: install the newer \
-                 build on this board",
+                "the cluster uses feature level {level}, but this board only supports levels up to {}. \
+                 Upgrade Solder on this board",
                 request.level
             )));
         }
@@ -148,8 +148,9 @@ impl JoiningHandle<'_> {
         let (role, id) = self.use_token(token, &hex(&key), membership.new_id(&request.peer_urls)).await?;
         if membership.was_removed(id) {
             return Err(AdmissionError::Rejected(format!(
-                "this board joined as member {id}, which was removed: to join again it needs a new key; clear the whole data \
-                 directory, tls/ in it too, and make another invitation if this one was for a number of boards"
+                "this board joined as member {id}, which was removed. To join again with a new key, clear \
+                 the whole data directory, including tls/. If the invitation had a limited number of uses, \
+                 create a new invitation"
             )));
         }
         let row = MemberRow {
@@ -165,7 +166,7 @@ impl JoiningHandle<'_> {
         if let Err(AdmissionError::Rejected(_)) = &added
             && let Err(error) = self.undo_token_use(token, &hex(&key), id).await
         {
-            log::warn!("a use of the token {token} was counted, but no board joined by it: {error}");
+            log::warn!("cannot undo a use of token {token} after a failed join: {error}");
         }
         let name = added?;
         log::info!("admitted {name} as member {id}, at {}", request.peer_urls.join(","));
@@ -202,8 +203,8 @@ impl JoiningHandle<'_> {
         })
     }
 
-    /// Whether a member has this name. A board that lost its data may reuse the name of its own former member, if that
-    /// member is unreachable.
+    /// Whether a member has this name. A board that lost its data may reuse the name of its former
+    /// member, if that member is unreachable.
     fn is_name_taken(self, name: &str, request: &JoinRequest) -> bool {
         let reachable = self.engine.reachable_peers();
         let me = self.member.id();
@@ -226,7 +227,7 @@ impl JoiningHandle<'_> {
         let signed = smol::unblock(move || {
             let tls = TlsIdentity::open(&dir).map_err(AdmissionError::RetryLater)?;
             let Some((tls, ca)) = tls.and_then(|tls| tls.ca().map(|ca| (tls, ca))) else {
-                return Err(AdmissionError::RetryLater("this member cannot make certificates yet".into()));
+                return Err(AdmissionError::RetryLater("this member cannot issue certificates yet".into()));
             };
             let certificate = tls.issue_certificate(&public_key, member).map_err(AdmissionError::Rejected)?;
             Ok((ca, certificate))
@@ -254,8 +255,8 @@ impl JoiningHandle<'_> {
 
 fn name_taken_message(request: &JoinRequest) -> String {
     format!(
-        "a member has the name {:?} already: give this board another --name, or none, or `solder member remove ID` first if \
-         that board is gone",
+        "a member named {:?} already exists. Change or omit --name on this board. If that member no longer \
+         exists, run `solder member remove ID` first",
         request.name
     )
 }
@@ -279,20 +280,21 @@ fn validate_request(request: &JoinRequest) -> Result<(), String> {
         |text: &str| !text.is_empty() && !text.chars().any(|c| ",=/".contains(c) || c.is_control());
     if !is_valid_name(&request.name) || request.name.len() > NAME_BYTES_MAX {
         return Err(format!(
-            "{:?} is no name of a member: at most {NAME_BYTES_MAX} bytes, without commas, slashes and equals signs",
+            "invalid member name {:?}. Use at most {NAME_BYTES_MAX} bytes, without commas, slashes or equals \
+             signs",
             request.name
         ));
     }
     let suffix = &request.suffix;
     if suffix.len() > 8 || !suffix.chars().all(|c| c.is_ascii_alphanumeric()) {
-        return Err(format!("{suffix:?} cannot be appended to a name: at most 8 letters and digits"));
+        return Err(format!("invalid name suffix {suffix:?}. Use at most 8 letters and digits"));
     }
     let is_url = |url: &String| PeerUrl::parse(url).is_ok_and(|url| url.is_tls);
     if !(1..=URLS_MAX).contains(&request.peer_urls.len()) || !request.peer_urls.iter().all(is_url) {
-        return Err(format!("{:?} are no peer URLs of a board: https://HOST:PORT", request.peer_urls));
+        return Err(format!("invalid peer URLs {:?}. Use the form https://HOST:PORT", request.peer_urls));
     }
     if request.board.len() > 32 {
-        return Err("the mark of its hardware is too long".into());
+        return Err("the board's hardware ID is too long".into());
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ impl JoiningHandle<'_> {
         loop {
             match self.try_start_formation(formation, secret).await {
                 Ok(()) => return,
-                Err(error) => log::debug!("the cluster cannot be founded yet: {error}"),
+                Err(error) => log::debug!("cannot create the cluster yet: {error}"),
             }
             Timer::after(RETRY_DELAY).await;
         }
@@ -108,16 +108,16 @@ pub(crate) async fn wait_for_boards<T>(member: Member) -> T {
         let Some((missing, size)) = member.joining().missing_boards() else { continue };
         if reminder.is_due(missing, started_at.elapsed()) {
             log::warn!(
-                "waiting for {missing} more of {size} boards; until then writes are not accepted: start the missing boards, or \
-                 others in their place, with this board's discovery URL or one that `solder invite` prints here; `solder \
-                 cluster set --size {}` continues without them",
+                "waiting for {missing} more of {size} boards. Writes are blocked until they join. Start the \
+                 missing boards, or replacements, with this board's discovery URL or a URL from `solder \
+                 invite` on this board. To continue without them, run `solder cluster set --size {}`",
                 size - missing
             );
         }
         if renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL.min(ttl / 4)) {
             renewed_at = Some(Instant::now());
             if let Err(error) = member.joining().renew_discovery_tokens().await {
-                log::debug!("the token of this cluster was not renewed: {error}");
+                log::debug!("cannot renew the cluster's discovery token: {error}");
             }
         }
     }

@@ -75,7 +75,8 @@ impl JoiningHandle<'_> {
         self.check_signer().await?;
         if self.tokens().await?.len() >= TOKENS_MAX {
             return Err(InviteError::Refused(format!(
-                "there are {TOKENS_MAX} invitations: end some with `solder invite --revoke ID`"
+                "the limit of {TOKENS_MAX} invitations is reached. Revoke some with `solder invite --revoke \
+                 ID`"
             )));
         }
         let (lease, ttl_s) = self.grant_internal_lease(options.ttl_s).await?;
@@ -131,10 +132,11 @@ impl JoiningHandle<'_> {
             }
         };
         let result = within(self.engine.request_timeout(), request).await;
-        result.unwrap_or_else(|| Err("no answer in time".to_owned())).map_err(|error| {
+        result.unwrap_or_else(|| Err("timed out".to_owned())).map_err(|error| {
             InviteError::Refused(format!(
-                "no reachable voter has the CA key, so no board could join by a URL: {error}; if the key is lost for good, \
-                 --force-new-cluster on one board makes a new cluster of its data, which others can join"
+                "no reachable voter has the CA key, so new boards cannot join: {error}. If the key is \
+                 permanently lost, start one board with --force-new-cluster. This creates a new cluster from \
+                 that board's data, which other boards can join"
             ))
         })
     }
@@ -143,7 +145,7 @@ impl JoiningHandle<'_> {
     /// receive the CA key.
     async fn probe_signer(self) -> Result<(), String> {
         let key = self.engine.board_tls.borrow().as_ref().map(TlsIdentity::public_key);
-        let key = key.ok_or("this board has no keys")?;
+        let key = key.ok_or("this board has no TLS keys")?;
         self.engine.with_peers(|peers| Ok(peers.request_certificate(key)))?.await.map(drop)
     }
 
@@ -241,14 +243,15 @@ impl JoiningHandle<'_> {
         let refused = |why: &str| Err(InviteError::Refused(why.into()));
         if !alone {
             return refused(
-                "this cluster was set up by --initial-cluster, and its members have no keys that a new board could trust: add \
-                 the board with `solder member add` and start it with --initial-cluster-state existing",
+                "this cluster was set up with --initial-cluster, so its members have no keys that a new \
+                 board can trust. Add the board with `solder member add` and start it with \
+                 --initial-cluster-state existing",
             );
         }
         if self.engine.options.peer_network.is_none() {
             return refused(
-                "this board uses the certificates of --peer-cert-file: add boards with `solder member add`, or start this board \
-                 without that flag, so that it makes keys by itself",
+                "this board uses certificates from --peer-cert-file. Add boards with `solder member add`, or \
+                 restart this board without that flag so that it generates its own keys",
             );
         }
         Ok(())
@@ -256,7 +259,7 @@ impl JoiningHandle<'_> {
 
     fn peer_network(self) -> Result<PeerNetwork, InviteError> {
         let network = self.engine.options.peer_network.clone();
-        let why = "this board uses the certificates of --peer-cert-file";
+        let why = "this board uses certificates from --peer-cert-file";
         network.ok_or_else(|| InviteError::Refused(why.into()))
     }
 
@@ -300,7 +303,7 @@ impl JoiningHandle<'_> {
             if let Err(error) = old.and_then(|old| self.engine.with_peers(|peers| peers.listen(old, None))) {
                 log::warn!("no longer listening for peers: {error}");
             }
-            InviteError::Refused(format!("{why}; nothing was changed"))
+            InviteError::Refused(format!("{why}. Nothing was changed"))
         })
     }
 
@@ -314,7 +317,7 @@ impl JoiningHandle<'_> {
         let placeholder = network.has_fixed_urls().then_some(PLACEHOLDER_ADDRESS);
         let Some(address) = primary_address().or(placeholder) else {
             return Err(InviteError::Refused(
-                "this board has no address at which other boards could reach it: connect it to a network, or give \
+                "this board has no address that other boards can reach. Connect it to a network, or set \
                  --initial-advertise-peer-urls"
                     .into(),
             ));

@@ -64,7 +64,7 @@ impl JoiningHandle<'_> {
     pub async fn run_replacement(self, report_progress: impl Fn(&str)) {
         let mut last = LastContact::new(Contact::Pending);
         if let Some(name) = self.pending_replacement() {
-            log::info!("this board has joined as {}, to take the place of {name}", self.member.name());
+            log::info!("this board joined as {} to replace {name}", self.member.name());
         }
         while let Some(name) = self.pending_replacement() {
             match self.next_step(&name, &mut last).await {
@@ -73,7 +73,7 @@ impl JoiningHandle<'_> {
                 Ok(ReplacementStep::Wait(reason)) => self.wait(&report_progress, &reason).await,
                 Err(error) => {
                     last = LastContact::new(Contact::Pending);
-                    self.wait(&report_progress, &format!("{name} cannot be replaced yet: {error}")).await;
+                    self.wait(&report_progress, &format!("cannot replace {name} yet: {error}")).await;
                 }
             }
         }
@@ -99,7 +99,8 @@ impl JoiningHandle<'_> {
         let roles = self.member.membership().roles().await?;
         // The list of roles is empty if autopilot is off.
         if roles.is_empty() {
-            let reason = "the operators of this cluster choose its voters, and remove members";
+            let reason =
+                "this cluster's voters are managed manually, so members are not removed automatically";
             return Ok(ReplacementStep::KeepName(reason.to_owned()));
         }
         let reported = roles.iter().find(|role| role.id == other.id);
@@ -113,21 +114,21 @@ impl JoiningHandle<'_> {
             Contact::Unreachable if unchanged_for >= offline_min => {
                 let id = other.id;
                 self.member.membership().remove(id).await?;
-                log::info!("{name}, member {id}, was removed: this board takes its place and name");
+                log::info!("removed {name} (ID {id}). This board replaces it and takes its name");
                 ReplacementStep::TakeName { was_free: false }
             }
             Contact::Unreachable => ReplacementStep::Wait(format!(
-                "{name} is away: this board takes its place in {}",
+                "{name} is offline. This board will replace it in {}",
                 span(offline_min.saturating_sub(unchanged_for) + Duration::from_secs(1))
             )),
             Contact::Reachable if unchanged_for >= ONLINE_MIN => {
-                ReplacementStep::KeepName(format!("{name} runs, and the leader reaches it"))
+                ReplacementStep::KeepName(format!("{name} is running and the leader can reach it"))
             }
-            Contact::Reachable => ReplacementStep::Wait(format!(
-                "the leader still reaches {name}, which this board is to replace"
-            )),
+            Contact::Reachable => {
+                ReplacementStep::Wait(format!("cannot replace {name} while the leader can still reach it"))
+            }
             Contact::Pending => ReplacementStep::Wait(format!(
-                "the leader was just elected, and has to find out whether {name} is away"
+                "the newly elected leader is still checking whether {name} is offline"
             )),
         })
     }
@@ -152,8 +153,10 @@ impl JoiningHandle<'_> {
             log::warn!("cannot save this board's new name: {error}");
         }
         if was_free {
+            // An older `solder join` matches "no member was called {name}".
             let details = format!(
-                "no member was called {name}, so --replace has replaced none: this board has that name now"
+                "no member was called {name}, so --replace had nothing to replace. This board is now \
+                 named {name}"
             );
             self.member.health().warn(NOT_REPLACED.with(details, ""));
         }
@@ -166,11 +169,16 @@ impl JoiningHandle<'_> {
     /// Abandons the replacement, and raises a health warning with the reason.
     fn keep_name(self, name: &str, reason: &str) {
         if let Err(error) = self.engine.update_identity(|identity| identity.replaces = None) {
-            log::warn!("this board tries again to replace {name} at its next start: {error}");
+            log::warn!(
+                "cannot cancel the replacement of {name}: {error}. This board will retry the \
+                 replacement at its next start"
+            );
         }
         let own_name = self.member.name();
-        let details =
-            format!("{name} is not replaced: {reason}. This board has joined beside it, as {own_name}");
+        // An older `solder join` matches "{name} is not replaced".
+        let details = format!(
+            "{name} is not replaced: {reason}. This board joined as an additional member named {own_name}"
+        );
         let fix = format!(
             "to replace it anyway, stop {name}, run `solder member remove {name}`, and start this board with --name={name}"
         );

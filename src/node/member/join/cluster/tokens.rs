@@ -96,11 +96,14 @@ impl From<Error> for AdmissionError {
     fn from(error: Error) -> AdmissionError {
         match error {
             Error::TooManyLearners => AdmissionError::Rejected(
-                "the cluster has as many learners as --max-learners allows: remove some with `solder member remove`, or raise \
-                 the number with `solder cluster set --max-learners`"
+                "the cluster has reached its --max-learners limit. Remove a learner with `solder member \
+                 remove`, or raise the limit with `solder cluster set --max-learners`"
                     .into(),
             ),
-            Error::NotCapable => AdmissionError::Rejected("a member's build is too old for boards to join by a URL: upgrade it first".into()),
+            Error::NotCapable => AdmissionError::Rejected(
+                "a member runs a version that does not support joining by URL. Upgrade that member first"
+                    .into(),
+            ),
             error => AdmissionError::RetryLater(error.to_string()),
         }
     }
@@ -108,8 +111,8 @@ impl From<Error> for AdmissionError {
 
 pub(super) fn unknown_token(token: &str) -> String {
     format!(
-        "the cluster has no valid token {token}: it has expired, was used up or was revoked: make another with `solder invite` \
-         on one of the cluster's boards"
+        "the cluster has no valid token {token}. The token has expired, is used up or was revoked. Run \
+         `solder invite` on a member to create a new invitation"
     )
 }
 
@@ -139,7 +142,7 @@ impl JoinToken {
     }
 
     fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).expect("a token is text and numbers").into()
+        serde_json::to_vec(self).expect("a token serializes to JSON").into()
     }
 }
 
@@ -237,7 +240,7 @@ impl JoiningHandle<'_> {
             }
             if uses_max > 0 && count >= uses_max {
                 return Err(AdmissionError::Rejected(format!(
-                    "the token {token} has admitted as many boards as it is for: make another with `solder invite`"
+                    "token {token} is used up. Create a new invitation with `solder invite`"
                 )));
             }
             let use_op = put(used.clone(), id.to_string().into_bytes().into(), stored.lease);
@@ -301,7 +304,7 @@ pub(crate) async fn strip_secrets_task<T>(member: Member) -> T {
         member.engine.wait_on_ticks(is_due).await;
         while member.engine.with_core(is_due) && !matches!(member.joining().has_secrets().await, Ok(false)) {
             if let Err(error) = member.joining().strip_secrets().await {
-                log::debug!("the secrets of invitations are not replaced yet: {error}");
+                log::debug!("cannot replace the stored invitation secrets with public keys yet: {error}");
                 Timer::after(RETRY_DELAY).await;
             }
         }
@@ -360,7 +363,7 @@ mod tests {
                     Ok((role, id)) => admitted.push((role, id)),
                     Err(error) => {
                         let is_used_up =
-                            matches!(&error, AdmissionError::Rejected(why) if why.contains("as many boards"));
+                            matches!(&error, AdmissionError::Rejected(why) if why.contains("is used up. "));
                         assert!(is_used_up, "{error:?}");
                     }
                 }

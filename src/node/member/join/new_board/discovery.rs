@@ -21,9 +21,9 @@ use crate::member::join::{
 };
 use crate::peer::TlsIdentity;
 
-const ALREADY_FOUNDED: &str = "this board founded the cluster of this token before, and has lost its data: clear its whole data \
-     directory, tls/ in it too, and start it with a URL that `solder invite` prints on another member; if there is no other \
-     member, make a new token";
+const ALREADY_FOUNDED: &str = "this board already created the cluster for this token, but has lost its data. \
+    Clear its whole data directory, including tls/, and start it with a URL from `solder invite` on another \
+    member. If there is no other member, create a new token";
 
 impl JoinState<'_> {
     /// Makes one attempt:
@@ -140,8 +140,8 @@ impl JoinState<'_> {
             return self.save_registration(registrations, id);
         }
         Err(format!(
-            "another board has registered with this board's key, as {} at {}: this card is a copy of that one's; clear this board's \
-             whole data directory, tls/ in it too, and start it again",
+            "another board has registered with this board's key, as {} at {}. This board's disk is a copy of \
+             that board's disk. Clear this board's whole data directory, including tls/, and start it again",
             own.name,
             own.urls.first().map(ToString::to_string).unwrap_or_default()
         ))
@@ -176,16 +176,18 @@ impl JoinState<'_> {
         let (message, is_fatal) = match error {
             DiscoveryError::Permanent(message) => (message, errors.transient.is_empty()),
             DiscoveryError::Unreachable(message) => {
-                let advice = "check that its host is running and in this network";
-                (format!("the discovery service cannot be reached: {message}: {advice}"), false)
+                let advice = "Check that its host is running and on this network";
+                (format!("cannot reach the discovery service: {message}. {advice}"), false)
             }
         };
         let names = Vec::from_iter(others.iter().map(|board| &*board.name)).join(", ");
         let details = match (others.is_empty(), errors.summary()) {
             (true, details) if details.is_empty() => details,
-            (true, details) => format!("; and no member at the URL's hosts admits this board: {details}"),
+            (true, details) => {
+                format!(". No member at the URL's hosts admitted this board either: {details}")
+            }
             (false, _) => {
-                format!("; and none of the boards that had registered ({names}) admits this one now")
+                format!(". None of the previously registered boards ({names}) admitted this board either")
             }
         };
         let message = message + &details;
@@ -200,14 +202,16 @@ impl JoinState<'_> {
         let has_our_address = self.urls_for_service().await.is_some_and(|urls| founder.has_any_url(&urls));
         let text = if has_our_address {
             format!(
-                "{name} registered first and so founds this cluster, but it had this board's address and another key: if this board \
-                 has lost its data and the cluster has no other member, this token is of no use: make a new one with `solder \
-                 discovery new` for all boards; otherwise no member can be reached: {message}"
+                "cannot reach any member: {message}. {name} registered first, so it must create the cluster, \
+                 but it registered with this board's address and a different key. If this board has lost its \
+                 data and the cluster has no other member, the token is unusable. In that case, run `solder \
+                 discovery new` and use the new token on all boards"
             )
         } else {
             format!(
-                "waiting for board {name}, which founds this cluster, or for another member to admit this board: {message}; switch \
-                 {name} on, or, if its data is lost, make a new token with `solder discovery new` for all boards"
+                "waiting for board {name}, which creates this cluster, or for another member to admit this \
+                 board: {message}. Switch {name} on. If its data is lost, run `solder discovery new` and use \
+                 the new token on all boards"
             )
         };
         AttemptResult::Retry(WaitReason::Founder, text)
@@ -244,7 +248,7 @@ impl JoinState<'_> {
         FounderState { formation: formation.clone(), secret: options.url.secret }.save(options.key_dir)?;
         identity.found_cluster()?;
         let peer_urls = me.urls.iter().map(ToString::to_string).collect();
-        log::info!("this board founds the cluster, which waits for {size} boards");
+        log::info!("this board is creating the cluster, which waits for {size} boards");
         let start = Bootstrap::Discovery(formation);
         Ok(JoinOutcome { name: options.name.into(), peer_urls, start, hints: Vec::new() })
     }
@@ -255,7 +259,7 @@ fn foreign_note(foreign: &[RegisteredBoard]) -> String {
     match foreign.len() {
         0 => String::new(),
         count => format!(
-            "; besides, {count} others have registered with this token, either with another secret than this board's URL has or \
+            ". Also, {count} other boards have registered with this token, either with a different secret or \
              as etcd members"
         ),
     }
@@ -266,14 +270,15 @@ fn explain_foreign(registrations: &Registrations) -> String {
     let Registrations { size, boards, foreign } = registrations;
     let advice = match registrations.required_to_found() {
         needed if needed <= *size as usize => format!(
-            "this board founds the cluster once {needed} boards with its URL have registered ({} so far)",
+            "this board will create the cluster once {needed} boards have registered with its URL ({} so \
+             far)",
             boards.len()
         ),
-        _ => "make a new token with `solder discovery new`".to_owned(),
+        _ => "create a new token with `solder discovery new`".to_owned(),
     };
     format!(
-        "{} others have registered with this token, either with another secret than this board's URL has or as etcd members; if \
-         they belong to this cluster, start this board with their complete URL; if not, {advice}",
+        "{} other boards have registered with this token, either with a different secret or as etcd members. \
+         If they belong to this cluster, start this board with their complete URL. Otherwise, {advice}",
         foreign.len()
     )
 }

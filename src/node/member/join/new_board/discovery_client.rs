@@ -81,8 +81,8 @@ impl<'a> DiscoveryClient<'a> {
         let text = self.parse_node(&self.request("GET", "/_config/size", "").await?)?.value;
         text.parse().ok().filter(|size| SIZES.contains(size)).ok_or_else(|| {
             DiscoveryError::Permanent(format!(
-                "the discovery token {} is for a cluster of {text:?} boards, and {} to {} can begin together: make another with \
-                 `solder discovery new --size N`",
+                "discovery token {} has the cluster size {text:?}, but the size must be {} to {}. Create a \
+                 new token with `solder discovery new --size N`",
                 self.url.token,
                 SIZES.start(),
                 SIZES.end()
@@ -122,7 +122,7 @@ impl<'a> DiscoveryClient<'a> {
             let host = &self.hosts[index];
             match ask_plain(host, http_request, REQUEST_TIMEOUT).await {
                 Ok(response) if response.status >= 500 => {
-                    errors.push(format!("{host} answered {}", response.status));
+                    errors.push(format!("{host} returned status {}", response.status));
                 }
                 Ok(response) if is_token_unknown(&response) => {
                     // Prefer "unknown token" to the response of a host that is not a discovery service: it is more
@@ -154,13 +154,19 @@ impl<'a> DiscoveryClient<'a> {
         let (token, status) = (&self.url.token, response.status);
         Err(DiscoveryError::Permanent(match code {
             KEY_NOT_FOUND => format!(
-                "the discovery service at {hosts} does not know the token {token}: it has ended, or the URL is of another service: make a new \
-                 one with `solder discovery new`, or `solder invite` on a member of the cluster"
+                "the discovery service at {hosts} does not know the token {token}. The token has expired, or \
+                 the URL belongs to another service. Create a new URL with `solder discovery new`, or with \
+                 `solder invite` on a member of the cluster"
             ),
             0 => {
-                format!("{hosts} answered {status} and is no discovery service: check the URL of --discovery")
+                format!(
+                    "{hosts} is not a discovery service (it returned status {status}). Check the \
+                    --discovery URL"
+                )
             }
-            code => format!("the discovery service at {hosts} refuses: {message} ({code}) {cause}"),
+            code => {
+                format!("the discovery service at {hosts} rejected the request: {message} ({code}) {cause}")
+            }
         }))
     }
 }
@@ -247,10 +253,10 @@ mod tests {
             assert!(matches!(&error, Permanent(why) if why.contains("does not know")), "{error:?}");
         }
         let error = fails(&page, &missing);
-        assert!(matches!(&error, Permanent(why) if why.contains("is no discovery")), "{error:?}");
+        assert!(matches!(&error, Permanent(why) if why.contains("is not a discovery")), "{error:?}");
         for (first, second) in [(&unknown, &dead), (&dead, &page)] {
             let error = fails(first, second);
-            assert!(matches!(error, DiscoveryError::Unreachable(_)), "who is not there may know: {error:?}");
+            assert!(matches!(error, DiscoveryError::Unreachable(_)), "one host is unreachable: {error:?}");
         }
     }
 
@@ -288,6 +294,6 @@ mod tests {
         };
         assert!(unknown.contains(&format!("does not know the token {TOKEN}")), "{unknown}");
         let Permanent(other) = error_of(404, "404 page not found") else { panic!() };
-        assert!(other.contains("is no discovery service"), "{other}");
+        assert!(other.contains("is not a discovery service"), "{other}");
     }
 }

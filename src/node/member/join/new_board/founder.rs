@@ -38,7 +38,8 @@ impl FounderState {
         let Some(text) = file::read(dir, FILE)? else { return Ok(None) };
         let damaged = || {
             format!(
-                "{} is damaged: this board was about to found a cluster; clear its data directory and begin with a new token",
+                "{} is damaged. This board was about to create a cluster. Clear its data directory and start \
+                 again with a new token",
                 dir.join(FILE).display()
             )
         };
@@ -57,7 +58,7 @@ impl FounderState {
     /// Deletes the file once the token is in the store. If that fails, the next start tries again.
     pub fn remove(dir: &Path) {
         if let Err(error) = ignore_not_found(fs::remove_file(dir.join(FILE))) {
-            log::warn!("{} cannot be removed: {error}", dir.join(FILE).display());
+            log::warn!("cannot remove {}: {error}", dir.join(FILE).display());
         }
     }
 }

@@ -46,10 +46,10 @@ impl KeyOrigin {
         let (stored, current_id) = (KeyOrigin::read(dir)?, hardware_id(hardware));
         if stored.is_from_other_hardware(&current_id) {
             log::warn!(
-                "{} was copied from another board, and this board has no data: it makes a new key",
+                "{} was copied from another board, and this board has no data. Generating a new key",
                 dir.display()
             );
-            remove_key_dir(dir).map_err(|error| format!("{} cannot be removed: {error}", dir.display()))?;
+            remove_key_dir(dir).map_err(|error| format!("cannot remove {}: {error}", dir.display()))?;
         }
         Ok(())
     }
@@ -65,8 +65,9 @@ impl KeyOrigin {
         let current_id = hardware_id(hardware);
         if stored.is_from_other_hardware(&current_id) {
             log::warn!(
-                "this board has the data of a member that ran on another board: if that board still runs with the same data, \
-                 stop one of the two now and clear its whole data directory: two boards must not run as one member"
+                "this board has the data of a member that ran on another board. Two boards must not run as \
+                 the same member. If the other board is still running with this data, stop one of the two \
+                 boards now and clear its whole data directory"
             );
         }
         let others = stored.others.iter().map(|value| RegisteredBoard::parse(String::new(), value));
@@ -100,7 +101,10 @@ impl KeyOrigin {
         let Some(text) = file::read(dir, FILE)? else { return Ok(KeyOrigin::default()) };
         toml::from_str(&text).map_err(|_| {
             let path = dir.join(FILE);
-            format!("{} is damaged: remove it if this board has never been another", path.display())
+            format!(
+                "{} is damaged. Remove the file, unless this data directory was copied from another board",
+                path.display()
+            )
         })
     }
 

@@ -21,7 +21,7 @@ const MAC_BYTES: usize = 16;
 ///
 /// If `key_hash` is shorter than 8 bytes.
 pub fn registration_id(secret: &[u8; SECRET_BYTES], token: &str, key_hash: &[u8]) -> String {
-    let key = key_hash.first_chunk::<KEY_BYTES>().expect("a hash is longer");
+    let key = key_hash.first_chunk::<KEY_BYTES>().expect("a key hash has at least KEY_BYTES bytes");
     let mac = mac(secret, token, key);
     hex(key) + &hex(mac)
 }
@@ -29,7 +29,7 @@ pub fn registration_id(secret: &[u8; SECRET_BYTES], token: &str, key_hash: &[u8]
 /// Tells whether the id was made with this secret.
 pub(super) fn verify_id(secret: &[u8; SECRET_BYTES], token: &str, id: &str) -> bool {
     let Some(bytes) = from_hex::<{ KEY_BYTES + MAC_BYTES }>(id) else { return false };
-    let (key, claimed) = bytes.split_first_chunk::<KEY_BYTES>().expect("it is longer");
+    let (key, claimed) = bytes.split_first_chunk::<KEY_BYTES>().expect("an ID is longer than its key part");
     // Reject upper case, or one key would have several valid IDs.
     mac(secret, token, key) == *claimed && !id.bytes().any(|byte| byte.is_ascii_uppercase())
 }
@@ -37,7 +37,7 @@ pub(super) fn verify_id(secret: &[u8; SECRET_BYTES], token: &str, id: &str) -> b
 fn mac(secret: &[u8; SECRET_BYTES], token: &str, key: &[u8; KEY_BYTES]) -> [u8; MAC_BYTES] {
     let message = [b"solder register", token.as_bytes(), key].concat();
     let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &message);
-    *mac.as_ref().first_chunk().expect("it has 32 bytes")
+    *mac.as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
 }
 
 #[cfg(test)]

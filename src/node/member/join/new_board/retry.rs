@@ -84,7 +84,7 @@ pub async fn join_cluster(
 
 /// Formats the time waited for a log message. Returns an empty string during the first minute.
 fn format_waited(waited: Duration) -> String {
-    if waited.as_secs() < 60 { String::new() } else { format!(", for {} now", span(waited)) }
+    if waited.as_secs() < 60 { String::new() } else { format!(" ({} so far)", span(waited)) }
 }
 
 /// The state that is kept between join attempts.
@@ -115,8 +115,9 @@ pub(super) enum WaitReason {
 }
 
 /// Advice for the first board of a cluster, if it has lost its data and was given its own invitation.
-const ONLY_SELF_ADVICE: &str = "the URL names only this board, which has no data: if its cluster has other members, one of them \
-     usually connects within minutes; if none does, run `solder invite` on one of them, and use that URL here";
+const ONLY_SELF_ADVICE: &str = "The URL lists only this board, which has no data. If the cluster has other \
+    members, one usually connects within minutes. Otherwise, run `solder invite` on a member and use that \
+    URL on this board";
 
 pub(super) const NO_ADDRESS: &str = "this board has no network address yet";
 
@@ -131,17 +132,17 @@ impl JoinState<'_> {
                 let advice = if candidates.is_empty() {
                     ONLY_SELF_ADVICE
                 } else {
-                    "check that boards of the cluster are running and in this network"
+                    "Check that the cluster's boards are running and on this network"
                 };
                 Ok(match self.join_candidates(candidates, identity).await? {
                     AttemptResult::Retry(reason, message) => {
-                        AttemptResult::Retry(reason, format!("{message}; {advice}"))
+                        AttemptResult::Retry(reason, format!("{message}. {advice}"))
                     }
                     done => done,
                 })
             }
             Discovery::Mdns { .. } => self.join_by_mdns(identity).await,
-            Discovery::AnnounceOnly => Err("--discovery=mdns names no cluster to join".into()),
+            Discovery::AnnounceOnly => Err("--discovery=mdns does not specify a cluster to join".into()),
         }
     }
 
@@ -156,7 +157,7 @@ impl JoinState<'_> {
                 let candidates = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed);
                 return self.join_candidates(candidates.collect(), identity).await;
             }
-            Ok(_) => (WaitReason::Members, "no member in this network answers by mDNS".to_owned()),
+            Ok(_) => (WaitReason::Members, "no member on this network responds to mDNS queries".to_owned()),
             Err(error) => (WaitReason::Network, format!("cannot search the local network by mDNS: {error}")),
         };
         Ok(AttemptResult::Retry(reason, message))

@@ -160,7 +160,7 @@ impl Search<'_> {
     ) -> Result<Option<JoinOutcome>, String> {
         let url = &candidate.url;
         let Some(request) = self.build_request(&connection) else {
-            let why = "this board has no address at which other members could connect to it";
+            let why = "this board has no address that other members can reach";
             self.errors.transient.push(format!("{url}: {why}"));
             return Ok(None);
         };
@@ -216,7 +216,7 @@ impl SearchErrors {
     /// trust error.
     fn record(&mut self, candidate: &Candidate, error: &JoinError) {
         match error {
-            JoinError::Unreachable(_) if candidate.is_guess => log::debug!("asking to join: {error}"),
+            JoinError::Unreachable(_) if candidate.is_guess => log::debug!("join request failed: {error}"),
             JoinError::Unreachable(_) => self.transient.push(error.to_string()),
             // A guessed peer may belong to another cluster.
             _ if candidate.is_guess => self.untrusted_guesses.push(error.to_string()),

@@ -68,16 +68,16 @@ impl JoinUrl {
             return Ok(JoinUrl { discovery, token: String::new(), secret, token_is_secret: false });
         }
         if text.matches("://").count() > 1 {
-            return Err(invalid_url("there are two URLs in it, and one is needed"));
+            return Err(invalid_url("expected one URL, but found more"));
         }
         let (url, fragment) = text.split_once('#').unwrap_or((&text, ""));
-        let (scheme, rest) = url.split_once("://").ok_or_else(|| invalid_url("it has no scheme"))?;
+        let (scheme, rest) = url.split_once("://").ok_or_else(|| invalid_url("the URL has no scheme"))?;
         let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
         match scheme.to_ascii_lowercase().as_str() {
             "http" => parse_service(hosts, path, fragment),
             "https" => parse_members(hosts, path, fragment),
             "mdns" => parse_mdns(hosts, path, fragment),
-            scheme => Err(invalid_url(&format!("its scheme is {scheme:?}"))),
+            scheme => Err(invalid_url(&format!("unsupported URL scheme {scheme:?}"))),
         }
     }
 
@@ -113,10 +113,11 @@ fn parse_service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, Str
     let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
     let token = path.trim_end_matches('/');
     let token_bytes = from_hex::<SECRET_BYTES>(token)
-        .ok_or_else(|| invalid_url("its token is not 32 hexadecimal digits"))?;
+        .ok_or_else(|| invalid_url("the URL's token is not 32 hexadecimal digits"))?;
     let token_is_secret = fragment.is_empty();
     let secret = if token_is_secret { Some(token_bytes) } else { from_hex(fragment) };
-    let secret = secret.ok_or_else(|| invalid_url("what follows # is not 32 hexadecimal digits"))?;
+    let secret =
+        secret.ok_or_else(|| invalid_url("the URL's secret (after #) is not 32 hexadecimal digits"))?;
     let token = token.to_ascii_lowercase();
     Ok(JoinUrl { discovery: Discovery::Service { hosts }, token, secret, token_is_secret })
 }
@@ -124,8 +125,9 @@ fn parse_service(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, Str
 fn parse_members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
     if !path.to_ascii_lowercase().starts_with("join/") {
         return Err(format!(
-            "https:// leads to members, as in the URLs of `solder invite`; a discovery service is asked by http:// in this version: write \
-             http://{hosts}/{path} and what follows it, or have a board of yours make such a URL with `solder discovery new`"
+            "this version needs http:// for a discovery service. https:// is only for URLs from `solder \
+             invite`. Change the start of the URL to http://{hosts}/{path}, or create a URL with `solder \
+             discovery new` on one of your boards"
         ));
     }
     let url = |host| PeerUrl::parse(&format!("https://{}", with_port(host, PEER_PORT)));
@@ -135,7 +137,9 @@ fn parse_members(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, Str
 
 fn parse_mdns(hosts: &str, path: &str, fragment: &str) -> Result<JoinUrl, String> {
     if !hosts.is_empty() {
-        return Err(invalid_url("mdns:// has no host: the local network is asked"));
+        return Err(invalid_url(
+            "an mdns:// URL cannot have a host, because Solder searches the local network",
+        ));
     }
     parse_invitation(path, fragment, |pin| Discovery::Mdns { pin })
 }
@@ -149,12 +153,16 @@ fn parse_invitation(
     let is_token = |token: &&str| token.len() == 16 && token.bytes().all(|byte| byte.is_ascii_hexdigit());
     let path = path.trim_end_matches('/').to_ascii_lowercase();
     let token = path.strip_prefix("join/").filter(is_token);
-    let token = token.ok_or_else(|| invalid_url("its path is not /join/ and 16 hexadecimal digits"))?;
-    let (secret, pin) =
-        fragment.split_once('.').ok_or_else(|| invalid_url("the secret and the pin behind # are missing"))?;
-    let secret = from_hex(secret).ok_or_else(|| invalid_url("its secret is not 32 hexadecimal digits"))?;
-    let pin =
-        from_hex::<PIN_BYTES>(pin).ok_or_else(|| invalid_url("its pin is not 64 hexadecimal digits"))?;
+    let token =
+        token.ok_or_else(|| invalid_url("the URL's path is not /join/ followed by 16 hexadecimal digits"))?;
+    let (secret, pin) = fragment.split_once('.').ok_or_else(|| {
+        invalid_url("the invite URL is incomplete (expected a secret and a fingerprint after #)")
+    })?;
+    let secret =
+        from_hex(secret).ok_or_else(|| invalid_url("the URL's secret is not 32 hexadecimal digits"))?;
+    let pin = from_hex::<PIN_BYTES>(pin).ok_or_else(|| {
+        invalid_url("the invite URL is incomplete (its fingerprint must be 64 hexadecimal digits)")
+    })?;
     let discovery = discovery(pin.to_vec().into());
     Ok(JoinUrl { discovery, token: token.to_owned(), secret, token_is_secret: false })
 }
@@ -162,10 +170,10 @@ fn parse_invitation(
 fn split_hosts(hosts: &str) -> Result<impl Iterator<Item = &str>, String> {
     let count = hosts.split(',').count();
     if hosts.split(',').any(str::is_empty) {
-        return Err(invalid_url("a host is missing"));
+        return Err(invalid_url("a host is missing from the URL"));
     }
     if count > HOSTS_MAX {
-        return Err(invalid_url(&format!("it names {count} hosts, and at most {HOSTS_MAX} are asked")));
+        return Err(invalid_url(&format!("the URL has {count} hosts, but the limit is {HOSTS_MAX}")));
     }
     Ok(hosts.split(','))
 }
@@ -177,7 +185,7 @@ fn with_port(host: &str, port: u16) -> String {
 
 fn invalid_url(problem: &str) -> String {
     format!(
-        "{problem}: give the URL that `solder invite` or `solder discovery new` has printed, all of it, in quotes"
+        "{problem}. Copy the whole URL from `solder invite` or `solder discovery new`, and put it in quotes"
     )
 }
 
@@ -225,7 +233,7 @@ mod tests {
     fn a_discovery_service_has_no_tls() {
         for url in [format!("https://h:2379/{TOKEN}#{SECRET}"), "https://discovery.etcd.io/3e86b599".into()] {
             let error = JoinUrl::parse(&url).expect_err(&url);
-            assert!(error.contains("a discovery service is asked by http://"), "{error}");
+            assert!(error.contains("needs http:// for a discovery service"), "{error}");
             assert!(!error.contains(SECRET), "{error}");
         }
     }
@@ -251,7 +259,7 @@ mod tests {
             assert_eq!(JoinUrl::parse(&text).as_ref(), Ok(&parsed), "{text}");
         }
         let two = JoinUrl::parse(&format!("{url}\n{url}")).expect_err("two");
-        assert!(two.starts_with("there are two URLs in it"), "{two}");
+        assert!(two.starts_with("expected one URL"), "{two}");
         assert_eq!(JoinUrl::parse("“MDNS”").map(|url| url.discovery), Ok(Discovery::AnnounceOnly));
         assert!(!JoinUrl::looks_like_url("kitchen") && !JoinUrl::looks_like_url("/boot/solder.url"));
     }

@@ -53,7 +53,7 @@ impl JoinClient {
     pub async fn connect(&self, url: &Url) -> Result<JoinConnection, JoinError> {
         if !url.is_tls {
             return Err(JoinError::Refused(format!(
-                "{url}: joining needs https://: use a URL that `solder invite` has printed"
+                "{url}: joining needs https://. Use a URL from `solder invite`"
             )));
         }
         let unreachable = |error: io::Error| JoinError::Unreachable(format!("{url}: {error}"));
@@ -74,12 +74,14 @@ impl JoinClient {
         let JoinConnection { url, socket } = connection;
         let response =
             with_timeout(timeout, JoinAttempt { url: &url, credentials }.run(self, socket, request)).await;
-        response.unwrap_or_else(|| Err(JoinError::Unreachable(format!("{url}: no answer in {timeout:?}"))))
+        response
+            .unwrap_or_else(|| Err(JoinError::Unreachable(format!("{url}: no response within {timeout:?}"))))
     }
 }
 
 async fn connect_within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let timed_out = || io::Error::new(io::ErrorKind::TimedOut, format!("no connection in {timeout:?}"));
+    let timed_out =
+        || io::Error::new(io::ErrorKind::TimedOut, format!("connection timed out after {timeout:?}"));
     with_timeout(timeout, work).await.unwrap_or_else(|| Err(timed_out()))
 }
 
@@ -141,8 +143,8 @@ impl JoinAttempt<'_> {
             }
             JoinFrame::Proof { .. } => Err(self.error(
                 JoinError::BadProof,
-                "the board there does not know the URL's secret, or another machine intercepts the connection: take a new URL from \
-                 `solder invite`, and check that its host is the right one",
+                "the remote board does not know the URL's secret, or another machine is intercepting the \
+                 connection. Get a new URL from `solder invite`, and check that its host is correct",
             )),
             JoinFrame::Refused { reason, why } => match (reason, sanitize(&why)) {
                 (ProofRejection::Later, why) => Ok(Some(JoinResponse::Later { why })),
@@ -161,20 +163,23 @@ impl JoinAttempt<'_> {
     async fn receive(&self, stream: &mut PeerStream, bytes_max: u32) -> Result<JoinFrame, JoinError> {
         match read_frame(stream, bytes_max).await.map_err(|error| self.io_error(&error))? {
             Frame::Join(frame) => Ok(*frame),
-            _ => Err(self.error(JoinError::Unreachable, "its answer is not about joining")),
+            _ => Err(self.error(JoinError::Unreachable, "the response is not a join message")),
         }
     }
 
     fn unexpected_frame(&self, frame: &JoinFrame) -> JoinError {
-        log::debug!("{}: out of turn: {frame:?}", self.url);
-        self.error(JoinError::Unreachable, "it answers out of turn: is its build another?")
+        log::debug!("{}: unexpected frame: {frame:?}", self.url);
+        self.error(
+            JoinError::Unreachable,
+            "unexpected response. The remote board may run a different version",
+        )
     }
 
     fn wrong_ca(&self) -> JoinError {
         self.error(
             JoinError::WrongCa,
-            "the board there is not of the cluster that the URL is for: take a new URL from `solder invite` there, or correct its \
-             host",
+            "the remote board does not belong to the URL's cluster. Run `solder invite` on that board to get \
+             a new URL, or correct the URL's host",
         )
     }
 

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! - The URL's secret is never sent, and a proof is valid only on its own connection (`join_proof`). So a man in the
-//!   middle, who has two separate connections, gains nothing.
+//!   middle, which needs two separate connections, gains nothing.
 //! - The joining board reveals nothing about itself until the member has proven that it knows the secret. The member
 //!   does nothing for the board until the board has proven the same.
 //! - The connection counts as pending (see `accept`) until the board's proof is verified. It then takes one of a few

@@ -55,7 +55,7 @@ impl JoinSession<'_> {
             result
         };
         let result = with_timeout(self.shared.limits.join_timeout, session).await;
-        if let Err(JoinFailure { message, .. }) = result.unwrap_or_else(|| Err(failure("it took too long"))) {
+        if let Err(JoinFailure { message, .. }) = result.unwrap_or_else(|| Err(failure("timed out"))) {
             self.shared.metrics.borrow_mut().refused += 1;
             self.shared.warn_throttled(&format!("a board at {} could not join: {message}", self.address));
         }
@@ -64,7 +64,7 @@ impl JoinSession<'_> {
     async fn serve(&self, stream: &mut PeerStream, on_verified: impl FnOnce()) -> Result<(), JoinFailure> {
         self.send_greeting(stream).await?;
         let JoinFrame::Proof { token, mac } = self.receive(stream).await? else {
-            return Err(failure("it did not begin with its proof"));
+            return Err(failure("the board did not send its proof of the secret first"));
         };
         let verified = self.verify_proof(stream, &token, &mac).await;
         if let Err(JoinFailure { message, rejection: Some(reason) }) = &verified {
@@ -74,7 +74,7 @@ impl JoinSession<'_> {
         on_verified();
         self.send(stream, JoinFrame::Proof { token: token.clone(), mac }).await?;
         let JoinFrame::Request(request) = self.receive(stream).await? else {
-            return Err(failure("it sent no request"));
+            return Err(failure("the board sent no join request"));
         };
         let response = self.admit(&*handler, &token, request).await;
         self.send(stream, JoinFrame::Answer(response)).await
@@ -105,13 +105,13 @@ impl JoinSession<'_> {
         let retry_later = |why| reject(ProofRejection::Later, why);
         let handler = self.shared.join_handler.borrow().clone();
         let handler = handler.ok_or_else(|| {
-            retry_later("this member cannot admit boards yet: try again, or another member")
+            retry_later("this member cannot admit boards yet. Try again, or use another member")
         })?;
         let verifier = with_timeout(self.shared.limits.greeting_timeout, handler.verifier(token)).await;
         let verifier = verifier.ok_or_else(|| {
             retry_later(
-                "the cluster could not check the token in time: try again. If this goes on, `solder endpoint status` there says what \
-                 the cluster lacks",
+                "the cluster timed out while checking the token. Try again. If the problem persists, run \
+                 `solder endpoint status` on a member to find the cause",
             )
         })?;
         let verifier = verifier.map_err(|why| reject(ProofRejection::Token, &why))?;
@@ -126,12 +126,12 @@ impl JoinSession<'_> {
         if !is_valid {
             return Err(reject(
                 ProofRejection::Secret,
-                "the secret of the URL is not the token's: copy the whole URL, with all behind the #",
+                "the URL's secret does not match the token. Copy the whole URL, including everything after \
+                 the #",
             ));
         }
         let permit = self.shared.join_permits.try_acquire();
-        let permit =
-            permit.ok_or_else(|| retry_later("too many boards are joining at this moment: try again"))?;
+        let permit = permit.ok_or_else(|| retry_later("too many boards are joining right now. Try again"))?;
         Ok((handler, join_proof::compute_mac(&key, Role::Member, token, &exporter), permit))
     }
 
@@ -140,7 +140,7 @@ impl JoinSession<'_> {
         // The remaining time is for sending the answer.
         let timeout = self.shared.limits.join_timeout.mul_f32(0.8);
         let response = with_timeout(timeout, handler.admit(token, request)).await.unwrap_or_else(|| {
-            JoinResponse::Later { why: "the cluster did not admit the board in time: try again".into() }
+            JoinResponse::Later { why: "the cluster timed out while admitting the board. Try again".into() }
         });
         match &response {
             JoinResponse::Welcome { member, name, .. } => {
@@ -150,7 +150,7 @@ impl JoinSession<'_> {
                 log::info!("{name:?} at {} could not join: {why}", self.address);
             }
             JoinResponse::Elsewhere { .. } => {
-                log::debug!("{name:?} at {} was sent to the voters", self.address)
+                log::debug!("redirected {name:?} at {} to the voters", self.address)
             }
         }
         response
@@ -159,9 +159,9 @@ impl JoinSession<'_> {
     async fn receive(&self, stream: &mut PeerStream) -> Result<JoinFrame, JoinFailure> {
         let frame =
             with_timeout(self.shared.limits.greeting_timeout, read_frame(stream, JOIN_BYTES_MAX)).await;
-        match frame.ok_or_else(|| failure("it sent nothing in time"))?? {
+        match frame.ok_or_else(|| failure("timed out waiting for a message from the board"))?? {
             Frame::Join(frame) => Ok(*frame),
-            _ => Err(failure("it sent a message that is not about joining")),
+            _ => Err(failure("the board sent a message that is not a join message")),
         }
     }
 

@@ -46,7 +46,7 @@ impl CaBackup {
         match identity.map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https)) {
             Some((hash, Some(ca), Some(key), https)) => Ok((CaBackup { cluster, ca, key, https }, hash)),
             _ => Err(format!(
-                "{} has no CA key: in a cluster that boards join by a URL, its voters have it",
+                "{} has no CA key. Only the voters of a cluster that boards join by URL have the key",
                 dir.display()
             )),
         }
@@ -56,29 +56,29 @@ impl CaBackup {
     pub fn read(path: &Path) -> Result<CaBackup, String> {
         let bytes = fs::metadata(path).and_then(|metadata| {
             if metadata.len() > FILE_BYTES_MAX {
-                Err(io::Error::other(format!("it has {} bytes", metadata.len())))
+                Err(io::Error::other(format!("the file is too large ({} bytes)", metadata.len())))
             } else {
                 fs::read(path)
             }
         });
-        let bytes = bytes.map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
-        CaBackup::parse(&bytes).map_err(|error| format!("{} is not a copy of a CA: {error}", path.display()))
+        let bytes = bytes.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        CaBackup::parse(&bytes).map_err(|error| format!("{} is not a CA backup: {error}", path.display()))
     }
 
     fn parse(bytes: &[u8]) -> Result<CaBackup, String> {
         let text = String::from_utf8_lossy(bytes);
         let id = text.lines().find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
         let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
-        let cluster = ClusterId(id.ok_or("it does not name its cluster")?);
+        let cluster = ClusterId(id.ok_or("the cluster ID is missing")?);
         let ca =
-            CertificateDer::from_pem_slice(bytes).map_err(|error| format!("its certificate: {error}"))?;
+            CertificateDer::from_pem_slice(bytes).map_err(|error| format!("invalid certificate: {error}"))?;
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes));
-        let key = key.map_err(|error| format!("its key: {error}"))?;
+        let key = key.map_err(|error| format!("invalid key: {error}"))?;
         check_ca_key(&ca, &key)?;
         let mut pairs = CertificateDer::pem_slice_iter(bytes).zip(PrivatePkcs8KeyDer::pem_slice_iter(bytes));
         let https = pairs.nth(1).map(|(ca, key)| {
-            let ca = ca.map_err(|error| format!("its CA for https: {error}"))?;
-            let key = parse_key(key).map_err(|error| format!("its CA for https: {error}"))?;
+            let ca = ca.map_err(|error| format!("invalid HTTPS CA certificate: {error}"))?;
+            let key = parse_key(key).map_err(|error| format!("invalid HTTPS CA key: {error}"))?;
             check_ca_key(&ca, &key).map(|()| HttpsAuthority { ca, key: Some(key) })
         });
         Ok(CaBackup { cluster, ca, key, https: https.transpose()? })
@@ -92,7 +92,7 @@ impl CaBackup {
         if let Some(HttpsAuthority { ca, key: Some(key) }) = &self.https {
             text += &encode(ca, key);
         }
-        write_atomic(path, &text).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+        write_atomic(path, &text).map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
     /// Returns a proof that the caller holds the CA key. Such a caller could admit boards anyway, so a member may

@@ -69,7 +69,7 @@ impl CaSigner<'_> {
         let name = id.map_or_else(|| format!("*.{MEMBER_NAME}"), member_name);
         let certificate = self.issue(params, vec![MEMBER_NAME.to_owned(), name], public_key)?;
         verify(self.ca, certificate.der(), public_key)
-            .map_err(|problem| format!("a certificate that was just made {problem}"))?;
+            .map_err(|problem| format!("the newly issued certificate {problem}"))?;
         Ok(certificate.der().to_vec())
     }
 
@@ -82,7 +82,7 @@ impl CaSigner<'_> {
         public_key: &[u8],
     ) -> Result<Certificate, String> {
         let key = PublicKey::parse(public_key)
-            .ok_or("a certificate was asked for a key that is neither P-256 nor Ed25519")?;
+            .ok_or("cannot issue a certificate for a key that is neither P-256 nor Ed25519")?;
         let mut ca = ca_params()?;
         if let Some(id) = subject_key_id(self.ca) {
             ca.key_identifier_method = KeyIdMethod::PreSpecified(id.to_vec());
@@ -114,7 +114,7 @@ pub(super) fn params(name: &str) -> Result<CertificateParams, String> {
     // RFC 5280, 4.1.2.5: 99991231235959Z means no expiry.
     params.not_after = date_time_ymd(9999, 12, 31) + std::time::Duration::from_secs(86_399);
     let mut serial = [0; 16];
-    SystemRandom::new().fill(&mut serial).map_err(|_| "the system gives no random numbers")?;
+    SystemRandom::new().fill(&mut serial).map_err(|_| "cannot generate random numbers")?;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     Ok(params)
 }
@@ -159,7 +159,7 @@ pub(super) fn has_name(certificate: &CertificateDer<'_>, name: &str) -> bool {
 }
 
 pub(super) fn generate_key() -> Result<KeyPair, String> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| format!("no key could be made: {error}"))
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| format!("cannot generate a key: {error}"))
 }
 
 /// Reads a key in PKCS #8, DER.

@@ -39,8 +39,8 @@ impl KeyDir {
     /// Adds the directory's path and recovery advice to an error.
     pub(super) fn with_advice(&self, problem: String) -> String {
         format!(
-            "{} cannot be used: {problem}: put back a copy of the folder, or, to have this board join anew, remove the whole \
-             data directory",
+            "cannot use {}: {problem}. Restore the directory from a backup, or remove the whole data \
+             directory so that this board joins again",
             self.0.display()
         )
     }
@@ -51,7 +51,7 @@ impl KeyDir {
         created
             .and_then(|()| fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)))
             .and_then(|()| sync_directory(self.0.parent().unwrap_or(Path::new("/"))))
-            .map_err(|error| format!("{} cannot be made: {error}", self.0.display()))
+            .map_err(|error| format!("cannot create {}: {error}", self.0.display()))
     }
 
     pub(super) fn read_certificate(&self, name: &str) -> Result<Option<CertificateDer<'static>>, String> {
@@ -63,17 +63,17 @@ impl KeyDir {
         let Some(pem) = self.read(name)? else { return Ok(None) };
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         let problem = match read {
-            Ok(all) if all.is_empty() => "there is none".to_owned(),
+            Ok(all) if all.is_empty() => "the file contains no certificate".to_owned(),
             Ok(all) => return Ok(Some(all)),
             Err(error) => error.to_string(),
         };
-        Err(self.with_advice(format!("no certificate can be read from {name}: {problem}")))
+        Err(self.with_advice(format!("cannot read a certificate from {name}: {problem}")))
     }
 
     pub(super) fn read_key(&self, name: &str) -> Result<Option<KeyPair>, String> {
         let Some(pem) = self.read(name)? else { return Ok(None) };
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(&pem));
-        key.map(Some).map_err(|error| self.with_advice(format!("no key can be read from {name}: {error}")))
+        key.map(Some).map_err(|error| self.with_advice(format!("cannot read a key from {name}: {error}")))
     }
 
     /// `None`: there is no such file.
@@ -81,12 +81,15 @@ impl KeyDir {
         let path = self.path(name);
         let metadata = match fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            metadata => metadata.map_err(|error| format!("{} cannot be read: {error}", path.display()))?,
+            metadata => metadata.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
         };
         if metadata.len() > FILE_BYTES_MAX {
-            return Err(self.with_advice(format!("{name} has {} bytes: it is another file", metadata.len())));
+            return Err(self.with_advice(format!(
+                "{name} is too large for a key or certificate ({} bytes)",
+                metadata.len()
+            )));
         }
-        fs::read(&path).map(Some).map_err(|error| format!("{} cannot be read: {error}", path.display()))
+        fs::read(&path).map(Some).map_err(|error| format!("cannot read {}: {error}", path.display()))
     }
 
     pub(super) fn write_certificate(&self, name: &str, der: &[u8]) -> Result<(), String> {
@@ -111,14 +114,14 @@ impl KeyDir {
 
     fn write(&self, name: &str, pem: &str) -> Result<(), String> {
         let path = self.path(name);
-        write_atomic(&path, pem).map_err(|error| format!("{} cannot be written: {error}", path.display()))
+        write_atomic(&path, pem).map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
     /// Replaces the file `to`.
     pub(super) fn rename(&self, name: &str, to: &str) -> Result<(), String> {
         let (path, new) = (self.path(to), self.path(name));
         rename_durably(&new, &path)
-            .map_err(|error| format!("{} cannot become {}: {error}", new.display(), path.display()))
+            .map_err(|error| format!("cannot rename {} to {}: {error}", new.display(), path.display()))
     }
 
     pub(super) fn remove(&self, name: &str) -> Result<(), String> {
@@ -127,7 +130,7 @@ impl KeyDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             removed => removed.and_then(|()| sync_directory(&self.0)),
         };
-        removed.map_err(|error| format!("{} cannot be removed: {error}", path.display()))
+        removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))
     }
 }
 

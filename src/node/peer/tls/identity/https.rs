@@ -46,12 +46,12 @@ const NAME_BYTES_MAX: usize = 253;
 impl TlsIdentity {
     /// Makes a certificate (DER) for a listener. Needs the CA key.
     pub fn issue_https_certificate(&self, request: &HttpsCertRequest) -> Result<Bytes, String> {
-        let signer = self.https_signer().ok_or("this board does not have the CA key: only voters have it")?;
+        let signer = self.https_signer().ok_or("this board does not have the CA key. Only voters have it")?;
         let HttpsCertRequest { public_key, names, now_s } = request;
         let is_name =
             |name: &String| name.len() <= NAME_BYTES_MAX && ServerName::try_from(name.as_str()).is_ok();
         if names.is_empty() || names.len() > NAMES_MAX || !names.iter().all(is_name) {
-            return Err(format!("a certificate was asked for names that are none: {names:?}"));
+            return Err(format!("invalid names in the certificate request: {names:?}"));
         }
         let mut params = certificates::params(&names[0])?;
         params.distinguished_name.push(DnType::OrganizationName, "solder");
@@ -117,8 +117,7 @@ impl HttpsIdentity {
         let certificate = CertificateDer::from(certificate.to_vec());
         if !certificates::matches_key(&certificate, &self.key) || !self.is_signed_by_ca(&certificate) {
             return Err(
-                "the certificate for https that this board was given is for another key or of another CA"
-                    .into(),
+                "the HTTPS certificate that this board received is for another key or from another CA".into(),
             );
         }
         self.dir.write_certificate(CERTIFICATE_FILE, &certificate)?;
@@ -183,7 +182,7 @@ mod tests {
             .expect("it is a key");
         assert_eq!(authority_key_id(&member), Some(ca_key));
         let mut again = HttpsIdentity::open(dir.path()).expect("it is there");
-        assert!(again.install_certificate(&member).is_err(), "a member's certificate is none for clients");
+        assert!(again.install_certificate(&member).is_err(), "a member certificate is not for clients");
     }
 
     #[test]

@@ -78,7 +78,7 @@ impl TlsIdentity {
     pub fn install_https_ca(&mut self, ca: &[u8]) -> Result<(), String> {
         let https = HttpsAuthority { ca: CertificateDer::from(ca.to_vec()), key: None };
         certificates::subject_key_hash(&https.ca)
-            .map_err(|error| format!("the new CA cannot be read: {error}"))?;
+            .map_err(|error| format!("cannot read the new CA: {error}"))?;
         https.save(&self.dir)?;
         self.https = HttpsAuthority::read(&self.dir)?;
         Ok(())

@@ -85,7 +85,7 @@ impl TlsIdentity {
             let others = [MEMBER_CERTIFICATE, CA_CERTIFICATE, CA_KEY];
             return match others.iter().find(|name| dir.exists(name)) {
                 None => Ok(None),
-                Some(name) => Err(dir.with_advice(format!("it has {name}, and no {MEMBER_KEY}"))),
+                Some(name) => Err(dir.with_advice(format!("{name} exists, but {MEMBER_KEY} is missing"))),
             };
         };
         let mut chain = match renewal::committed_chain(&dir)? {
@@ -129,7 +129,7 @@ impl TlsIdentity {
         match (&self.ca, &self.ca_key) {
             (Some(ca), Some(ca_key)) => check_ca_key(ca, ca_key)?,
             (None, _) if self.certificate.is_some() => {
-                return Err(format!("it has {MEMBER_CERTIFICATE}, and no {CA_CERTIFICATE}"));
+                return Err(format!("{MEMBER_CERTIFICATE} exists, but {CA_CERTIFICATE} is missing"));
             }
             _ => {}
         }
@@ -187,7 +187,8 @@ impl TlsIdentity {
     pub fn found_cluster(&mut self) -> Result<(), String> {
         if self.ca.is_some() && self.ca_key.is_none() {
             return Err(format!(
-                "{} is of a cluster that another board founded: to found one here, remove the folder",
+                "{} belongs to a cluster that another board created. To create a cluster on this board, \
+                 remove the directory that contains this file",
                 self.dir.path(CA_CERTIFICATE).display()
             ));
         }
@@ -230,7 +231,7 @@ impl TlsIdentity {
     fn sign(&self, public_key: &[u8], member: Option<NodeId>) -> Result<Vec<u8>, String> {
         let (Some(ca), Some(key)) = (&self.ca, &self.ca_key) else {
             return Err(format!(
-                "this board does not have the CA key ({}): only voters have it",
+                "this board does not have the CA key ({}). Only voters have it",
                 self.dir.path(CA_KEY).display()
             ));
         };
@@ -243,7 +244,7 @@ impl TlsIdentity {
         let (ca, certificate) =
             (CertificateDer::from(ca.to_vec()), CertificateDer::from(certificate.to_vec()));
         certificates::verify(&ca, &certificate, &self.public_key())
-            .map_err(|problem| format!("the certificate that this board was given {problem}"))?;
+            .map_err(|problem| format!("the certificate that this board received {problem}"))?;
         if self.ca.as_ref() != Some(&ca) {
             self.remove_ca_files()?;
             self.dir.write_certificate(CA_CERTIFICATE, &ca)?;
@@ -281,7 +282,7 @@ impl TlsIdentity {
 /// Parses a CA key from another voter, verifies it against `ca`, and stores it in the file `name`.
 fn store_ca_key(dir: &KeyDir, name: &str, ca: &CertificateDer<'_>, der: &[u8]) -> Result<KeyPair, String> {
     let key = certificates::read_key(der)
-        .map_err(|error| format!("the CA key that another voter has sent cannot be read: {error}"))?;
+        .map_err(|error| format!("cannot read the CA key from another voter: {error}"))?;
     check_ca_key(ca, &key)?;
     dir.write_key(name, &key)?;
     Ok(key)
@@ -291,8 +292,8 @@ fn store_ca_key(dir: &KeyDir, name: &str, ca: &CertificateDer<'_>, der: &[u8]) -
 fn check_ca_key(ca: &CertificateDer<'_>, ca_key: &KeyPair) -> Result<(), String> {
     match certificates::subject_key_hash(ca) {
         Ok(key) if key == key_hash(&certificates::public_key(ca_key)) => Ok(()),
-        Ok(_) => Err(format!("{CA_KEY} is not the key of {CA_CERTIFICATE}")),
-        Err(error) => Err(format!("{CA_CERTIFICATE} cannot be read: {error}")),
+        Ok(_) => Err(format!("{CA_KEY} does not match {CA_CERTIFICATE}")),
+        Err(error) => Err(format!("cannot read {CA_CERTIFICATE}: {error}")),
     }
 }
 

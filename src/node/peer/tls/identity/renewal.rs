@@ -44,7 +44,7 @@ impl TlsIdentity {
     pub fn begin_renewal(dir: &Path) -> Result<(TlsIdentity, StagedKey), String> {
         // The previous renewal may be incomplete after a disk error.
         TlsIdentity::recover_renewal(dir)?;
-        let identity = TlsIdentity::open(dir)?.ok_or("this board has no key that could be renewed")?;
+        let identity = TlsIdentity::open(dir)?.ok_or("this board has no key to renew")?;
         let key = identity.dir.generate_key(STAGED_KEY_FILE)?;
         crash_point("renewal: made");
         Ok((identity, StagedKey(key)))
