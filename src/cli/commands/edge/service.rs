@@ -48,11 +48,20 @@ pub(crate) enum ServiceCommand {
     /// Print the addresses of a service's healthy instances
     ///
     /// Prints one ADDRESS:PORT line for each healthy instance.
-    Resolve { service: String },
+    Resolve {
+        /// The name of the service.
+        service: String,
+    },
     /// Remove a service that was added on this board.
-    Rm { service: String },
+    Rm {
+        /// The name of the service.
+        service: String,
+    },
     /// Report that a service with a heartbeat check is healthy.
-    Pass { service: String },
+    Pass {
+        /// The name of the service.
+        service: String,
+    },
     /// Run a command and register it as a service until it exits
     ///
     /// The service is healthy as long as the command runs, so 'service run' rejects --check, --interval, --timeout and
@@ -181,7 +190,8 @@ impl LocalBoard<'_> {
         match session.endpoints() {
             [endpoint] => Ok(LocalBoard { endpoint, timeout }),
             _ => Err(CliError::usage(
-                "a service belongs to the board that serves it: run this command there, or name that board alone with --endpoints",
+                "cannot tell which board the service belongs to. \
+                 Run this command on that board, or pass only that board to --endpoints",
             )),
         }
     }
@@ -202,7 +212,7 @@ impl LocalBoard<'_> {
             200 => Ok(text),
             // The generic response for an unknown path, as opposed to an error about this service.
             404 if text.starts_with("404") => {
-                Err(CliError::other(format!("{}: its version of Solder has no services", self.endpoint)))
+                Err(CliError::other(format!("{} runs a version of Solder without services", self.endpoint)))
             }
             _ => Err(CliError::other(text)),
         }
@@ -218,13 +228,13 @@ impl LocalBoard<'_> {
             if let Some(instance) = own.ok().and_then(|text| Instance::parse(text.as_bytes())) {
                 return print_line(match instance.healthy {
                     true => format!("{name} is served by {board} at {}", address_text(&instance)),
-                    false => format!("{name} is added to {board}, but is not healthy: {}", instance.error),
+                    false => format!("{name} was added to {board}, but is unhealthy: {}", instance.error),
                 });
             }
             Timer::after(POLL_INTERVAL).await;
         }
         print_line(format!(
-            "{name} is added to {board}, which has not published it yet: see `solder service list`"
+            "{name} was added to {board}, but is not published yet. Check with `solder service list`"
         ))
     }
 }
@@ -307,7 +317,7 @@ async fn fetch_listing(service: Option<&str>, session: &Session) -> CliResult<Se
 }
 
 async fn list(service: Option<&str>, session: &Session) -> CliResult {
-    let mut rows = vec![["SERVICE", "BOARD", "PLACE", "TAGS", "STATE"].map(str::to_owned)];
+    let mut rows = vec![["SERVICE", "BOARD", "ADDRESS", "TAGS", "STATE"].map(str::to_owned)];
     for (service, instances) in fetch_listing(service, session).await? {
         let row = |(board, instance): (String, Instance)| {
             [service.clone(), board, address_text(&instance), instance.tags.join(","), health_text(&instance)]
@@ -315,7 +325,7 @@ async fn list(service: Option<&str>, session: &Session) -> CliResult {
         rows.extend(instances.into_iter().map(row));
     }
     if rows.len() == 1 {
-        let none = "there are no services: `solder service add web --port 8080` on a board adds one";
+        let none = "there are no services. To add one, run `solder service add web --port 8080` on a board";
         return Err(service.map_or_else(|| CliError::other(none), not_served));
     }
     Output::new().columns(&rows);
@@ -323,7 +333,7 @@ async fn list(service: Option<&str>, session: &Session) -> CliResult {
 }
 
 fn not_served(service: &str) -> CliError {
-    CliError::other(format!("no board serves {service}: see `solder service list`"))
+    CliError::other(format!("no board serves {service}. See `solder service list`"))
 }
 
 async fn resolve(service: &str, session: &Session) -> CliResult {
@@ -335,7 +345,7 @@ async fn resolve(service: &str, session: &Session) -> CliResult {
     match (lines, all.len()) {
         (0, 0) => Err(not_served(service)),
         (0, _) => Err(CliError::other(format!(
-            "no instance of {service} is healthy: see `solder service list {service}`"
+            "no instance of {service} is healthy. See `solder service list {service}`"
         ))),
         _ => Ok(()),
     }
@@ -377,7 +387,7 @@ async fn run_command(args: ServiceRunArgs, session: &Session) -> CliResult {
     let ServiceArgs { check, interval, timeout, failures, .. } = &description;
     let given = [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
     if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {
-        let message = format_args!("the command is healthy as long as it runs: leave out --{flag}");
+        let message = format_args!("the service is healthy as long as the command runs. Omit --{flag}");
         return Err(CliError::usage(message));
     }
     let interval = format!("{}s", HEARTBEAT_INTERVAL.as_secs());
@@ -401,7 +411,7 @@ async fn run_command(args: ServiceRunArgs, session: &Session) -> CliResult {
                     // Do not repeat the same error.
                     Err(failure) if failure.message != last_error => {
                         let reason = failure.message.as_deref().unwrap_or_default();
-                        errln!("{reason}. The command runs all the same");
+                        errln!("{reason}. The command keeps running");
                         last_error = failure.message;
                     }
                     Err(_) => {}
@@ -411,7 +421,7 @@ async fn run_command(args: ServiceRunArgs, session: &Session) -> CliResult {
         }
     };
     let status = or(exit, heartbeats).await;
-    // Ignore errors: if the server has stopped, the temporary service is gone too.
+    // Ignore errors: if the server has stopped, it has already dropped the temporary service.
     let _ = board.request("DELETE", &description.service, "?temporary", "").await;
     match status {
         Ok(status) if status.success() => Ok(()),

@@ -36,7 +36,8 @@ impl HeldLock {
         let held = key.zip(revision).map(|(key, revision)| HeldLock { key, revision });
         held.ok_or_else(|| {
             CliError::usage(format!(
-                "--if-locked is for commands that `solder lock` runs: {KEY_VAR} and {REVISION_VAR} are not set"
+                "{KEY_VAR} and {REVISION_VAR} are not set. \
+                 Use --if-locked only in a command that `solder lock` runs"
             ))
         })
     }
@@ -75,7 +76,7 @@ pub(crate) async fn txn(
     match lock {
         _ if response.succeeded => Ok(response),
         Some(lock) if lock.is_lost(response.responses.get(1)) => Err(CliError::other(format!(
-            "nothing was changed: the lock {} is lost: others may have it now",
+            "nothing was changed: the lock {} was lost. Another client may hold it now",
             go::quote(&lock.key)
         ))),
         _ => Err(condition_error(key, &response)),
@@ -92,7 +93,7 @@ fn condition_error(key: &Bytes, response: &TxnResponse) -> CliError {
         None => format!("nothing was changed: there is no key {key}"),
         Some(kv) => {
             let (value, revision) = (describe_value(kv), kv.mod_revision);
-            format!("nothing was changed: {key} has {value} since revision {revision}")
+            format!("nothing was changed: {key} has {value}, written at revision {revision}")
         }
     })
 }

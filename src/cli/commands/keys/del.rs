@@ -69,7 +69,7 @@ async fn confirm_delete_all(request: &DeleteRangeRequest, session: &Session) -> 
     }
     let count = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
     let count = session.client.range(&count).await?.count;
-    match prompt::confirm(&format!("This deletes all {count} keys of the store. Go on?")) {
+    match prompt::confirm(&format!("This deletes all {count} keys in the store. Continue?")) {
         Some(false) => Err(CliError::other("nothing was deleted")),
         _ => Ok(()),
     }
@@ -80,7 +80,8 @@ impl DelOpArgs {
         let range = key_range("del", &self.key, &self.range_end, self.prefix, self.from_key)?;
         if self.range_end.is_some() && !self.range {
             errln!(
-                "Warning: all keys from the first up to the second are deleted; --range turns this warning off"
+                "Warning: deleting all keys from the first argument up to the second. \
+                 Pass --range to hide this warning"
             );
         }
         Ok(DeleteRangeRequest { key: range.key, range_end: range.range_end, prev_kv: self.prev_kv })

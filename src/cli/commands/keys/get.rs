@@ -88,8 +88,7 @@ impl GetArgs {
             "l" | "linearizable" => false,
             "s" | "serializable" => true,
             other => {
-                let message =
-                    format!("unknown consistency flag {}: write l or s", go::quote(other.as_bytes()));
+                let message = format!("unknown consistency flag {}. Use l or s", go::quote(other.as_bytes()));
                 return Err(CliError::new(Status::BadFeature, message));
             }
         };
@@ -114,7 +113,7 @@ impl GetArgs {
 
 fn parse_sort(order: &str, target: &str) -> CliResult<(SortOrder, SortTarget)> {
     let bad = |what: &str, given: &str, choices: &str| {
-        CliError::new(Status::BadFeature, format!("bad sort {what} {given}: write {choices}"))
+        CliError::new(Status::BadFeature, format!("bad sort {what} {given}. Use {choices}"))
     };
     let sort_target = match input::unquote(target).to_uppercase().as_str() {
         "" | "KEY" => SortTarget::Key,

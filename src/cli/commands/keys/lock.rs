@@ -89,7 +89,10 @@ pub(crate) async fn with_lock<T>(
     }
     if let Err(error) = turn.end().await {
         let name = go::quote(&os_bytes(name));
-        errln!("Warning: others may have to wait {ttl_s} s for {name}, until its lease ends: {error}");
+        errln!(
+            "Warning: cannot release {name}: {error}. \
+             Other clients may have to wait {ttl_s} s for its lease to expire"
+        );
     }
     done
 }
@@ -138,7 +141,7 @@ pub(crate) async fn hold(lost: LockLost<'_>, signals: &mut Signals) -> CliResult
     let lost = async {
         let error = lost.await;
         Err(CliError::other(format!(
-            "{error}: the lease has ended or could not be renewed, so others can have their turn soon"
+            "{error}. The lease was lost or could not be renewed, so another client may take over soon"
         )))
     };
     or(child::wait_for_stop(signals), lost).await
@@ -168,7 +171,7 @@ async fn execute(
     let is_lost = Cell::new(false);
     let terminate = async {
         let error = lost.await;
-        errln!("Error: {error}: others can have the lock soon, so the command is told to end");
+        errln!("Error: {error}. Stopping the command, because another client may get the lock soon");
         is_lost.set(true);
         child::terminate(id);
         pending().await

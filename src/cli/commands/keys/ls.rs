@@ -17,7 +17,7 @@ pub(crate) struct LsArgs {
     recursive: bool,
 }
 
-/// The number of keys that are requested at once.
+/// The number of keys per request.
 const PAGE_KEYS: i64 = 500;
 
 pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {

@@ -89,7 +89,8 @@ fn explain_too_large(error: CliError, bytes: usize) -> CliError {
     let is_match = symptoms.iter().any(|symptom| message.contains(symptom));
     if is_match && bytes > COMMAND_BYTES_MAX {
         CliError::other(format!(
-            "the value has {}, and a request at most {}: keep it in a file, and put the file's place",
+            "the value is too large ({}). The limit for a request is {}. \
+             Store the data in a file, and put the file's path in the key",
             go::size(bytes as u64),
             go::size(COMMAND_BYTES_MAX as u64)
         ))
@@ -169,7 +170,7 @@ async fn in_order(request: PutRequest, session: &Session) -> CliResult {
         revision = seen.max(revision.saturating_add(1));
     }
     Err(CliError::other(format!(
-        "other clients kept creating keys below {}: try again",
+        "other clients kept creating keys under {}. Try again",
         go::quote(&directory)
     )))
 }
@@ -199,6 +200,6 @@ fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> CliRe
             range.header = response.header;
             session.print(&Response::Get(&range))
         }
-        _ => Err(CliError::other("the answer lacks what was created")),
+        _ => Err(CliError::other("the response does not contain the new key")),
     }
 }

@@ -186,7 +186,9 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
     let rule = args.rule().map_err(CliError::usage)?;
     let ChangeArgs { pause, resume, remove } = args.change;
     if (pause || resume) && rule != Rule::Wire(Wire::default()) {
-        return Err(CliError::usage("--pause and --resume change nothing else: leave out the other flags"));
+        return Err(CliError::usage(
+            "--pause and --resume cannot change other settings. Omit the other flags",
+        ));
     }
     let part = match &*args.input {
         // `gpio automations` and `access revoke` list a schedule as an input called "schedule".
@@ -201,7 +203,7 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
     let limits = [&args.below, &args.above, &args.until];
     if let Some(Limit(_, typed)) = limits.into_iter().flatten().find(|limit| differs(&limit.1)) {
         return Err(CliError::usage(format!(
-            "{source} measures in {unit}, not in {typed}: convert the values"
+            "{source} measures in {unit}, not in {typed}. Convert the values"
         )));
     }
     let key = AutomationKey::read(&args.output, part, remove, overview, session).await?;
@@ -289,7 +291,7 @@ impl AutomationKey {
 
     fn automation(&self) -> CliResult<Automation> {
         let invalid =
-            |error| CliError::other(format!("the stored automation is not valid, so remove it: {error}"));
+            |error| CliError::other(format!("the stored automation is invalid and must be removed: {error}"));
         Automation::parse(&self.part, self.value.as_ref().ok_or_else(|| self.not_found())?).map_err(invalid)
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn set(name: &str, command: &str, session: &Session) -> CliResu
         "toggle" => {
             let devices = overview(session).await?.devices;
             let is_on = devices.get(&device.to_string()).and_then(|state| state.is_wanted_on());
-            let is_on = is_on.ok_or_else(|| format!("{device} has no state now: write on or off"))?;
+            let is_on = is_on.ok_or_else(|| format!("the state of {device} is unknown. Use on or off"))?;
             if is_on { "off" } else { "on" }.to_owned()
         }
         input if input.starts_with("input") => input.to_owned(),
@@ -64,7 +64,8 @@ async fn write(device: &DeviceName, part: &KeyPart, value: &str, session: &Sessi
         };
     }
     Err(CliError::other(format!(
-        "{device}: {} has not answered yet. It carries out the command when it is back, unless there is a newer one",
+        "{device}: {} has not responded yet. The board will apply the command when it is back online, unless \
+         a newer command replaces it",
         device.board
     )))
 }

@@ -13,8 +13,8 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
     {
         return Err(CliError::other(
-            "no board has published its lines: `gpio = \"auto\"` in a board's settings does that, and `solder serve --gpio simulated` \
-             shows simulated ones",
+            "no board has published its GPIO lines. Set `gpio = \"auto\"` in a board's config file, or run \
+             `solder serve --gpio simulated` for simulated lines",
         ));
     }
     let mut output = Output::new();
@@ -50,7 +50,7 @@ fn rows(overview: &Overview) -> Vec<[String; 7]> {
         for (name, state) in &overview.devices {
             if let Some(device) = DeviceName::parse(name).filter(|device| device.board == *board) {
                 let alias = format!("{}/{}", info.host, device.name);
-                rows.push(row(&alias, state, format!("another name of {name}, after its host")));
+                rows.push(row(&alias, state, format!("host name alias of {name}")));
             }
         }
     }
@@ -79,7 +79,7 @@ fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
 fn user_column(state: &DeviceState) -> String {
     let mut notes = Vec::new();
     match state.health {
-        Health::Away if state.is_known() => notes.push(format!("{}; this is its last state", state.reason)),
+        Health::Away if state.is_known() => notes.push(format!("{} (last known state)", state.reason)),
         _ if !state.reason.is_empty() => notes.push(state.reason.clone()),
         _ => {}
     }
@@ -89,9 +89,9 @@ fn user_column(state: &DeviceState) -> String {
     if let Some(wanted) = &state.wanted {
         let by = if wanted.by.is_empty() { String::new() } else { format!(" by {}", wanted.by) };
         let text = if wanted.waits {
-            format!("'{}'{by} waits", wanted.level)
+            format!("'{}'{by} is pending", wanted.level)
         } else {
-            format!("'{}' is wanted", wanted.level)
+            format!("'{}' was requested", wanted.level)
         };
         let is_repeated = wanted.why.is_empty() || notes.iter().any(|note| note.starts_with(&wanted.why));
         notes.push(if is_repeated { text } else { format!("{text}: {}", wanted.why) });

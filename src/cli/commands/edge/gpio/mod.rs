@@ -129,7 +129,7 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
             print_line(format!("{} was pressed", devices.press(&device, held).await?))
         }
         GpioCommand::Cancel { device } => {
-            print_line(format!("no command waits for {} any more", devices.cancel(&device).await?))
+            print_line(format!("{} no longer has a pending command", devices.cancel(&device).await?))
         }
         GpioCommand::Wire(args) => automations::wire(args, &devices.overview().await?, session).await,
         GpioCommand::Schedule(args) => automations::schedule(args, &devices.overview().await?, session).await,
@@ -151,7 +151,7 @@ fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     print_notes(overview.notes.iter().map(String::as_str));
     let device = resolve_device(name, overview).map_err(lookup_error)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
-        return Err(CliError::other(format!("{device} is a free line")));
+        return Err(CliError::other(format!("{device} is a free line, not a device")));
     };
     if session.style.format == Format::Json {
         return print_line(serde_json::to_string(state).expect("texts and numbers"));
@@ -159,7 +159,7 @@ fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     match state.health {
         Health::Healthy => print_line(with_unit(state)),
         Health::Away if state.is_known() => {
-            Err(CliError::other(format!("{device} was {} last: {}", with_unit(state), state.reason)))
+            Err(CliError::other(format!("{device} was last seen as {}: {}", with_unit(state), state.reason)))
         }
         Health::Failed | Health::Away => {
             Err(CliError::other(format!("{device} has no state: {}", state.reason)))

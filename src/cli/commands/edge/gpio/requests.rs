@@ -36,7 +36,7 @@ impl DeviceClient<'_> {
         let timeout = self.session.client.options().command_timeout;
         match self.session.client.page_of_led("GET", "/devices", timeout).await {
             Ok(body) => serde_json::from_str(&body)
-                .map_err(|error| CliError::other(format!("the server's answer is not understood: {error}"))),
+                .map_err(|error| CliError::other(format!("the server's response is invalid: {error}"))),
             Err(error) if lacks_device_api(&error) => compat::overview(self.session).await,
             Err(error) => Err(error.into()),
         }
@@ -88,7 +88,7 @@ impl DeviceClient<'_> {
         match self.request("DELETE", name, "", COMMAND_TIMEOUT).await {
             Ok(response) => Ok(string_field(&response, "device").to_owned()),
             Err(error) if lacks_device_api(&error) => {
-                Err(CliError::other("the server's version of Solder cannot withdraw commands"))
+                Err(CliError::other("the server's version of Solder cannot cancel commands"))
             }
             Err(error) => Err(error.into()),
         }

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
     }
     let mut request = String::new();
     let read = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut request);
-    read.map_err(|error| format!("standard input cannot be read: {error}"))?;
+    read.map_err(|error| format!("cannot read standard input: {error}"))?;
     exit_with_server();
     let (device, level) = request.trim().split_once(' ').unwrap_or((request.trim(), ""));
     let result = run_program(&settings, device, Some(level).filter(|level| !level.is_empty()));
@@ -74,7 +74,7 @@ const SERVICE_PREFIX: &str = "service/";
 
 fn run_program(settings: &Settings, name: &str, argument: Option<&str>) -> Result<String, String> {
     if name == alert::NAME {
-        let program = settings.on_alert.as_ref().ok_or("the config of this board has no `on-alert`")?;
+        let program = settings.on_alert.as_ref().ok_or("this board's config file has no `on-alert`")?;
         let test = serde_json::json!({
             "code": "test", "severity": "warning", "subject": settings.name, "board": settings.name, "details": "this is a test alert",
         });
@@ -84,16 +84,16 @@ fn run_program(settings: &Settings, name: &str, argument: Option<&str>) -> Resul
         let service = settings.services.services.get(name);
         return match service.map(|service| &service.check) {
             Some(HealthCheck::Program(program)) => smol::block_on(programs::run(program, None)),
-            _ => Err(format!("the settings of this board have no service {name:?} with a check-command")),
+            _ => Err(format!("this board's config file has no service {name:?} with a check-command")),
         };
     }
     let devices = settings.devices.as_ref().map(|settings| &settings.devices);
     let device = devices.and_then(|devices| devices.get(name));
-    let device = device.ok_or_else(|| format!("the settings of this board have no device {name:?}"))?;
+    let device = device.ok_or_else(|| format!("this board's config file has no device {name:?}"))?;
     let (program, level): (&Program, Option<String>) = match (&device.kind, argument) {
         (HardwareKind::Program(program), Some(argument)) => (program, Some(level(argument)?.to_string())),
         (HardwareKind::Program(_), None) => {
-            return Err(format!("{name} is an output: write for example `{name} on`"));
+            return Err(format!("{name} is an output. Add a level, for example `{name} on`"));
         }
         (HardwareKind::Sensor(sensor), argument) => match (&sensor.source, argument) {
             (SensorSource::Program(program), None) => (program, None),
@@ -101,10 +101,10 @@ fn run_program(settings: &Settings, name: &str, argument: Option<&str>) -> Resul
                 return Err(format!("{name} is a sensor, which cannot be set"));
             }
             (SensorSource::File(file), _) => {
-                return Err(format!("{name} is the file {}, no program", file.display()));
+                return Err(format!("{name} is the file {}, not a program", file.display()));
             }
         },
-        _ => return Err(format!("{name} is {}, no program", device.line)),
+        _ => return Err(format!("{name} is {}, not a program", device.line)),
     };
     smol::block_on(programs::run(program, level.as_deref()))
 }

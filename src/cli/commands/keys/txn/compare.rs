@@ -7,8 +7,8 @@ use crate::{CliError, CliResult, go};
 
 pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
     const HINT: &str =
-        "write for example value(\"lamp\") = \"on\", with a blank on each side of =, !=, > or <";
-    let invalid = |text: String| CliError::invalid_input(format!("{text}: {HINT}"));
+        "Write a comparison such as value(\"lamp\") = \"on\", with spaces around =, !=, > or <";
+    let invalid = |text: String| CliError::invalid_input(format!("{text}. {HINT}"));
     let printable = String::from_utf8_lossy(line);
     let Some(open) = line.iter().position(|byte| *byte == b'(') else {
         return Err(invalid(format!("malformed comparison: {printable}")));

@@ -165,7 +165,7 @@ mod tests {
         );
         assert_eq!(put("\nput k \"a\nb\" --lease \"1\"\nput l -5\n\n\n"), ["a\nb", "-5"]);
         let refused = parse(b"\nput k 'a\nb' c\n\n\n").expect_err("three words");
-        assert!(refused.starts_with("Error: invalid txn request: put k 'a\\nb' c: write "), "{refused}");
+        assert!(refused.starts_with("Error: invalid txn request: put k 'a\\nb' c. Write "), "{refused}");
         // Like etcdctl, ignore a quote that is never closed.
         assert_eq!(put("\nput k 'tis\nput l 'twas\n\n\n"), ["tis", "twas"]);
     }
@@ -190,8 +190,8 @@ mod tests {
         ];
         for (text, complaint) in cases {
             let (status, found) = parsed(&format!("{text}\n\n\n\n")).expect_err(text);
-            // The advice after ": write " is Solder's addition.
-            let etcdctls = found.split(": write ").next();
+            // The advice after ". Write " is Solder's addition.
+            let etcdctls = found.split(". Write ").next();
             assert_eq!((status, etcdctls), (Status::InvalidInput, Some(complaint)), "{text:?}");
         }
         let (status, _) = parsed("\nput a\n\n\n").expect_err("a put without a value");

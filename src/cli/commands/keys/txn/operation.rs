@@ -28,10 +28,11 @@ pub(super) fn parse(line: &[u8]) -> CliResult<RequestOp> {
     let matches = command.try_get_matches_from(words);
     let parsed = matches.and_then(|matches| Operation::from_arg_matches(&matches));
     let operation = parsed.map_err(|_| {
-            CliError::invalid_input(format!(
-                "invalid txn request: {printable}: write put KEY VALUE, get KEY or del KEY, with \"quotation marks\" around what has blanks"
-            ))
-        })?;
+        CliError::invalid_input(format!(
+            "invalid txn request: {printable}. Write put KEY VALUE, get KEY or del KEY. \
+             Put \"quotation marks\" around arguments that contain spaces"
+        ))
+    })?;
     Ok(match operation {
         // Standard input carries the transaction, so the value cannot come from there.
         Operation::Put(put) => RequestOp::Put(put.request(None)?),

@@ -32,7 +32,7 @@ impl<'a> Script<'a> {
         let mut items = Vec::new();
         loop {
             let Some(line) = self.statement()?.filter(|line| may_end || !line.is_unterminated) else {
-                let text = "EOF: an empty line has to end each of the three parts";
+                let text = "EOF: each of the three parts must end with an empty line";
                 return if may_end { Ok(items) } else { Err(CliError::invalid_input(text)) };
             };
             match input::straighten_quotes(&line.content).trim() {

@@ -132,10 +132,10 @@ impl Hook {
     fn retry(&mut self, mut run: Invocation) -> String {
         let (key, delay) = (go::quote(&run.key), run.backoff.next_pause());
         if self.retries.values().map(Invocation::bytes).sum::<usize>() > RETRIES_BYTES_MAX {
-            return format!(": {key} is not tried again, because too many other keys wait for that");
+            return format!(". Not retrying {key}, because too many retries are pending");
         }
         self.retries.insert(run.key.clone(), Invocation { due: Instant::now() + delay, ..run });
-        format!(": {key} is tried again in {}", go::duration(delay))
+        format!(". Retrying {key} in {}", go::duration(delay))
     }
 }
 
@@ -162,8 +162,8 @@ fn run_command(words: &[OsString], variables: &HookEnv) -> io::Result<ExitStatus
     if let Some(name) = omitted {
         let key = variables.iter().find(|(name, _)| *name == "ETCD_WATCH_KEY").map(|(_, key)| key.display());
         errln!(
-            "{name} is not set for the key {}: a variable holds no zero bytes and no long texts. The command can read the value with \
-             `solder get`",
+            "{name} is not set for the key {}, because the text is too long or contains a NUL byte. \
+             The command can read the value with `solder get`",
             key.unwrap_or(OsStr::new("").display())
         );
     }

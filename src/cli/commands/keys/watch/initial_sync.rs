@@ -143,5 +143,5 @@ fn event(header: &ResponseHeader, kind: EventType, kv: KeyValue) -> WatchRespons
 
 /// Printed once each time the connection is lost.
 fn warn_disconnected(error: &ClientError) {
-    errln!("{error}: trying again until it works");
+    errln!("{error}. Retrying until it succeeds");
 }

@@ -104,9 +104,9 @@ pub(crate) async fn run(args: WatchArgs, session: &Session) -> CliResult {
 fn canceled_error(response: &WatchResponse) -> CliError {
     let is_caused_by = |error: AuthError| response.cancel_reason.ends_with(&error.to_string());
     let advice = if is_caused_by(AuthError::UserNameEmpty) {
-        ": log in with --user NAME:PASSWORD, or with an access by `solder login`"
+        ". Log in with --user NAME:PASSWORD, or run `solder login` with an access token"
     } else if is_caused_by(AuthError::Denied) {
-        ": the user's roles, or the access, do not permit reading all of these keys"
+        ". The user or access token does not have permission to read all of these keys"
     } else {
         ""
     };

@@ -8,7 +8,7 @@ use super::{house, layout::DemoLayout};
 
 const QUARTER_S: i64 = 900;
 
-/// The changes of the lamp on each board of `house`: minutes ago, the new state, and who switched it.
+/// The changes of the lamp on each board of `house`: minutes ago, the new state, and the cause.
 const LAMP_CHANGES: [&[(i64, &str, &str)]; 3] = [
     &[
         (820, "on", "access anna"),
@@ -29,7 +29,7 @@ const LAMP_CHANGES: [&[(i64, &str, &str)]; 3] = [
 pub(super) fn add(layout: &DemoLayout) {
     for board in 0..layout.members().min(LAMP_CHANGES.len()) {
         if let Err(error) = write(&layout.dir.join(format!("n{}", board + 1)), board) {
-            log::warn!("the devices of n{} have no past: {error}", board + 1);
+            log::warn!("cannot add example history to the devices of n{}: {error}", board + 1);
         }
     }
 }

@@ -31,7 +31,7 @@ impl DemoLayout {
         let dir = dir_arg
             .unwrap_or_else(|| std::env::temp_dir().join(format!("solder-demo-{}", std::process::id())));
         let failed =
-            |error: io::Error| format!("{}: {error}: name another directory with --dir", dir.display());
+            |error: io::Error| format!("{}: {error}. Choose another directory with --dir", dir.display());
         // An existing directory of this name is not ours.
         DirBuilder::new().mode(0o700).recursive(keep_dir).create(&dir).map_err(failed)?;
         let dir = fs::canonicalize(&dir).map_err(failed)?;
@@ -59,16 +59,16 @@ impl DemoLayout {
         match fs::read_to_string(&path) {
             Ok(text) => {
                 let ports = parse_ports(&text)
-                    .ok_or_else(|| format!("{} is damaged: remove {}", path.display(), self.dir.display()))?;
+                    .ok_or_else(|| format!("{} is corrupt. Remove {}", path.display(), self.dir.display()))?;
                 if ports.len() == members {
                     return Ok(ports);
                 }
                 let (dir, size) = (self.dir.display(), ports.len());
-                Err(format!("{dir} is of a demo of another size: give --size {size}, or another --dir"))
+                Err(format!("{dir} holds a demo of a different size. Pass --size {size}, or another --dir"))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if fs::read_dir(&self.dir).map_err(failed)?.next().is_some() {
-                    return Err(format!("{} is not empty: name another --dir", self.dir.display()));
+                    return Err(format!("{} is not empty. Choose another --dir", self.dir.display()));
                 }
                 let ports = free_ports(members).map_err(|error| format!("no free ports: {error}"))?;
                 let lines: String = ports.iter().map(|[client, peer]| format!("{client} {peer}\n")).collect();
@@ -143,14 +143,15 @@ impl DemoLayout {
     pub(super) fn welcome(&self, pids: impl Iterator<Item = u32>) -> String {
         let all: Vec<String> = (0..self.members()).map(|index| self.url(index, false)).collect();
         let end = if self.keep_dir {
-            format!("the data stays in {}", self.dir.display())
+            format!("The data stays in {}", self.dir.display())
         } else {
-            format!("{} is removed then", self.dir.display())
+            format!("The demo then removes {}", self.dir.display())
         };
         let pids: Vec<String> = pids.map(|pid| pid.to_string()).collect();
         let devices = if cfg!(feature = "gpio") {
             format!(
-                "\n\nEach has a button and a lamp, which are simulated. n1/button switches {}:\n\n  solder gpio press n1/button\n  solder \
+                "\n\nEach member has a simulated button and lamp. \
+                 n1/button switches {}:\n\n  solder gpio press n1/button\n  solder \
                  gpio list\n  solder gpio automations",
                 self.lamp()
             )
@@ -158,9 +159,11 @@ impl DemoLayout {
             String::new()
         };
         format!(
-            "\n{} members serve. Ctrl-C ends them; {end}. In a browser:\n\n  {}\n\nIn another terminal:\n\n  export SOLDER_ENDPOINTS={}\n  solder put \
-             greeting hello\n  solder get greeting\n  solder endpoint status -w table\n  curl {}/kv/greeting{devices}\n\nand see the \
-             others go on when one of the processes {} is killed.\n\n",
+            "\n{} members are running. Press Ctrl-C to stop them. {end}.\n\nOpen the web UI:\n\n  {}\n\nIn \
+             another terminal:\n\n  export SOLDER_ENDPOINTS={}\n  solder put \
+             greeting hello\n  solder get greeting\n  solder endpoint status -w table\n  \
+             curl {}/kv/greeting{devices}\n\n\
+             To test failover, kill one of the processes {}. The other members keep running.\n\n",
             self.members(),
             self.web_ui_url(),
             all.join(","),
@@ -175,7 +178,7 @@ impl Drop for DemoLayout {
         if !self.keep_dir
             && let Err(error) = fs::remove_dir_all(&self.dir)
         {
-            eprintln!("solder: {} cannot be removed: {error}", self.dir.display());
+            eprintln!("solder: cannot remove {}: {error}", self.dir.display());
         }
     }
 }

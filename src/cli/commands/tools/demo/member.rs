@@ -94,5 +94,5 @@ fn forward_output(
         }
     };
     let thread = thread::Builder::new().name(format!("n{}", index + 1)).spawn(forward);
-    thread.map(drop).map_err(|error| format!("no thread can be had: {error}"))
+    thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
 }

@@ -118,7 +118,7 @@ impl DemoCluster {
             self.reap_exited(layout)?;
         }
         self.print_queued()?;
-        self.announce("no member is left")
+        self.announce("all members have exited")
     }
 
     async fn next_event(&mut self, signals: &mut Signals) -> DemoEvent {
@@ -155,7 +155,7 @@ impl DemoCluster {
         if let Some(index) = wanted {
             self.members[index].kill();
             self.cut_off = wanted;
-            self.announce(&format!("{name} has lost its power"))?;
+            self.announce(&format!("{name} has lost power"))?;
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl DemoCluster {
             let Some(status) = status else { continue };
             self.print_queued()?;
             let restart = layout.command_line(index);
-            self.announce(&format!("n{} has ended ({status}); to start it again: {restart}", index + 1))?;
+            self.announce(&format!("n{} exited ({status}). To restart it, run: {restart}", index + 1))?;
             // The member that was cut off may now be needed for a quorum.
             self.restore_power(layout)?;
         }

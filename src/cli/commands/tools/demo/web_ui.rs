@@ -39,7 +39,7 @@ pub(super) fn client(urls: impl Iterator<Item = String>) -> Client {
 
 async fn put(client: &Client, key: &str, value: &str) {
     if let Err(error) = client.put(&store::put_request(key, value)).await {
-        log::warn!("the page of the demo lacks something: {error}");
+        log::warn!("cannot write the example key {key}: {error}");
     }
 }
 
@@ -52,7 +52,7 @@ async fn put_if_absent(client: &Client, key: &str, values: &[&str]) {
             }
         }
         Ok(_) => {}
-        Err(error) => log::warn!("the page of the demo may lack {key}: {error}"),
+        Err(error) => log::warn!("the example key {key} may be missing: {error}"),
     }
 }
 

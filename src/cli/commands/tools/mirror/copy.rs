@@ -81,7 +81,8 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
     }
     if let (count, Some(key)) = kept {
         errln!(
-            "Warning: {} keeps keys that other clients wrote there ({count}, such as {}): --overwrite deletes them",
+            "Warning: {} has keys that other clients wrote ({count}, such as {}). The mirror keeps them. \
+             Pass --overwrite to delete them",
             target.name,
             go::quote(&key)
         );
@@ -166,7 +167,7 @@ async fn probe(route: &Route, writer: &BatchWriter<'_>) -> MirrorResult {
     let failovers = source.client.moves();
     source.header(range).await?;
     if source.client.moves() != failovers {
-        let reason = format!("{}: the member that is watched does not answer", source.name);
+        let reason = format!("{}: the watched member is not responding", source.name);
         return Err(MirrorError::Retry(reason));
     }
     let stored = store::get(&target.client, &checkpoint::key(prefix), 0).await.on(target)?;

@@ -63,7 +63,8 @@ impl<'a> LeaseCopier<'a> {
                 let target_ttl = target.client.lease_time_to_live(&request).await.on(target)?.granted_ttl;
                 if (1..ttl).contains(&target_ttl) {
                     return Err(MirrorError::Fatal(format!(
-                        "{} has a lease {id:x} of its own, for {target_ttl} s instead of {ttl} s: revoke it, or wait until it ends",
+                        "{} already has lease {id:x}, with a TTL of {target_ttl} s instead of {ttl} s. \
+                         Revoke the lease, or wait until it expires",
                         target.name
                     )));
                 }
@@ -96,7 +97,7 @@ impl<'a> LeaseCopier<'a> {
         if self.route.prefix.is_empty() {
             match source.client.leases().await {
                 Err(error) if store::has_code(&error, store::PERMISSION_DENIED) => {
-                    errln!("Warning: leases without keys are not copied: {}: {error}", source.name);
+                    errln!("Warning: cannot copy leases without keys from {}: {error}", source.name);
                 }
                 all => {
                     for lease in all.on(source)?.leases {

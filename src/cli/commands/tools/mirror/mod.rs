@@ -101,7 +101,7 @@ impl Side {
     fn classify(&self, error: ClientError) -> MirrorError {
         let text = error.to_string();
         let remote = if self.is_remote { &remote::ADVICE[..] } else { &[] };
-        let general = [("too many operations", ": a mirror needs --max-txn-ops 128 there")];
+        let general = [("too many operations", ". That cluster needs --max-txn-ops 128")];
         let initial =
             if self.is_remote && !self.has_responded.get() { &remote::FIRST_CONTACT_ADVICE[..] } else { &[] };
         let advice = remote.iter().chain(initial).chain(&general).find(|(cause, _)| text.contains(cause));
@@ -211,16 +211,15 @@ impl Mirror<'_> {
                 }
                 Err(MirrorError::Retry(reason)) if is_last => {
                     return Err(
-                        format!("{reason}: the copy is not complete. The same command continues it").into()
+                        format!("{reason}. The copy is incomplete. Run the command again to resume").into()
                     );
                 }
                 Err(MirrorError::Conflict) if is_last => {
-                    return Err(CliError::other("another mirror writes the same keys: stop it first"));
+                    return Err(CliError::other("another mirror is writing the same keys. Stop it first"));
                 }
                 Err(MirrorError::Retry(reason)) => {
                     let keys = describe_keys(&self.prefix);
-                    self.problem
-                        .set(format!("the mirror of {keys} is interrupted: {reason}. It is tried again"));
+                    self.problem.set(format!("the mirror of {keys} is interrupted: {reason}. Retrying"));
                 }
                 Err(MirrorError::Conflict) => {}
             }
@@ -275,7 +274,7 @@ impl Mirror<'_> {
         }
     }
 
-    /// Compares, then follows the changes that were made meanwhile. Starts over if their history was compacted.
+    /// Compares, then follows the changes made during the comparison. Restarts after a compaction.
     async fn copy_once(&self, route: &Route, writer: &mut BatchWriter<'_>) -> MirrorResult {
         loop {
             copy::compare(route, writer).await?;
@@ -291,7 +290,8 @@ impl Mirror<'_> {
         outln!("copied {keys} as of revision {revision} of {source}: {counts}; leases: {leases}");
         if !is_current {
             errln!(
-                "Warning: {source} has changed since: stop its clients and run this again, which brings the rest"
+                "Warning: {source} has changed since that revision. \
+                 Stop its clients, then run this command again to copy the remaining changes"
             );
         }
         Ok(())

@@ -30,7 +30,7 @@ pub(super) enum ExistingKeys {
 /// cannot be made.
 ///
 /// 1. Without `--overwrite`, a stored checkpoint that matches the source is resumed.
-/// 2. Otherwise the mirror starts anew, which fails if source and target are the same cluster.
+/// 2. Otherwise the mirror starts from scratch, which fails if source and target are the same cluster.
 /// 3. A checkpoint that does not match, or existing keys without a checkpoint, need `--overwrite` or `--merge`.
 pub(super) async fn check(
     route: &Route,
@@ -67,12 +67,14 @@ pub(super) async fn check(
     };
     if source.cluster_id == target.cluster_id && is_same_cluster(route).await? {
         let (source, target) = (&route.source.name, &route.target.name);
-        let reason = format!("{source} and {target} are the same cluster: name the other one");
+        let reason =
+            format!("{source} and {target} are the same cluster. Pass the URL of a different cluster");
         return Err(MirrorError::Fatal(reason));
     }
     if let Some(reason) = obstacle.filter(|_| existing == ExistingKeys::Refuse) {
         return Err(MirrorError::Fatal(format!(
-            "{reason}. Nothing was changed. --overwrite deletes the target's keys that the source does not have, --merge keeps them"
+            "{reason}. Nothing was changed. Pass --overwrite to delete the keys that only the target has, or \
+             --merge to keep them"
         )));
     }
     // Keys newer than `written` count as other clients' keys, which the mirror keeps. So 0 keeps all existing keys.
@@ -107,7 +109,8 @@ fn conflict(side: &Side, other: &KeyValue, how: &str) -> MirrorError {
     let keys = describe_keys(other.key.get(MIRROR_PREFIX.len()..).unwrap_or_default());
     let key = go::quote(&other.key);
     MirrorError::Fatal(format!(
-        "{} gets {keys} {how}, and a prefix has one home. Choose another --prefix, or stop that mirror and delete the key {key} there",
+        "{} already receives {keys} {how}. A prefix can have only one source. \
+         Choose another --prefix, or stop that mirror and delete the key {key} on that cluster",
         side.name
     ))
 }
@@ -117,7 +120,8 @@ async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {
     let mut mirrors = mirrors_into(target, &route.prefix).await?.ok_or_else(|| {
         let (keys, own) = (describe_keys(&route.prefix), go::quote(&own));
         MirrorError::Fatal(format!(
-            "{}: permission denied: a mirror must read and write {keys} and the prefix {own} there",
+            "{}: permission denied. The mirror needs permission to read and write {keys} and the prefix \
+             {own}",
             target.name
         ))
     })?;
@@ -138,7 +142,8 @@ async fn source_chain(
     let mirrors = mirrors_into(&route.source, &route.prefix).await?;
     if mirrors.is_none() && should_warn {
         errln!(
-            "Warning: not checked whether {} mirrors these keys from the target: it denies reading {MIRROR_PREFIX}",
+            "Warning: cannot check whether {} mirrors these keys from the target. \
+             Permission to read {MIRROR_PREFIX} was denied",
             route.source.name
         );
     }
@@ -149,7 +154,7 @@ async fn source_chain(
         let is_lookalike =
             source.cluster_id == target.cluster_id && !has_history(&route.target, &upstream, target).await?;
         if (*direct == cluster_id(target) && !is_lookalike) || further.contains(&cluster_id(target)) {
-            return Err(conflict(&route.source, kv, &format!("by a mirror from {}", route.target.name)));
+            return Err(conflict(&route.source, kv, &format!("via a mirror from {}", route.target.name)));
         }
         chain.extend(upstream.sources);
     }
@@ -185,11 +190,12 @@ async fn mismatch(route: &Route, stored: &Checkpoint, now: &ResponseHeader) -> M
     let (source, target) = (&route.source.name, &route.target.name);
     if stored.sources.first() != Some(&cluster_id(now)) {
         let keys = describe_keys(&route.prefix);
-        return Ok(Some(format!("{target} has a copy of {keys} from another cluster than {source}")));
+        return Ok(Some(format!("{target} has a copy of {keys} from a cluster other than {source}")));
     }
     let is_same = has_history(&route.source, stored, now).await?;
-    Ok((!is_same)
-        .then(|| format!("{source} was restored or replaced: it lacks changes that were copied to {target}")))
+    Ok((!is_same).then(|| {
+        format!("{source} was restored or replaced, and is missing changes that were copied to {target}")
+    }))
 }
 
 /// Returns an error message if the target already has a key in the mirrored range.
@@ -199,7 +205,7 @@ async fn first_key(route: &Route, revision: i64) -> MirrorResult<Option<String>>
     while let Some(kv) = keys.next().await.on(&route.target)? {
         if is_copied(&kv.key) {
             let (target, key) = (&route.target.name, go::quote(&kv.key));
-            return Ok(Some(format!("{target} has keys already where the copy would go, such as {key}")));
+            return Ok(Some(format!("{target} already has keys in the range to copy, such as {key}")));
         }
     }
     Ok(None)

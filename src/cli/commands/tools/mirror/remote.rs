@@ -31,10 +31,10 @@ pub(super) struct RemoteArgs {
 
 /// Parts of error texts, and the advice for each.
 pub(super) const ADVICE: [(&str, &str); 6] = [
-    ("of another CA", ": give an access token URL, or name the CA with --remote-cacert"),
-    ("CertificateRequired", ": give --remote-cert and --remote-key"),
-    ("user name is empty", ": log in there with --remote-user NAME:PASSWORD"),
-    ("permission denied", ": the access token, or the user of --remote-user, needs the keys of --prefix"),
+    ("of another CA", ". Use an access token URL, or pass the CA with --remote-cacert"),
+    ("CertificateRequired", ". Pass --remote-cert and --remote-key"),
+    ("user name is empty", ". Log in to that cluster with --remote-user NAME:PASSWORD"),
+    ("permission denied", ". The access token or --remote-user needs permission for the keys under --prefix"),
     (
         "answered 404",
         ". If this is etcd 3.4 or newer, its JSON gateway is turned off: start it with --enable-grpc-gateway=true. Otherwise check that \

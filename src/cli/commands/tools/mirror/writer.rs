@@ -109,7 +109,7 @@ impl<'a> BatchWriter<'a> {
     async fn push(&mut self, key: Bytes, value_bytes: usize, change: RequestOp) -> MirrorResult {
         if key.len() > KEY_BYTES_MAX || is_private(&key) {
             let reason =
-                format!("Solder takes no keys of more than {KEY_BYTES_MAX} bytes, and none below /_solder/");
+                format!("Solder rejects keys longer than {KEY_BYTES_MAX} bytes and keys under /_solder/");
             return self.reject_key(&key, &reason).await;
         }
         self.reserve(1, key.len() + value_bytes).await?;

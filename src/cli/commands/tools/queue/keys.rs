@@ -45,7 +45,7 @@ impl FromStr for QueueName {
     fn from_str(name: &str) -> Result<QueueName, &'static str> {
         match name.trim_end_matches('/') {
             name if name.is_empty() || name.contains('/') => {
-                Err("the name of a queue is a word without a slash, such as photos")
+                Err("a queue name must be a word without a slash, such as photos")
             }
             name => Ok(QueueName(name.to_owned())),
         }
@@ -255,7 +255,7 @@ impl Queue<'_> {
         self.txn(self.if_held(job, lease), changes).await
     }
 
-    /// Releases a job that was interrupted through no fault of its own. The attempt is not counted.
+    /// Releases a job whose worker was stopped or had a fatal error. The attempt is not counted.
     pub(super) async fn release(&self, job: &Job, lease: i64) -> ClientResult<bool> {
         let record = self.put_attempts(job, job.attempts.count.saturating_sub(1), &job.attempts.reason);
         self.txn(self.if_held(job, lease), vec![record, delete(self.key("taken", &job.id))]).await

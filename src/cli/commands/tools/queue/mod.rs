@@ -59,7 +59,7 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
     let value = value.map_or_else(|| put::read_value(&mut std::io::stdin()), |value| Ok(os_bytes(&value)))?;
     if value.len() > JOB_BYTES_MAX {
         return Err(CliError::other(
-            "a job has at most 1 MiB: keep the data elsewhere, and put its name into the queue",
+            "the job is larger than 1 MiB. Store the data elsewhere, and put its name in the queue",
         ));
     }
     let id = hex(&random_secret()[..8]);

@@ -1,8 +1,8 @@
 //! `queue take`: the worker. It waits for its turn, takes a job, runs it, and stores the outcome.
 //!
 //! Workers wait in line as for a lock. A `Turn` is a worker's place in that line, with a lease that is also used to
-//! hold the job. Each job gets a new turn. If the lease is lost, other workers can take the job, so the command is told
-//! to end. The `keys` module has the transactions.
+//! hold the job. Each job gets a new turn. If the lease is lost, other workers can take the
+//! job, so the worker stops the command. The `keys` module has the transactions.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::{ffi::OsStrExt as _, fs::FileExt as _};
@@ -98,7 +98,7 @@ pub(super) async fn run(queue: &Queue<'_>, args: &TakeArgs, session: &Session) -
             (Err(WorkerError::Job(reason)), true) => errln!("Error: {reason}"),
             (Err(WorkerError::Cluster(error)), true) => {
                 if backoff.is_none() {
-                    errln!("{error}: trying again until it works");
+                    errln!("{error}. Retrying until it succeeds");
                 }
                 Timer::after(backoff.get_or_insert(RECONNECT).next_pause()).await;
             }
@@ -139,7 +139,10 @@ impl Worker<'_> {
         if !lease.is_lost.get()
             && let Err(error) = turn.end().await
         {
-            errln!("Warning: other takers may have to wait until the lease of this one ends: {error}");
+            errln!(
+                "Warning: cannot revoke this worker's lease: {error}. \
+                 Other workers may have to wait until it expires"
+            );
         }
         done
     }
@@ -155,7 +158,7 @@ impl Worker<'_> {
             let timed_out = async {
                 sleep_until(deadline).await;
                 let time = go::duration(args.wait.unwrap_or_default());
-                Err::<(), _>(WorkerError::Job(format!("got no job of {} within {time}", queue.name)))
+                Err::<(), _>(WorkerError::Job(format!("got no job from {} within {time}", queue.name)))
             };
             or(self.stopped(), timed_out).await.expect_err("both are errors")
         };
@@ -218,7 +221,7 @@ impl Worker<'_> {
         match (&done, stored) {
             (Ok(()), Ok(_)) => Ok(()),
             (Ok(()), Err(error)) => Err(WorkerError::Job(format!(
-                "job {name} was done, but may come back, because that could not be stored: {error}"
+                "job {name} succeeded, but may run again because the result could not be stored: {error}"
             ))),
             (Err(WorkerError::Job(reason)), Ok(true)) => {
                 Err(WorkerError::Job(self.failure_message(job, reason, pause)))
@@ -227,7 +230,7 @@ impl Worker<'_> {
                 Err(WorkerError::Job(format!("job {name} failed ({reason})")))
             }
             (Err(WorkerError::Cluster(error)), _) => Err(WorkerError::Job(format!(
-                "job {name} is left to other takers, and its command was told to end: {error}"
+                "stopped the command for job {name} and left the job to other workers: {error}"
             ))),
             (Err(WorkerError::Stopped), _) => Err(WorkerError::Stopped),
             (Err(WorkerError::Fatal(failure)), _) => Err(WorkerError::Fatal(failure.clone())),
@@ -237,13 +240,13 @@ impl Worker<'_> {
     /// `pause` is the delay until the next attempt, or `None` if there is no further attempt.
     fn failure_message(&self, job: &Job, reason: &str, pause: Option<Duration>) -> String {
         let next = match pause {
-            Some(pause) => format!("it comes back in {}", go::duration(pause)),
+            Some(pause) => format!("Retrying in {}", go::duration(pause)),
             None => format!(
-                "it was moved to the failed jobs. Run `solder queue retry {}` to try it again",
+                "It was moved to the failed jobs. Run `solder queue retry {}` to try it again",
                 self.queue.name
             ),
         };
-        format!("job {} failed in try {} ({reason}): {next}", job.id.escape_ascii(), job.attempts.count)
+        format!("job {} failed on try {} ({reason}). {next}", job.id.escape_ascii(), job.attempts.count)
     }
 
     /// Runs the command for the job, or prints the job if there is no command.
@@ -291,7 +294,7 @@ impl LeaseState {
         if !self.is_lost.get() {
             self.changed.notified().await;
         }
-        let message = "the lease of this taker has ended or could not be renewed".to_owned();
+        let message = "this worker's lease was lost or could not be renewed".to_owned();
         ClientError::Refused { code: ClientError::NOT_FOUND, message }
     }
 }
@@ -307,7 +310,7 @@ fn command(argv: &[OsString], job: &Job) -> io::Result<Command> {
             command.env(name, OsStr::from_bytes(value));
         } else {
             let id = job.id.escape_ascii();
-            errln!("{name} is not set for job {id}: a variable holds no zero bytes and no long texts");
+            errln!("{name} is not set for job {id}, because the text is too long or contains a NUL byte");
             command.env_remove(name);
         }
     }

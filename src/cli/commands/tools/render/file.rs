@@ -80,7 +80,7 @@ impl OutputFile {
             };
         };
         if locked.undo().map_err(|error| self.write_error(&error))? {
-            errln!("{} is as it was before a change that was interrupted", self.path.display());
+            errln!("rolled back an interrupted change to {}", self.path.display());
         }
         Ok(locked)
     }
@@ -94,19 +94,17 @@ impl OutputFile {
         let (locked, path) = (self.open(self.commands.time_limit).await?, self.path.display());
         let Some(text) = text.filter(|text| !fs::read(&locked.file).is_ok_and(|old| old == *text)) else {
             let reloaded = self.finish_reload(&locked).await;
-            return reloaded.map(|()| false).map_err(|reason| format!("{path} is not reloaded: {reason}"));
+            return reloaded.map(|()| false).map_err(|reason| format!("{path} was not reloaded: {reason}"));
         };
         let mut needs_reload = locked.reload.exists();
         let Err(reason) = self.replace(&locked, text, &mut needs_reload).await else { return Ok(true) };
         // Restore the old file. Keep the reload marker only if the program may have read other content.
         let undone =
             locked.undo().and_then(|_| if needs_reload { Ok(false) } else { remove(&locked.reload) });
-        undone.map_err(|error| {
-            format!("{reason}, and the old {path} cannot be put back: {}", go::reason(&error))
-        })?;
+        undone.map_err(|error| format!("{reason}. Cannot restore the old {path}: {}", go::reason(&error)))?;
         let is_reloaded = self.finish_reload(&locked).await.is_ok();
-        let also = if is_reloaded { "" } else { ". The reload fails with the old file, too" };
-        Err(format!("{path} stays as it was: {reason}{also}"))
+        let also = if is_reloaded { "" } else { ". The reload also failed with the old file" };
+        Err(format!("{path} was left unchanged: {reason}{also}"))
     }
 
     /// `needs_reload` is set once the program may have read the new text.
@@ -151,11 +149,11 @@ impl OutputFile {
 
     fn write_error(&self, error: &io::Error) -> String {
         let advice = match error.kind() {
-            ErrorKind::PermissionDenied => ": run this as root, or as the owner of the file and its folder",
+            ErrorKind::PermissionDenied => ". Run as root, or as the owner of the file and its directory",
             ErrorKind::WouldBlock => {
-                ": another program, such as a `solder render` in its reload, has locked the folder"
+                ". Another program has locked the directory, such as a `solder render` that is reloading"
             }
-            ErrorKind::NotFound => ": create its directory first",
+            ErrorKind::NotFound => ". Create its directory first",
             _ => "",
         };
         format!("cannot write {}: {}{advice}", self.path.display(), go::reason(error))
@@ -307,10 +305,10 @@ mod tests {
         {
             let dir = tempfile::tempdir().expect("a directory");
             let locked = LockedFile::lock(dir.path().join("site.conf"), in_place).expect("a lock");
-            old.into_iter().for_each(|old| fs::write(&locked.file, old).expect("room"));
+            old.into_iter().for_each(|old| fs::write(&locked.file, old).expect("free space"));
             let all = [|locked: &LockedFile| locked.prepare(b"new"), LockedFile::swap, LockedFile::commit];
-            all[..steps].iter().for_each(|step| step(&locked).expect("room"));
-            assert_eq!(locked.undo().expect("room"), steps < 3);
+            all[..steps].iter().for_each(|step| step(&locked).expect("free space"));
+            assert_eq!(locked.undo().expect("free space"), steps < 3);
             let wanted = if steps == 3 { Some("new") } else { old };
             assert_eq!(fs::read_to_string(&locked.file).ok().as_deref(), wanted, "{steps} steps");
             let left = [&locked.new, &locked.old, &locked.none, &locked.reload].map(|path| path.exists());

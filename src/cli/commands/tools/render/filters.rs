@@ -124,7 +124,7 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
         return Ok(value.is_true());
     };
     input::parse_bool(text)
-        .ok_or_else(|| template_error(format!("{text:?} is none of true, false, yes, no, on, off, 1, 0")))
+        .ok_or_else(|| template_error(format!("{text:?} is not true, false, yes, no, on, off, 1 or 0")))
 }
 
 /// Trims a string before `convert` parses it. A value that was put from a pipe or a file ends with a line break, and

@@ -101,7 +101,7 @@ pub(crate) async fn run(args: RenderArgs, session: &Session) -> CliResult {
     }
     let resolve = |path| fs::canonicalize(path).ok();
     if resolve(&file).is_some_and(|file| resolve(&template) == Some(file)) {
-        return Err(CliError::usage("the file would replace its own template: name another one"));
+        return Err(CliError::usage("the output file would overwrite the template. Choose another file"));
     }
     let is_checked_in_place = commands.check.as_ref().is_some_and(|check| !check.contains("{}"));
     let target = OutputFile::new(file, commands, in_place);
@@ -198,7 +198,7 @@ impl RenderLoop<'_> {
     /// whose install has failed is not tried again before its `retry_at`.
     async fn attempt(&mut self, text: Result<Vec<u8>, String>, revision: i64) {
         let path = self.target.path.display();
-        let text = text.map_err(|reason| self.problem.set(format!("{path} is not updated: {reason}"))).ok();
+        let text = text.map_err(|reason| self.problem.set(format!("{path} was not updated: {reason}"))).ok();
         self.failed.take_if(|failed| failed.text != text);
         if self.failed.as_ref().is_some_and(|failed| Instant::now() < failed.retry_at) {
             return;

@@ -38,7 +38,7 @@ pub(super) fn yaml(json: &str) -> String {
     while let Some(char) = chars.next() {
         match char {
             '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
-                write!(yaml, "\\u{:04x}", u32::from(char)).expect("a string takes it");
+                write!(yaml, "\\u{:04x}", u32::from(char)).expect("writing to a String cannot fail");
             }
             '\\' => yaml.extend([char].into_iter().chain(chars.next())),
             'e' if !is_string && yaml.ends_with(|char: char| char.is_ascii_digit()) => {

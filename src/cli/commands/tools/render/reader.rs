@@ -11,7 +11,7 @@ use solder_client::rpc::MemberListRequest;
 use crate::go;
 use crate::store::{RangeCursor, range_at};
 
-/// Limits the data that a template reads. All of it is in memory at once, along with the output.
+/// Limits the data that a template reads. All of it is held in memory, along with the output.
 const BYTES_MAX: usize = 16 << 20;
 
 /// The memory overhead per key, in addition to the bytes of the key and value.
@@ -109,7 +109,7 @@ impl KeyReader {
                 let first = self.client.of(&self.client.options().endpoints[0]);
                 let body = block_on(first.page("GET", "/self"))
                     .map_err(|error| self.reads.record_error("self", error))?;
-                serde_json::from_str(&body).map_err(|error| format!("self is not understood: {error}"))?
+                serde_json::from_str(&body).map_err(|error| format!("invalid /self response: {error}"))?
             }
         };
         Ok(self.self_info.insert(info))
@@ -118,7 +118,8 @@ impl KeyReader {
     fn read(&mut self, range: KeyRange) -> Result<(), String> {
         if self.reads.ranges.len() == RANGES_MAX {
             return Err(format!(
-                "more than {RANGES_MAX} keys are read one by one: read them together, with keys('prefix/')"
+                "the template reads more than {RANGES_MAX} keys one by one. \
+                 Read them together with keys('prefix/')"
             ));
         }
         let name = go::quote(&range.key);
@@ -128,7 +129,7 @@ impl KeyReader {
             if self.bytes > BYTES_MAX {
                 let mib = BYTES_MAX >> 20;
                 return Err(format!(
-                    "with {name}, more than {mib} MiB of keys are read: use a longer prefix"
+                    "reading {name} exceeds the template's limit of {mib} MiB of keys. Use a longer prefix"
                 ));
             }
             self.values.insert(kv.key, kv.value);

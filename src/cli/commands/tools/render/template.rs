@@ -109,7 +109,7 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> String {
         (ErrorKind::OutOfFuel, _) => "the template takes too many steps. Check its loops".to_owned(),
         (ErrorKind::WriteFailure, _) => format!("the output is larger than {} MiB", OUTPUT_BYTES_MAX >> 20),
         (ErrorKind::CannotUnpack, _) => {
-            "cannot unpack: for names and values, write keys('prefix/').items()".to_owned()
+            "cannot unpack. To get names and values, use keys('prefix/').items()".to_owned()
         }
         (ErrorKind::InvalidOperation, Some(detail)) => detail.to_owned(),
         (kind, Some(detail)) => format!("{kind}: {detail}"),
@@ -120,7 +120,7 @@ fn explain(error: &Error, template: &str, missing: &[String]) -> String {
         let keys = missing.join(", ");
         format!(": there is no key {keys}. Create it, or give a default: get('KEY', 'DEFAULT')")
     } else if reason.contains("undefined") && template.replace(' ', "").contains("|json") {
-        ": the filter `json` writes JSON. To read a value that is JSON, use `from_json`".to_owned()
+        ". The `json` filter writes JSON. To parse a JSON value, use `from_json`".to_owned()
     } else {
         String::new()
     };
