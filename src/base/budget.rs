@@ -118,7 +118,7 @@ impl QueueGuard<'_> {
         let old_waker = match self.ticket {
             Some(ticket) => {
                 let entry = waiting.iter_mut().find(|waiter| waiter.ticket == ticket);
-                Some(mem::replace(&mut entry.expect("it has a place in the line").waker, waker))
+                Some(mem::replace(&mut entry.expect("the waiter is queued").waker, waker))
             }
             None => {
                 let ticket = self.budget.next_ticket.get();

@@ -152,7 +152,7 @@ mod tests {
             pending().await
         };
         async_io::block_on(or(busy, apart));
-        assert_eq!((are_done.get(), polls.get()), (true, 2), "the other future was polled meanwhile");
+        assert_eq!((are_done.get(), polls.get()), (true, 2), "the other future was polled during the wait");
     }
 
     #[test]

@@ -109,7 +109,8 @@ impl Bus {
     /// Connects to the system's bus.
     pub async fn connect() -> io::Result<Bus> {
         let path = match env::var(SOCKET_VARIABLE) {
-            Ok(address) => socket_path(&address).ok_or_else(|| invalid("its address is no unix:path=.."))?,
+            Ok(address) => socket_path(&address)
+                .ok_or_else(|| invalid("the bus address does not have the form unix:path=.."))?,
             Err(_) => SOCKET.into(),
         };
         Bus::authenticate(Async::<UnixStream>::connect(path).await?).await
@@ -125,13 +126,16 @@ impl Bus {
                 let is_challenge = line == b"DATA\r\n";
                 line.clear();
                 if !is_challenge {
-                    return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the bus refuses this user"));
+                    return Err(io::Error::new(
+                        io::ErrorKind::PermissionDenied,
+                        "the bus rejected this user",
+                    ));
                 }
             }
             within(TIMEOUT, socket.read_exact(&mut byte)).await.ok_or_else(timed_out)??;
             line.push(byte[0]);
             if line.len() > MESSAGE_BYTES_MAX {
-                return Err(invalid("its greeting has no end"));
+                return Err(invalid("the bus's greeting is too long"));
             }
         }
         socket.write_all(b"BEGIN\r\n").await?;
@@ -160,7 +164,7 @@ impl Bus {
         self.call(bus_method("StartServiceByName"), Body::default().text(name).u32(0)).await.map(drop)
     }
 
-    /// Calls a method and waits for its reply. Signals that arrive meanwhile are queued for `next_signal`.
+    /// Calls a method and waits for its reply. Signals that arrive first are queued for `next_signal`.
     pub async fn call(&mut self, method: Method<'_>, body: Body) -> Result<Message, Error> {
         self.serial += 1;
         let (message, serial) = (encode_call(self.serial, method, &body), self.serial);
@@ -214,7 +218,7 @@ impl Bus {
 }
 
 fn timed_out() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", TIMEOUT.as_secs()))
+    io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", TIMEOUT.as_secs()))
 }
 
 fn bus_method(name: &str) -> Method<'_> {
@@ -353,7 +357,9 @@ fn decode(received: &[u8]) -> io::Result<Option<(Message, usize)>> {
             (_, "s" | "o") => drop(reader.text()?),
             (_, "u") => drop(reader.u32()?),
             (_, "g") => drop(reader.signature()?),
-            (code, kind) => return Err(invalid(&format!("field {code} is a {kind:?}"))),
+            (code, kind) => {
+                return Err(invalid(&format!("header field {code} has the unexpected type {kind:?}")));
+            }
         }
     }
     message.body = frame[body_start..].to_vec();
@@ -375,7 +381,7 @@ impl Reader<'_> {
     fn take(&mut self, count: usize) -> io::Result<&[u8]> {
         let taken = self.offset.checked_add(count).and_then(|end| self.bytes.get(self.offset..end));
         self.offset = self.offset.saturating_add(count);
-        taken.ok_or_else(|| invalid("a message ends too early"))
+        taken.ok_or_else(|| invalid("a message is truncated"))
     }
 
     fn u8(&mut self) -> io::Result<u8> {
@@ -404,7 +410,7 @@ impl Reader<'_> {
     pub fn variant_text(&mut self) -> io::Result<String> {
         match self.signature()?.as_str() {
             "s" | "o" => self.text(),
-            other => Err(invalid(&format!("a text was expected, not {other:?}"))),
+            other => Err(invalid(&format!("expected a string, got {other:?}"))),
         }
     }
 

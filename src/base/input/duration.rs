@@ -30,20 +30,19 @@ pub fn parse_duration(input: &str, unit: Duration) -> Result<Duration, String> {
     let text = unquote(input);
     let invalid = |problem: &str| format!("{text:?} {problem}: {HINT}");
     if text.contains(',') {
-        return Err(invalid("has a comma, which may mean two things"));
+        return Err(invalid("has an ambiguous comma"));
     }
     if text.starts_with(['-', '\u{2212}']) {
         return Err(invalid("is negative"));
     }
     let lower = text.to_lowercase();
     let mut rest = lower.strip_prefix('+').unwrap_or(&lower);
-    // Each round of the loop adds one number with its unit. Only the last number may lack a unit, and only if
-    // everything before it adds up to zero.
+    // Each round of the loop adds one number with its unit. A number may lack a unit only if it stands alone.
     let mut nanos = 0_u128;
     loop {
         let (number, after) = split_at_first(rest, |char| !char.is_ascii_digit() && char != '.');
         let (name, after) = split_at_first(after.trim_start(), |char| !char.is_alphabetic());
-        let is_plain_number = name.is_empty() && after.is_empty() && nanos == 0;
+        let is_plain_number = name.is_empty() && after.is_empty() && rest == lower.trim_start_matches('+');
         let scale = match UNITS.iter().find(|(names, _)| names.contains(&name)) {
             Some((_, scale)) => u128::from(*scale),
             None if is_plain_number => unit.as_nanos(),
@@ -162,6 +161,7 @@ mod tests {
             ("2 Weeks", ms(1_209_600_000)),
             (" “1 day” ", ms(86_400_000)),
             ("1\u{a0}day\r\n", ms(86_400_000)),
+            ("+5", ms(5000)),
             ("+5s", ms(5000)),
             (".5s", ms(500)),
             ("1.s", ms(1000)),
@@ -191,8 +191,9 @@ mod tests {
             ("1 month", "is not a duration"),
             ("1:30", "has a number without a unit"),
             ("1h30", "has a number without a unit"),
+            ("0h30", "has a number without a unit"),
             ("10 20s", "has a number without a unit"),
-            ("1,5h", "has a comma, which may mean two things"),
+            ("1,5h", "has an ambiguous comma"),
             ("-1h", "is negative"),
             ("−5", "is negative"),
             ("2562048h", "is more than 292 years"),

@@ -104,11 +104,11 @@ impl<R: BufRead> LineReader<R> {
 fn decode_units(units: &[u16], encoding: Encoding, number: usize) -> Result<String, String> {
     if encoding != Encoding::Utf8 {
         return String::from_utf16(units)
-            .map_err(|_| format!("line {number}: not UTF-16: save the file in the encoding UTF-8"));
+            .map_err(|_| format!("line {number}: invalid UTF-16. Save the file as UTF-8"));
     }
     String::from_utf8(units.iter().map(|unit| *unit as u8).collect()).map_err(|error| {
         let valid = String::from_utf8_lossy(&error.as_bytes()[..error.utf8_error().valid_up_to()]);
-        format!("line {number}: what follows {valid:?} is not UTF-8: save the file in the encoding UTF-8")
+        format!("line {number}: invalid UTF-8 after {valid:?}. Save the file as UTF-8")
     })
 }
 
@@ -157,13 +157,12 @@ mod tests {
     #[test]
     fn other_encodings_are_named_with_their_line() {
         let error = decode_text(b"a\nname = 'K\xfcche'\n").expect_err("cp1252");
-        assert_eq!(
-            error,
-            "line 2: what follows \"name = 'K\" is not UTF-8: save the file in the encoding UTF-8"
-        );
+        assert_eq!(error, "line 2: invalid UTF-8 after \"name = 'K\". Save the file as UTF-8");
         assert!(
             decode_text(b"\xff\xfea\0\n").expect_err("half a character").contains("middle of a character")
         );
-        assert!(decode_text(b"\xff\xfe\0\xd8\n\0").expect_err("half a pair").contains("line 1: not UTF-16"));
+        assert!(
+            decode_text(b"\xff\xfe\0\xd8\n\0").expect_err("half a pair").contains("line 1: invalid UTF-16")
+        );
     }
 }

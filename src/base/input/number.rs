@@ -24,8 +24,8 @@ pub fn parse_integer(input: &str, range: RangeInclusive<i64>) -> Result<i64, Str
     }
     let saturated = if text.starts_with('-') { i128::MIN } else { i128::MAX };
     match text.parse::<i128>().unwrap_or(saturated) {
-        number if number < min.into() => Err(format!("{text} is too small, the least is {min}")),
-        number if number > max.into() => Err(format!("{text} is too large, the most is {max}")),
+        number if number < min.into() => Err(format!("{text} is too small. The minimum is {min}")),
+        number if number > max.into() => Err(format!("{text} is too large. The maximum is {max}")),
         number => Ok(number as i64),
     }
 }
@@ -42,7 +42,7 @@ pub fn parse_size(input: &str) -> Result<i64, String> {
     let text = unquote(input);
     let invalid = || format!("{text:?} is not a number of bytes: {HINT}");
     if text.contains(',') {
-        return Err(format!("{text:?} has a comma, which may mean two things: {HINT}"));
+        return Err(format!("{text:?} has an ambiguous comma: {HINT}"));
     }
     let lower = text.to_ascii_lowercase();
     let (number, unit) =
@@ -54,7 +54,7 @@ pub fn parse_size(input: &str) -> Result<i64, String> {
     };
     let size = scale_decimal(number.trim_end(), 1 << (10 * power)).ok_or_else(invalid)?;
     let size = i128::try_from(size).ok().and_then(|size| i64::try_from(sign * size).ok());
-    size.ok_or_else(|| format!("{text:?} is more bytes than there can be: {HINT}"))
+    size.ok_or_else(|| format!("{text:?} is too large: {HINT}"))
 }
 
 /// Parses `true`, `yes`, `on`, `1`, their opposites, and their first letters, as Go and systemd accept them.
@@ -119,10 +119,10 @@ mod tests {
         assert_eq!(parse_integer(" “128” ", 1..=128), Ok(128));
         assert_eq!(parse_integer("+5", 1..=128), Ok(5));
         for (text, expected) in [
-            ("129", "129 is too large, the most is 128"),
-            ("0", "0 is too small, the least is 1"),
-            ("99999999999999999999", "99999999999999999999 is too large, the most is 128"),
-            ("-99999999999999999999", "-99999999999999999999 is too small, the least is 1"),
+            ("129", "129 is too large. The maximum is 128"),
+            ("0", "0 is too small. The minimum is 1"),
+            ("99999999999999999999", "99999999999999999999 is too large. The maximum is 128"),
+            ("-99999999999999999999", "-99999999999999999999 is too small. The minimum is 1"),
             ("1.5", "\"1.5\" is not a whole number from 1 to 128"),
             ("1,000", "\"1,000\" is not a whole number from 1 to 128"),
             ("", "\"\" is not a whole number from 1 to 128"),

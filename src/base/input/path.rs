@@ -15,8 +15,7 @@ pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<Path
     let prefixes: [&[u8]; 3] = [b"~", b"$HOME", b"${HOME}"];
     let rest = prefixes.iter().find_map(|home| bytes.strip_prefix(*home));
     let shown = input.display();
-    let home =
-        || home.ok_or_else(|| format!("{shown}: this user has no home directory: write the whole path"));
+    let home = || home.ok_or_else(|| format!("{shown}: this user has no home directory. Use the full path"));
     match rest {
         None if !bytes.starts_with(b"$") => Ok(input.into()),
         Some(b"") => home().map(Path::to_path_buf),
@@ -25,7 +24,8 @@ pub fn expand_home(input: impl AsRef<OsStr>, home: Option<&Path>) -> Result<Path
             Ok(home()?.join(OsStr::from_bytes(&rest[start..])))
         }
         _ => Err(format!(
-            "{shown}: only ~/ and $HOME/ are known here: write the whole path, or ./{shown} for a file of that name"
+            "{shown}: only ~/ and $HOME/ are expanded. Use the full path, or ./{shown} for a file of that \
+             name"
         )),
     }
 }
@@ -53,7 +53,7 @@ mod tests {
             assert_eq!(read(text), Ok(expected.into()), "{text}");
         }
         for other in ["~bob/x", "$HOMES/x", "$XDG_DATA_HOME/x", "$"] {
-            assert!(read(other).expect_err(other).contains("write the whole path"));
+            assert!(read(other).expect_err(other).contains("Use the full path"));
         }
         assert!(expand_home("~/x", None).expect_err("no home").contains("has no home directory"));
     }

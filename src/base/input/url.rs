@@ -42,7 +42,7 @@ impl Url {
             "http" => false,
             "https" => true,
             "unix" | "unixs" => {
-                return Err(format!("unix sockets are not in this version of Solder: {text}"));
+                return Err(format!("Solder does not support unix sockets: {text}"));
             }
             _ => return Err(format!("URL scheme must be http or https: {text}: {HINT}")),
         };
@@ -76,7 +76,8 @@ impl Url {
         };
         let ip = ip.map_err(|_| {
             format!(
-                "expected IP in URL for binding ({self}): write an address of this board, or 0.0.0.0 for all"
+                "expected IP in URL for binding ({self}): use one of this board's addresses, or 0.0.0.0 for \
+                 all"
             )
         })?;
         Ok(SocketAddr::new(ip, self.port))
@@ -134,7 +135,7 @@ mod tests {
             ("foo", "URL scheme must be http or https: foo"),
             ("a:1", "URL scheme must be http or https: a:1"),
             ("ftp://a:1", "URL scheme must be http or https: ftp://a:1"),
-            ("unix:///run/x", "unix sockets are not in this version of Solder: unix:///run/x"),
+            ("unix:///run/x", "Solder does not support unix sockets: unix:///run/x"),
             ("http://127.0.0.1", "URL address does not have the form \"host:port\": http://127.0.0.1"),
             ("http://a:", "URL address does not have the form \"host:port\": http://a:"),
             ("http://a:+1", "URL address does not have the form \"host:port\": http://a:+1"),
@@ -162,7 +163,8 @@ mod tests {
             ("http://[::]:1", "[::]:1"),
             (
                 "http://example.com:1",
-                "expected IP in URL for binding (http://example.com:1): write an address of this board, or 0.0.0.0 for all",
+                "expected IP in URL for binding (http://example.com:1): use one of this board's addresses, \
+                 or 0.0.0.0 for all",
             ),
         ] {
             let address = Url::parse_listen(text).expect("a URL").bind_address();

@@ -16,7 +16,7 @@ pub fn restrict_to_owner(path: &Path) {
         return;
     }
     if let Err(error) = fs::set_permissions(path, Permissions::from_mode(mode & 0o700)) {
-        log::debug!("{} stays readable for others: {error}", path.display());
+        log::debug!("cannot restrict {} to its owner: {error}", path.display());
     }
 }
 

@@ -8,6 +8,6 @@ pub fn lower_priority() {
     const NICE: i32 = 5;
     if let Err(error) = rustix::process::setpriority_process(None, NICE) {
         let thread = std::thread::current();
-        log::debug!("the thread {} keeps its priority: {error}", thread.name().unwrap_or_default());
+        log::debug!("cannot change the priority of thread {}: {error}", thread.name().unwrap_or_default());
     }
 }

@@ -76,11 +76,11 @@ pub fn host_name() -> String {
 pub fn explain_bind_error(address: impl std::fmt::Display, flag: &str, error: &io::Error) -> String {
     let cause = match error.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("another program listens there: stop it, or choose another port with {flag}")
+            format!("another program uses this port. Stop it, or choose another port with {flag}")
         }
-        io::ErrorKind::AddrNotAvailable => "this board has no such address: see `ip address`".to_owned(),
+        io::ErrorKind::AddrNotAvailable => "this board has no such address. See `ip address`".to_owned(),
         io::ErrorKind::PermissionDenied => {
-            format!("ports below 1024 need rights: choose another with {flag}")
+            format!("ports below 1024 need privileges. Choose another port with {flag}")
         }
         _ => error.to_string(),
     };

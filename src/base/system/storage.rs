@@ -118,7 +118,7 @@ pub fn disable_copy_on_write(directory: &Path) {
         flags => ioctl_setflags(&handle, flags | IFlags::NOCOW),
     });
     if let Err(error) = result {
-        log::debug!("{}: files are copied on write: {error}", directory.display());
+        log::debug!("cannot disable copy-on-write for {}: {error}", directory.display());
     }
 }
 

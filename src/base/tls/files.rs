@@ -79,10 +79,10 @@ impl<T: Clone> Reloadable<T> {
         match (self.load)() {
             Ok((value, expiry)) => {
                 (self.value, self.expiry, self.warnings_logged) = (value, expiry, 0);
-                log::info!("the {description} were read again: {}", self.paths[0].display());
+                log::info!("reloaded the {description}: {}", self.paths[0].display());
                 self.warn_about_expiry();
             }
-            Err(error) => log::warn!("the {description} have changed, the old ones stay in use: {error}"),
+            Err(error) => log::warn!("cannot reload the {description}, keeping the old ones: {error}"),
         }
     }
 
@@ -98,8 +98,8 @@ impl<T: Clone> Reloadable<T> {
         let file = file.display();
         match left_s {
             0 => log::error!(
-                "a certificate in {file} has expired: the other side refuses it; replace it, or set this board's clock if it is \
-                 wrong"
+                "a certificate in {file} has expired, so the other side will reject it. Replace the \
+                 certificate, or set this board's clock if it is wrong"
             ),
             _ => log::warn!("a certificate in {file} expires in {} days: replace it", left_s / 86_400),
         }
@@ -125,7 +125,7 @@ pub fn read_signing_key(path: &Path) -> Result<(SectionKind, Vec<u8>), String> {
             return Ok((kind, der));
         }
     }
-    Err(format!("{} has no key in PEM", path.display()))
+    Err(format!("{} contains no PEM key", path.display()))
 }
 
 /// Returns the expiry time of each certificate, paired with `path`.
@@ -143,7 +143,7 @@ pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, St
         Validity::parse(&bytes).map(|_| CertificateDer::from(bytes)).into_iter().collect()
     } else {
         let parsed: Result<_, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-        parsed.map_err(|error| format!("no certificate can be read from {shown}: {error}"))?
+        parsed.map_err(|error| format!("cannot read a certificate from {shown}: {error}"))?
     };
     if chain.is_empty() {
         return Err(format!("there is no certificate in {shown}"));
@@ -158,17 +158,17 @@ pub fn read_private_key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
     let contains = |mark: &str| bytes.windows(mark.len()).any(|part| part == mark.as_bytes());
     if ["BEGIN ENCRYPTED PRIVATE KEY", "Proc-Type: 4,ENCRYPTED"].into_iter().any(contains) {
         return Err(format!(
-            "the key in {shown} has a password, which a server that starts by itself cannot ask for: write it without one by `openssl \
-             pkey -in {shown} -out NEW`"
+            "the key in {shown} has a password, which an unattended server cannot ask for. Remove the \
+             password with `openssl pkey -in {shown} -out NEW`"
         ));
     }
     if is_der(&bytes) {
         return PrivateKeyDer::try_from(bytes).map_err(|_| {
-            format!("no private key can be read from {shown}: if it has a password, write it without one")
+            format!("cannot read a private key from {shown}. If the key has a password, remove the password")
         });
     }
     PrivateKeyDer::from_pem_slice(&bytes)
-        .map_err(|error| format!("no private key can be read from {shown}: {error}"))
+        .map_err(|error| format!("cannot read a private key from {shown}: {error}"))
 }
 
 /// Whether the bytes start with a long DER sequence. No text starts that way.
@@ -187,13 +187,13 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     let explain = |error: std::io::Error| format!("{shown} cannot be read: {error}");
     let bytes = fs::metadata(path).map_err(explain)?.len();
     if bytes > FILE_BYTES_MAX {
-        return Err(format!("{shown} has {bytes} bytes: it cannot be a certificate or key"));
+        return Err(format!("{shown} is too large for a certificate or key ({bytes} bytes)"));
     }
     let bytes = fs::read(path).map_err(explain)?;
     if is_pfx(&bytes) {
         return Err(format!(
-            "{shown} is in PKCS#12, as .pfx and .p12 files are: write its certificate and key in PEM by `openssl pkcs12 -in {shown} -noenc \
-             -out NEW`"
+            "{shown} is a PKCS#12 file (.pfx or .p12). Convert it to PEM with `openssl pkcs12 -in {shown} \
+             -noenc -out NEW`"
         ));
     }
     // A byte-order mark of UTF-16: convert the text to UTF-8 for the PEM parser.

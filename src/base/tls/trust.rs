@@ -234,4 +234,4 @@ pub fn roots(
 }
 
 /// The error for a server whose key is not in `Trust::Known`.
-pub const UNKNOWN_BOARD_ERROR: &str = "its key is that of no board that this login knows";
+pub const UNKNOWN_BOARD_ERROR: &str = "the server's key matches no board that this login knows";

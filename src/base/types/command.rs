@@ -370,13 +370,13 @@ impl Command {
     /// Encodes a client's write together with the auth revision at which it was authorized.
     pub fn encode_authorized(&self, auth_revision: u64) -> Bytes {
         let bytes = self.encode_as(WITH_REVISION);
-        postcard::to_extend(&auth_revision, bytes).expect("a vector takes what memory takes").into()
+        postcard::to_extend(&auth_revision, bytes).expect("writing to a Vec cannot fail").into()
     }
 
     fn encode_as(&self, version: u8) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.expected_bytes());
         bytes.push(version);
-        postcard::to_extend(self, bytes).expect("a vector takes what memory takes")
+        postcard::to_extend(self, bytes).expect("writing to a Vec cannot fail")
     }
 
     /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the writer made a
@@ -411,17 +411,17 @@ impl Command {
 /// Why a command could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("a command without bytes")]
+    #[error("an empty command")]
     Empty,
-    #[error("a command of format {0}, this build knows up to {WITH_REVISION}: install the newer build")]
+    #[error("a command in format {0}, but this version supports up to {WITH_REVISION}. Upgrade Solder")]
     Version(u8),
     /// A command from a higher level, identified by its variant index.
-    #[error("a command of kind {0}, and this build knows none above level {level}: install the build that the other \
-         members run", level = Command::supported_level())]
+    #[error("a command of kind {0}, but this version supports only commands up to level {level}. \
+             Install the version that the other members run", level = Command::supported_level())]
     Kind(u32),
     #[error("a command that cannot be read: {0}")]
     Malformed(postcard::Error),
-    #[error("a command with bytes behind its end")]
+    #[error("a command with trailing bytes")]
     Trailing,
 }
 

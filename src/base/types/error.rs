@@ -78,8 +78,8 @@ pub enum Error {
     NameTaken,
     /// Members are identified by keys, so adding one by its id alone is not possible.
     #[error(
-        "the members of this cluster identify each other by TLS keys, and `member add` knows none of the new board: \
-         start that board with a URL of `solder invite` instead"
+        "this cluster identifies members by TLS keys, and `member add` does not know the new board's key. \
+         Start the board with a URL from `solder invite` instead"
     )]
     InviteRequired,
     #[error("etcdserver: too many learner members in cluster")]
@@ -105,10 +105,10 @@ pub enum Error {
     #[error(fmt = bad_timeouts)]
     BadTimeouts { heartbeat: u32, election: u32 },
     /// A cluster setting is out of range.
-    #[error("{name} is {given}, and can be {least} to {most}")]
+    #[error("{name} is {given}, but must be from {least} to {most}")]
     OutOfRange { name: &'static str, given: u32, least: u32, most: u32 },
     /// The cluster is not waiting for founding boards.
-    #[error("this cluster is not waiting for boards: it is founded, or is about to be")]
+    #[error("this cluster is not waiting for boards. It has already formed, or is about to")]
     AlreadyFormed,
     /// The cluster is being formed by `size` boards, and `missing` of them have not joined yet.
     #[error("etcdserver: not ready: waiting for {missing} more of {size} boards")]

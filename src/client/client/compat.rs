@@ -28,8 +28,12 @@ impl Client {
         let status = self.status().await?;
         let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();
         if status.leader == 0 && !conditions.iter().any(Condition::blocks_writes) {
-            conditions
-                .push(NO_LEADER.with("no leader", "a majority of the voters must run and reach each other"));
+            conditions.push(
+                NO_LEADER.with(
+                    "no leader",
+                    "a majority of the voters must be running and able to reach each other",
+                ),
+            );
         }
         Ok(conditions)
     }

@@ -70,7 +70,7 @@ impl Connection {
         keepalive: Keepalive,
     ) -> io::Result<Connection> {
         let open = async {
-            let mut last_error = io::Error::new(ErrorKind::NotFound, "the name has no address");
+            let mut last_error = io::Error::new(ErrorKind::NotFound, "the host name resolves to no address");
             for address in endpoint.resolve().await? {
                 match Async::<TcpStream>::connect(address).await {
                     Ok(socket) => return wrap_transport(endpoint, socket).await,
@@ -147,7 +147,9 @@ impl Connection {
                         return Ok(head);
                     }
                 }
-                None if self.input.len() > HEAD_BYTES_MAX => return Err(malformed("the head does not end")),
+                None if self.input.len() > HEAD_BYTES_MAX => {
+                    return Err(malformed("the response headers are too long"));
+                }
                 None => self.read_some().await?,
             }
         }
@@ -194,7 +196,7 @@ impl Connection {
             Poll::Ready(Ok::<_, io::Error>(bytes))
         });
         match read.await? {
-            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed it")),
+            0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the server closed the connection")),
             _ => Ok(()),
         }
     }
@@ -206,7 +208,7 @@ async fn wrap_transport(endpoint: &Endpoint, socket: Async<TcpStream>) -> io::Re
     }
     let security = endpoint.security().ok_or_else(|| {
         io::Error::other(
-            "https needs `solder login`, or the file of the server's CA certificate with --cacert",
+            "https needs the server's CA certificate. Run `solder login`, or pass the file with --cacert",
         )
     })?;
     Transport::connect_tls(socket, endpoint.name(), security).await
@@ -232,9 +234,9 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, &'static st
     let used = match response.parse(input) {
         Ok(httparse::Status::Complete(used)) => used,
         Ok(httparse::Status::Partial) => return Ok(None),
-        Err(_) => return Err("it does not speak HTTP/1.1"),
+        Err(_) => return Err("the server does not speak HTTP/1.1"),
     };
-    let status = response.code.ok_or("an answer without a status")?;
+    let status = response.code.ok_or("the response has no status")?;
     let close = has_token(response.headers, "connection", "close") || response.version == Some(0);
     let framing = match status {
         100..200 | 204 | 304 => Framing::Done,
@@ -243,7 +245,7 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, &'static st
         }
         _ => match header_value(response.headers, "content-length") {
             Some(length) => {
-                Framing::Length(length.parse().map_err(|_| "a Content-Length that is no number")?)
+                Framing::Length(length.parse().map_err(|_| "the Content-Length is not a number")?)
             }
             None => Framing::UntilClosed,
         },

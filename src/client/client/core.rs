@@ -53,7 +53,7 @@ impl Options {
 /// etcd's request metadata that makes a call fail immediately if there is no leader.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
 
-/// The gRPC status code for an error response that has no code of its own.
+/// The gRPC status code for an error response without a code.
 const GRPC_UNKNOWN: u32 = 2;
 
 /// The slowest link on which a bulk transfer does not time out.
@@ -153,7 +153,7 @@ impl Client {
         let (connection, failovers, response) =
             self.send_with_failover(&request, kind, timeout, should_retry).await?;
         let decoded = rpc::decode(&response)
-            .map_err(|error| connection.broken(format!("its answer is not understood: {error}"), Kind::Read));
+            .map_err(|error| connection.broken(format!("invalid response: {error}"), Kind::Read));
         // Keep the connection for the next call, unless the client has failed over in the meantime.
         let mut state = self.state.borrow_mut();
         if state.failovers == failovers {
@@ -358,6 +358,7 @@ fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) ->
     if failure.message.is_empty() {
         let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
         let wait = wait.map(|wait| format!(" ({wait})")).unwrap_or_default();
+        // Callers match "the server answered 404", so keep this wording.
         let message = format!("the server answered {status}{wait}: {}", text.trim());
         return ClientError::Refused { code: GRPC_UNKNOWN, message };
     }

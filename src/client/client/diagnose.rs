@@ -80,7 +80,8 @@ fn explain(reports: &[Report]) -> Option<String> {
                 tried.first().map(|(_, reason)| reason.clone()).unwrap_or_default()
             }
             Err(ClientError::DeadlineExceeded) => {
-                "it accepts connections but does not answer: check whether its process is stopped or its disk is stuck"
+                "the server accepts connections but does not respond. Check whether its process is stopped \
+                 or its disk is stuck"
                     .to_owned()
             }
             // The server responds, but does not support this call. It is another version, or not Solder.
@@ -100,7 +101,7 @@ fn explain(reports: &[Report]) -> Option<String> {
             let is_healthy = |status: &Vec<Condition>| blocking_reason(status).is_none();
             let healthy = reports.iter().find(|(_, report)| report.as_ref().is_ok_and(is_healthy));
             if let Some((name, _)) = healthy {
-                lines.push(format!("{name} knows a leader: ask it with --endpoints {name}"));
+                lines.push(format!("{name} has a leader. Use --endpoints {name}"));
             }
             Some(lines.join("; "))
         }
@@ -136,10 +137,10 @@ mod tests {
         assert_eq!(
             why(vec![lonely(), refused(), status(&[])]).as_deref(),
             Some(
-                "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; c:1 knows a leader: ask it with --endpoints c:1"
+                "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; c:1 has a leader. Use --endpoints c:1"
             )
         );
         let hangs = why(vec![Err(ClientError::DeadlineExceeded)]).expect("it does not answer");
-        assert!(hangs.starts_with("a:1: it accepts connections but does not answer"), "{hangs}");
+        assert!(hangs.starts_with("a:1: the server accepts connections but does not respond"), "{hangs}");
     }
 }

@@ -105,7 +105,8 @@ impl FromStr for Endpoint {
             "https" => true,
             _ => {
                 return Err(format!(
-                    "{original}: unknown scheme {scheme:?}: an endpoint is host:port, http://host:port or https://host:port"
+                    "{original}: unknown scheme {scheme:?}. Use host:port, http://host:port or \
+                     https://host:port"
                 ));
             }
         };

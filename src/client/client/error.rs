@@ -7,6 +7,7 @@ pub enum ClientError {
     #[error("{message}")]
     Refused { code: u32, message: String },
     /// No endpoint accepted a connection, so nothing was sent. Lists each endpoint with its error.
+    // The CLI matches "cannot connect", also in released versions.
     #[error("cannot connect to {}", list_attempts(.0))]
     Unreachable(Vec<(String, String)>),
     /// The connection broke, or the response was invalid.
@@ -22,13 +23,13 @@ pub enum ClientError {
     #[error("context deadline exceeded")]
     DeadlineExceeded,
     /// The response is larger than the limit.
-    #[error("the answer is larger than {bytes_max} bytes: ask for less at once, with a limit")]
+    #[error("the response is larger than {bytes_max} bytes. Set a limit to request less data")]
     TooLarge { bytes_max: usize },
 }
 
 pub(super) type Result<T, E = ClientError> = std::result::Result<T, E>;
 
-const OUTCOME_UNKNOWN: &str = ": whether the request took effect is not known";
+const OUTCOME_UNKNOWN: &str = ". The request may or may not have taken effect";
 
 fn list_attempts(attempts: &[(String, String)]) -> String {
     attempts.iter().map(|(endpoint, reason)| format!("{endpoint} ({reason})")).collect::<Vec<_>>().join(", ")

@@ -81,7 +81,7 @@ impl<'a> KeepAlive<'a> {
         let request = rpc::encode(&LeaseKeepAliveRequest { id: self.lease });
         let exchange = async {
             let mut stream = self.client.led_stream(LeaseKeepAliveRequest::TARGET.path, &request).await?;
-            stream.next_or_fail("it did not answer").await
+            stream.next_or_fail("the server did not respond").await
         };
         let timeout = self.client.options().command_timeout + self.client.options().dial_timeout;
         within(timeout, exchange).await

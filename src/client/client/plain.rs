@@ -41,7 +41,9 @@ pub async fn ask_plain(
         let mut body = Vec::new();
         while connection.read_chunk(&mut body).await? {
             if body.len() > RESPONSE_BYTES_MAX {
-                return Err(io::Error::other(format!("an answer of more than {RESPONSE_BYTES_MAX} bytes")));
+                return Err(io::Error::other(format!(
+                    "the response is larger than {RESPONSE_BYTES_MAX} bytes"
+                )));
             }
         }
         Ok(PlainAnswer { status, body })
@@ -69,5 +71,5 @@ async fn send(
 
 /// Turns an I/O error, or a timeout (`None`), into an error message.
 fn describe_error<T>(result: Option<io::Result<T>>, timeout: Duration) -> Result<T, String> {
-    result.ok_or_else(|| format!("no answer in {timeout:?}"))?.map_err(|error| reason(&error))
+    result.ok_or_else(|| format!("no response within {timeout:?}"))?.map_err(|error| reason(&error))
 }

@@ -102,20 +102,21 @@ fn explain_tls_error(error: io::Error) -> io::Error {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         )) => {
-            "its certificate is of another CA: it is another server, or another cluster. After a recovery, log in with a new token"
+            "the server's certificate is from another CA, so this is a different server or cluster. After a \
+             recovery, log in with a new token"
         }
         Some(rustls::Error::InvalidCertificate(
             CertificateError::Expired | CertificateError::ExpiredContext { .. },
-        )) => "its certificate has expired, or the clock here is wrong",
+        )) => "the server's certificate has expired, or the local clock is wrong",
         Some(rustls::Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-        )) => "its certificate is for another name: use a name or address that it has",
+        )) => "the server's certificate is for another name. Use a name or address that it lists",
         Some(rustls::Error::General(why)) if why == UNKNOWN_BOARD_ERROR => {
-            "its key is that of no board that this login knows, so it got no secret. If boards were restored or replaced while this machine \
-             was away, run `solder login --forget-boards`"
+            "the server's key matches no board that this login knows, so no secret was sent. If boards were \
+             restored or replaced while this machine was offline, run `solder login --forget-boards`"
         }
         Some(rustls::Error::InvalidMessage(_)) => {
-            "it does not use https there: write http:// before its address"
+            "the server does not use https on this port. Put http:// before its address"
         }
         _ => return error,
     };

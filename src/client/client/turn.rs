@@ -189,7 +189,7 @@ impl<'a> Turn<'a> {
             let failovers = self.client.moves();
             match self.client.lease_revoke(&request).await {
                 Err(error) if error.is_transient() => {
-                    log::debug!("giving up {}: {error}", self.key.escape_ascii());
+                    log::debug!("releasing {}: {error}", self.key.escape_ascii());
                     self.client.fail_over(failovers);
                     Timer::after(RETRY_DELAY).await;
                 }

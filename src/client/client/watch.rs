@@ -86,7 +86,7 @@ impl<'a> Watch<'a> {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
                 Err(error) if self.is_established && error.is_transient() => {
-                    log::debug!("watch: {error}: going on at revision {}", self.request.start_revision);
+                    log::debug!("watch: {error}. Resuming at revision {}", self.request.start_revision);
                     let is_new_outage = self.retry_delay == RETRY_DELAY;
                     if let Some(on_disconnect) = self.on_disconnect.filter(|_| is_new_outage) {
                         on_disconnect(&error);

@@ -69,11 +69,11 @@ fn decode(engine: &GeneralPurpose, text: &[u8]) -> Option<Bytes> {
 
 /// Appends `bytes` as a quoted base64 string.
 pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
-    let len = ::base64::encoded_len(bytes.len(), true).expect("what is in memory has a length in base64");
+    let len = ::base64::encoded_len(bytes.len(), true).expect("the base64 length fits in usize");
     out.push(b'"');
     let start = out.len();
     out.resize(start + len, 0);
-    PADDED.encode_slice(bytes, &mut out[start..]).expect("room was made for it");
+    PADDED.encode_slice(bytes, &mut out[start..]).expect("the buffer is large enough");
     out.push(b'"');
 }
 

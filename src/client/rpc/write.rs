@@ -47,5 +47,5 @@ pub fn integer(out: &mut Vec<u8>, negative: bool, magnitude: u64) {
 
 /// Writes a quoted and escaped JSON string.
 pub fn text(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(out, text).expect("a vector takes what memory takes");
+    serde_json::to_writer(out, text).expect("writing to a Vec cannot fail");
 }

@@ -56,6 +56,7 @@ pub fn parse_level(raw: &str) -> Result<Level, String> {
     };
     let percent = || Level::from_percent(text.strip_suffix('%')?.trim().parse().ok()?);
     let level = is_on.map(Level::from).or_else(percent);
+    // The CLI matches "is no level", so keep this wording.
     level.ok_or_else(|| format!("{:?} is no level: write on, off or for example 40%", excerpt(text)))
 }
 

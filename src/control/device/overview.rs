@@ -54,7 +54,8 @@ impl Overview {
         if let Some(input) = part.input() {
             match (kind(input), kind(output)) {
                 (Some(DeviceKind::Output), Some(DeviceKind::Input | DeviceKind::Sensor)) => Err(format!(
-                    "{input} is an output and {output} an input: the input comes first, as in `solder gpio wire {output} {input}`"
+                    "{input} is an output and {output} is an input. Put the input first: `solder gpio wire \
+                     {output} {input}`"
                 )),
                 (Some(DeviceKind::Output), _) => {
                     Err(format!("{input} is an output, so it cannot switch anything"))
@@ -63,20 +64,20 @@ impl Overview {
                     "{input} is a sensor, so it needs a threshold: add for example --below 20 --until 21"
                 )),
                 (Some(DeviceKind::Input), _) if is_threshold => {
-                    Err(format!("{input} is on or off, so it cannot have a threshold"))
+                    Err(format!("{input} is an on/off input, so it cannot have a threshold"))
                 }
                 (None, _) => Err(format!(
-                    "{input} is a free line: `solder gpio set {input} input` makes an input of it"
+                    "{input} is a free line. Make it an input with `solder gpio set {input} input`"
                 )),
                 _ => Ok(()),
             }?;
         }
         match (kind(output), automation.gate.as_ref().map(|gate| &gate.device)) {
             (None, _) => {
-                Err(format!("{output} is a free line: `solder gpio set {output} off` makes an output of it"))
+                Err(format!("{output} is a free line. Make it an output with `solder gpio set {output} off`"))
             }
             (Some(DeviceKind::Input | DeviceKind::Sensor), _) => {
-                Err(format!("{output} is no output, so it cannot be switched"))
+                Err(format!("{output} is not an output, so it cannot be switched"))
             }
             (_, Some(gate)) if gate == output || matches!(kind(gate), None | Some(DeviceKind::Sensor)) => {
                 Err(format!("--while needs an input or another output, and {gate} is neither"))

@@ -315,7 +315,7 @@ impl DeviceRegistry {
         if !is_local && self.is_cut_off {
             (state.health, state.reason) = (Health::Away, "this server is cut off from the cluster".into());
         } else if !is_local && report.is_none() {
-            (state.health, state.reason) = (Health::Away, format!("{} is away", name.board));
+            (state.health, state.reason) = (Health::Away, format!("{} is offline", name.board));
         }
         state.label = device.label.clone();
         (state.wires, state.schedule) = (device.wires.clone(), device.schedule.clone());
@@ -323,7 +323,7 @@ impl DeviceRegistry {
         if let Some((level, by)) = device.pending_command(listed.is_some() || is_local) {
             let why = match state.health {
                 Health::Away => state.reason.clone(),
-                _ => format!("{} has not answered yet", name.board),
+                _ => format!("{} has not responded yet", name.board),
             };
             state.wanted = Some(PendingLevel { level: level.to_string(), by, why, waits: true });
         }

@@ -61,10 +61,14 @@ impl OutputRules {
         Err(match (self.longest_on, &self.interlock, self.pulse) {
             // `longest-on` would switch the output off and the failsafe would switch it on again, forever.
             (Some(_), ..) if fails_on => {
-                "an output with a longest time on cannot have an 'on' as its failsafe"
+                "an output with `longest-on` cannot have 'on' as its `failsafe` level"
             }
-            (_, Some(_), _) if fails_on => "an output with an interlock cannot have an 'on' as its failsafe",
-            (_, Some(_), _) if starts_on => "an output with an interlock cannot be on at the start",
+            (_, Some(_), _) if fails_on => {
+                "an output with an interlock cannot have 'on' as its `failsafe` level"
+            }
+            (_, Some(_), _) if starts_on => {
+                "an output with an interlock cannot have 'on' as its `initial` level"
+            }
             (.., Some(Duration::ZERO)) => "`pulse` is zero: write for example pulse = \"500ms\"",
             (.., Some(_)) if fails_on || starts_on => {
                 "an output with `pulse` cannot have 'on' as its `initial` or `failsafe` level"

@@ -108,7 +108,8 @@ impl Wire {
                 "if-unknown" => wire.if_unknown = Some(IfUnknown::parse(words.next().unwrap_or_default())?),
                 other => {
                     return Err(format!(
-                        "a wire cannot {:?}: write follow, toggle or hold 30s, and invert, debounce 20ms or if-unknown off",
+                        "unknown wire option {:?}: write follow, toggle or hold 30s, optionally with invert, \
+                         debounce 20ms or if-unknown off",
                         excerpt(other)
                     ));
                 }

@@ -20,14 +20,14 @@ pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
             format!("it has caught up, and makes the number of voters odd ({})", voters + 1)
         }
         MembershipStep::Promote(_) => {
-            format!("it is the first of two that have caught up and make {} voters", voters + 2)
+            format!("it is the first of two caught-up learners to be promoted, for {} voters", voters + 2)
         }
         MembershipStep::Demote(_) if voters > plan.voters_max() => {
-            format!("the cluster has {} voters, and {} are allowed", voters, plan.voters_max())
+            format!("the cluster has {} voters, but the limit is {}", voters, plan.voters_max())
         }
         MembershipStep::Demote(id) => {
             match find(id).filter(|member| plan.is_dead(member)).and_then(|member| member.unreachable_for) {
-                Some(time) => format!("it was not reached for {}, and a learner can replace it", span(time)),
+                Some(time) => format!("it was unreachable for {}, and a learner can replace it", span(time)),
                 None => format!(
                     "with {voters} voters the cluster tolerates no more failures than with {}",
                     voters - 1
@@ -86,22 +86,24 @@ fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let voters = plan.voters().count();
     let replace_after = span(plan.settings.replace_after);
     match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(id)) => format!("its board has joined again as member {id}; this one will be removed"),
+        (_, Some(id)) => format!("its board has joined again as member {id}, so this member will be removed"),
         (Some(time), _) if !plan.has_quorum() => {
-            format!("{UNREACHABLE} for {}, and no majority of the voters is reached", span(time))
+            format!("{UNREACHABLE} for {}, and the cluster has no quorum", span(time))
         }
         (Some(time), _) if plan.is_dead(member) => {
-            format!("{UNREACHABLE} for {}, replaced as soon as a learner can vote", span(time))
+            format!("{UNREACHABLE} for {}, will be replaced as soon as a learner can vote", span(time))
         }
-        (Some(time), _) => format!("{UNREACHABLE} for {}, replaced after {replace_after}", span(time)),
-        _ if voters > plan.voters_max() => format!("one of {voters}, and {} are allowed", plan.voters_max()),
+        (Some(time), _) => {
+            format!("{UNREACHABLE} for {}, will be replaced after {replace_after}", span(time))
+        }
+        _ if voters > plan.voters_max() => format!("one of {voters}, but the limit is {}", plan.voters_max()),
         _ if voters.is_multiple_of(2) => {
             format!("one of {voters}, an even number until another member can vote")
         }
         _ if voters == 1 => "the only one".to_owned(),
         _ if member.id == plan.leader && !plan.survives_leader_loss(&plan.voters().collect::<Vec<_>>()) => {
             format!(
-                "one of {voters}; if it fails, the others elect no leader: too few of them reach each other"
+                "one of {voters}. If it fails, too few of the others can reach each other to elect a leader"
             )
         }
         _ => format!("one of {voters}"),
@@ -113,19 +115,19 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let max = plan.voters_max();
     let all_reachable = plan.voters().all(|voter| voter.unreachable_for.is_none());
     match (member.unreachable_for, member.rejoined_as) {
-        (_, Some(id)) => format!("its board has joined again as member {id}; this one will be removed"),
+        (_, Some(id)) => format!("its board has joined again as member {id}, so this member will be removed"),
         (Some(time), _) => format!("{UNREACHABLE} for {}", span(time)),
         _ if member.is_replica => "a replica, which holds the data and never votes".to_owned(),
         _ if !member.is_caught_up => "catching up".to_owned(),
         _ if voters < max && plan.is_isolated(member) => {
-            "it reaches too few of the other members to elect a leader with them if this one fails".to_owned()
+            "it reaches too few other members to help elect a new leader if the leader fails".to_owned()
         }
         _ if plan.target_voters() > voters && plan.is_eligible(member) && all_reachable => {
             "about to become a voter".to_owned()
         }
-        _ if voters >= max => format!("the cluster has all {max} voters that it may have"),
+        _ if voters >= max => format!("the cluster has its maximum of {max} voters"),
         _ if !plan.is_eligible(member) => "caught up, but not for long enough yet".to_owned(),
-        _ if !all_reachable => "no voter is added while another voter is not reached".to_owned(),
+        _ if !all_reachable => "no voter is added while another voter is unreachable".to_owned(),
         _ => format!(
             "with {} voters the cluster would tolerate no more failures than with {voters}",
             voters + 1

@@ -9,7 +9,7 @@
 //!   So learners are promoted in pairs, one after the other, once both are eligible. The number stays even only
 //!   while there is no alternative.
 //! - To replace a voter that has been unreachable for long, autopilot first demotes it and then promotes a learner. The
-//!   demotion shrinks the quorum, so a promotion that goes wrong does no harm.
+//!   demotion shrinks the quorum, so a promotion that goes wrong is safe.
 //! - A change is advised only if a quorum is reachable both before and after it.
 //! - A learner gets the CA key before it is promoted. Otherwise losing the members that hold the key could prevent new
 //!   boards from ever joining.

@@ -196,7 +196,7 @@ fn a_replaced_voter_returns_as_a_learner() {
     let three = world.members.iter_mut().find(|member| member.id == NodeId(3)).expect("a member");
     (three.is_reachable, three.is_caught_up) = (true, true);
     assert_eq!(world.story(60 * MINUTE), "");
-    assert_eq!(world.why(3), "learner: the cluster has all 3 voters that it may have");
+    assert_eq!(world.why(3), "learner: the cluster has its maximum of 3 voters");
 }
 
 /// What the last leader saw of an unreachable member may be wrong by now.
@@ -322,7 +322,7 @@ fn a_new_leader_remembers_which_member_was_first() {
     assert_eq!(story(["1 2 3=b", "1 2 -3=b | 4=b"]), "x3@25 +4@25");
     assert_eq!(story(["1 2 -3=b", "1 2 -3=b | 4=b"]), "x3@25 +4@25", "this board has never reached it");
     assert_eq!(story(["1 2 | 4=b", "1 2 -3=b | 4=b"]), "x3@620 +4@620", "four is perhaps another");
-    assert_eq!(story(["1 2 -3=b | 4=b"; 2]), "x3@620 +4@620", "nobody knows who came first");
+    assert_eq!(story(["1 2 -3=b | 4=b"; 2]), "x3@620 +4@620", "the join order is unknown");
     assert_eq!(story(["1 2 3=b", "1 2 3=b | 4=b"]), "x3@620 +4@620", "they were there together");
 }
 
@@ -340,14 +340,14 @@ fn roles_are_explained() {
         (5, "1 2 3 | 4 -5", 5, "learner: not reached for 60 s"),
         (5, "1 2 3 | 4r", 4, "learner: a replica, which holds the data and never votes"),
         (5, "1 2 3 | 4~", 4, "learner: catching up"),
-        (3, "1 2 3 | 4", 4, "learner: the cluster has all 3 voters that it may have"),
+        (3, "1 2 3 | 4", 4, "learner: the cluster has its maximum of 3 voters"),
         (3, "1 2 3 | 4", 2, "voter: one of 3"),
-        (3, "1 2 -3 | 4", 3, "voter: not reached for 60 s, replaced after 10 min"),
-        (5, "1 2 -3 | 4", 4, "learner: no voter is added while another voter is not reached"),
-        (3, "1 -2 -3 | 4", 3, "voter: not reached for 60 s, and no majority of the voters is reached"),
-        (3, "1 2 3 4", 4, "voter: one of 4, and 3 are allowed"),
+        (3, "1 2 -3 | 4", 3, "voter: not reached for 60 s, will be replaced after 10 min"),
+        (5, "1 2 -3 | 4", 4, "learner: no voter is added while another voter is unreachable"),
+        (3, "1 -2 -3 | 4", 3, "voter: not reached for 60 s, and the cluster has no quorum"),
+        (3, "1 2 3 4", 4, "voter: one of 4, but the limit is 3"),
         (5, "1 2 3 4", 4, "voter: one of 4, an even number until another member can vote"),
-        (3, "1 -2=b -3 | 4=b", 2, "voter: not reached for 60 s, and no majority of the voters is reached"),
+        (3, "1 -2=b -3 | 4=b", 2, "voter: not reached for 60 s, and the cluster has no quorum"),
         (3, "1 2 3 | -4=b 5=b", 4, "learner: not reached for 60 s"),
         (5, "1 | 2 3", 2, "learner: about to become a voter"),
     ];
@@ -362,16 +362,16 @@ fn roles_are_explained() {
     let mut world = World::new(settings(3), "1 2 -3");
     world.look();
     world.now += 180 * MINUTE;
-    assert_eq!(world.why(3), "voter: not reached for 3 h, replaced as soon as a learner can vote");
+    assert_eq!(world.why(3), "voter: not reached for 3 h, will be replaced as soon as a learner can vote");
 }
 
 #[test]
 fn changes_are_explained() {
     let cases = [
-        (5, "1 | 2 3", "it is the first of two that have caught up and make 3 voters"),
+        (5, "1 | 2 3", "it is the first of two caught-up learners to be promoted, for 3 voters"),
         (5, "1 2 | 3", "it has caught up, and makes the number of voters odd (3)"),
-        (3, "1 2 3 4 5", "the cluster has 5 voters, and 3 are allowed"),
-        (3, "1 2 -3 | 4", "it was not reached for 11 min, and a learner can replace it"),
+        (3, "1 2 3 4 5", "the cluster has 5 voters, but the limit is 3"),
+        (3, "1 2 -3 | 4", "it was unreachable for 11 min, and a learner can replace it"),
         (3, "1 2", "with 2 voters the cluster tolerates no more failures than with 1"),
         (3, "1 2 -3=b | 4=b", "its board has lost its data and joined again as member 4"),
     ];
@@ -519,14 +519,13 @@ fn the_reason_for_a_learner_that_reaches_only_the_leader() {
     cut(&mut world, &[(2, 3)]);
     world.look();
     world.now += MINUTE;
-    let why =
-        "learner: it reaches too few of the other members to elect a leader with them if this one fails";
+    let why = "learner: it reaches too few other members to help elect a new leader if the leader fails";
     assert_eq!(world.why(2), why);
     let mut world = World::new(settings(3), "1 2 3");
     cut(&mut world, &[(2, 3)]);
     assert_eq!(
         world.why(1),
-        "voter: one of 3; if it fails, the others elect no leader: too few of them reach each other"
+        "voter: one of 3. If it fails, too few of the others can reach each other to elect a leader"
     );
     assert_eq!(world.why(2), "voter: one of 3");
 }

@@ -136,7 +136,7 @@ impl Lessor {
 
     fn on_revoke(&mut self, id: LeaseId) {
         let lease =
-            self.leases.remove(&id).unwrap_or_else(|| panic!("lease {id} was revoked and is not there"));
+            self.leases.remove(&id).unwrap_or_else(|| panic!("lease {id} was revoked but does not exist"));
         self.expiry_queue.reschedule(id, lease.revoke_at, None);
         self.checkpoint_queue.reschedule(id, lease.checkpoint_at, None);
     }
@@ -154,7 +154,7 @@ impl Lessor {
     /// Starts or restarts the timer of a lease with this much time left, and schedules its next checkpoint.
     fn start_timer(&mut self, id: LeaseId, remaining_s: i64, now: Duration) {
         let expires_at = now + seconds(remaining_s);
-        let lease = self.leases.get_mut(&id).expect("a lease that is there");
+        let lease = self.leases.get_mut(&id).expect("the lease exists");
         lease.expires_at = expires_at;
         self.expiry_queue.reschedule(id, lease.revoke_at.replace(expires_at), Some(expires_at));
         self.schedule_checkpoint(id, now);
@@ -162,7 +162,7 @@ impl Lessor {
 
     /// Schedules the next checkpoint, if the lease has enough time left. A very long TTL gets a longer interval.
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Duration) {
-        let lease = self.leases.get_mut(&id).expect("a lease that is there");
+        let lease = self.leases.get_mut(&id).expect("the lease exists");
         let interval = self.options.checkpoint_interval.max(seconds(lease.ttl_s) / CHECKPOINTS_PER_TTL_MAX);
         let due = (lease.expires_at > now + interval).then_some(now + interval);
         self.checkpoint_queue.reschedule(id, std::mem::replace(&mut lease.checkpoint_at, due), due);
@@ -171,7 +171,7 @@ impl Lessor {
     /// Renews a lease for its full TTL. Only the leader can.
     ///
     /// An expired lease cannot be renewed. If a checkpoint is applied or pending, the next leader could count from less
-    /// than the full TTL. The renewal then needs a checkpoint of its own to reset that.
+    /// than the full TTL. The renewal then needs a separate checkpoint to reset that.
     pub fn keep_alive(&mut self, id: LeaseId, now: Duration) -> Renewal {
         let Some(term) = self.leader_term else { return Renewal::NotLeader };
         let Some(lease) = self.leases.get_mut(&id) else { return Renewal::NotFound };
@@ -207,7 +207,7 @@ impl Lessor {
         let expired: Vec<LeaseId> = self.expiry_queue.due_by(now).take(budget).collect();
         self.interval_revokes += expired.len();
         for &id in &expired {
-            let lease = self.leases.get_mut(&id).expect("a lease that is there");
+            let lease = self.leases.get_mut(&id).expect("the lease exists");
             self.expiry_queue.reschedule(id, lease.revoke_at.take(), None);
             self.checkpoint_queue.reschedule(id, lease.checkpoint_at.take(), None);
         }
@@ -222,7 +222,7 @@ impl Lessor {
         let due_ids: Vec<_> = self.checkpoint_queue.due_by(now + self.options.checkpoint_window).collect();
         let mut remaining = Vec::with_capacity(due_ids.len());
         for id in due_ids {
-            let lease = self.leases.get_mut(&id).expect("a lease that is there");
+            let lease = self.leases.get_mut(&id).expect("the lease exists");
             self.checkpoint_queue.reschedule(id, lease.checkpoint_at.take(), None);
             lease.pending_checkpoints += 1;
             remaining.push(LeaseRemaining { id, remaining_s: lease.remaining_s_ceil(now) });

@@ -38,7 +38,7 @@ pub struct Options {
     /// The most leases in one checkpoint entry, as in etcd.
     pub checkpoint_leases_max: usize,
     /// The most revocations proposed per `REVOKE_INTERVAL`. The default matches etcd's 1000 per second. When a site
-    /// loses power, thousands of leases expire at once, and they must not block other clients' writes.
+    /// loses power, thousands of leases expire together, and they must not block other clients' writes.
     pub revoke_rate_max: usize,
 }
 
@@ -80,7 +80,7 @@ impl LeaseChange {
                 match Command::decode(data) {
                     Ok(Command::LeaseRevoke { id, .. }) => Some(LeaseChange::Revoked { id }),
                     Ok(Command::LeaseCheckpoint { leases, .. }) => Some(LeaseChange::Checkpointed(leases)),
-                    other => panic!("{outcome:?} came of {other:?}"),
+                    other => panic!("unexpected outcome {outcome:?} for {other:?}"),
                 }
             }
             _ => None,

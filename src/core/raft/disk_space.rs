@@ -129,7 +129,7 @@ impl Node {
         self.send(leader, Message::AppendRejected { prev: DISK_FULL_INDEX, hint, catching_up: false });
     }
 
-    /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after the leader was told
+    /// Follower: records that entries arrived despite a full disk. Entries that arrive soon after notifying the leader
     /// do not count, since they may already have been in flight.
     pub(super) fn record_append_while_full(&mut self) {
         let timeout_ticks = self.options.election_ticks.saturating_mul(2);

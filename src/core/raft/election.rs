@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Shortens the time until this node campaigns. Voters take turns in ID order, far enough apart for one election.
-    /// If all campaigned at once, each would vote for itself.
+    /// If all campaigned simultaneously, each would vote for itself.
     pub(super) fn schedule_campaign(&mut self, lost: Option<NodeId>) {
         let can_campaign = |voter: NodeId| Some(voter) != lost && !self.has_stale_log(voter);
         let before = |voter: &&NodeId| **voter < self.options.id && can_campaign(**voter);

@@ -4,7 +4,7 @@
 //! Safety rests on four rules. The leader checks the last three before it appends a change:
 //! - A change adds or removes at most one voter, so every old quorum overlaps with every new one.
 //! - The previous change is committed.
-//! - The leader has committed an entry of its own term. This is Ongaro's correction of 2015: without it, two leaders
+//! - The leader has committed an entry in this term. This is Ongaro's correction of 2015: without it, two leaders
 //!   can each commit with quorums that do not overlap.
 //! - A removed ID is never added again, because its board may have voted.
 

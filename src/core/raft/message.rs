@@ -179,7 +179,7 @@ mod tests {
             commit: Index(0),
         };
         let read = |message: &Message| {
-            let bytes = postcard::to_stdvec(message).expect("a vector takes what memory takes");
+            let bytes = postcard::to_stdvec(message).expect("writing to a Vec cannot fail");
             postcard::from_bytes::<Message>(&bytes)
         };
         let most = append(limits::APPEND_ENTRIES_MAX);

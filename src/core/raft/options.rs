@@ -7,7 +7,7 @@ use solder_base::types::{Bugs, Entry, EntryId, HardState, Index, Membership, Nod
 pub struct Options {
     pub id: NodeId,
     /// A follower campaigns after one to two times this long without a leader. The time is random, so that two
-    /// followers rarely campaign at once. A leader steps down if it hears from no quorum for this long.
+    /// followers rarely campaign together. A leader steps down if it hears from no quorum for this long.
     pub election_ticks: u32,
     pub heartbeat_ticks: u32,
     /// The most bytes of entries in one Append (`Entry::weight_bytes`). A single larger entry is sent alone.
@@ -20,7 +20,7 @@ pub struct Options {
     /// gets a copy of the store.
     pub tail_bytes_max: u64,
     /// Extra bytes that the leader keeps for a voter that is receiving entries. Without them, a few large entries would
-    /// force the slowest voter to copy the store, and its clients would fail meanwhile. The other voters keep as many
+    /// force the slowest voter to copy the store, and its clients would fail while it does. Other voters keep as many
     /// bytes of recent entries, in case they become leader.
     pub lag_bytes_max: u64,
     /// The most bytes that were handed out in `Ready::apply` and not reported as applied. A single larger entry is

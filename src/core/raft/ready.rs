@@ -5,7 +5,7 @@ use solder_base::types::{Entry, EntryId, Error, HardState, Index, NodeId, Propos
 use super::Envelope;
 
 /// The work that has accumulated since the last `Ready`. It need not wait for an earlier `Ready` to be finished, unless
-/// a field says so.
+/// a field's documentation requires it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ready {
     /// Messages that may be sent immediately, before `persist` is durable.

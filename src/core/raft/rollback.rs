@@ -26,7 +26,7 @@
 //! A log can be long enough and still lack the acknowledged entry, because it ends with uncommitted entries of an
 //! earlier term. So the handshake also says whether the entry is from the term of the promise. If it is, the log must
 //! end in that term. If it is not, such a log may be the result of an ordinary restart. Nothing is at risk then,
-//! because a leader commits only by counting entries of its own term (Raft thesis 3.6.2).
+//! because a leader commits only by counting entries of its current term (Raft thesis 3.6.2).
 //!
 //! **Unchecked.** Until the handshakes have arrived, for at most one election timeout, a member takes no part in Raft.
 //! It holds back its response to vote requests. It answers heartbeats with round 0, which shows that it is running but
@@ -70,7 +70,7 @@
 //! an ordinary power cut. This is a known limit: if the storage was rolled back and the voter is unreachable, entries
 //! that only these two members had are lost.
 //!
-//! **Forgotten votes.** A candidate that has restarted no longer knows who voted for it, but its disk has the term. So
+//! **Forgotten votes.** A restarted candidate has forgotten the votes it received, but its disk has the term. So
 //! the handshake includes the last term in which the sender may have been a candidate. A restarted member casts no new
 //! vote in that term or an earlier one. Otherwise the term could get a second leader, with different entries under the
 //! same IDs.
@@ -108,7 +108,7 @@ const RESTART_TIMEOUTS: u32 = 5;
 /// (later versions probe further back). After this many identical probes, the member asks for the store.
 const REPEATED_PROBES_MAX: u32 = 4;
 
-/// What a member remembers about a peer, plus some of its own state. It is sent when the two connect, and again when
+/// What a member remembers about a peer, plus some local state. It is sent when the two connect, and again when
 /// `is_one_of_two` or `is_rolled_back` changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerMemory {

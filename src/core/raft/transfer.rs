@@ -1,5 +1,5 @@
 //! Leadership transfer (Raft thesis 3.10). The leader brings the target up to date, then tells it to campaign
-//! immediately. It accepts no proposals meanwhile, or the target might never catch up. It abandons the transfer after
+//! immediately. It accepts no proposals during the transfer, or the target might never catch up. It gives up after
 //! one election timeout.
 //!
 //! A leader also transfers leadership automatically, so that one full disk does not stop all writes. It does so when it
@@ -18,7 +18,7 @@ use super::{Message, Node, node::RoleState, quorum};
 pub(super) struct LeaderTransfer {
     pub(super) to: NodeId,
     elapsed_ticks: u32,
-    /// The target was told to campaign.
+    /// The leader has asked the target to campaign.
     timeout_now_sent: bool,
 }
 

@@ -33,9 +33,9 @@ pub struct BootState {
 /// The log begins after the end of the store, so the entries between them are lost.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the store ends at entry {applied} but the log begins after {log_start}: what lies between is in neither. \
-     Was one of the two directories restored from a copy? Restore both from one snapshot, or rejoin from the \
-     cluster's other members"
+    "the store ends at entry {applied} but the WAL begins after {log_start}, so the entries in between are \
+     missing. One of the two directories may have been restored from a copy. Restore both from one snapshot, \
+     or rejoin the cluster"
 )]
 pub struct LogGap {
     pub applied: EntryId,
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(known(log(&entries, 4)), Index(4));
         assert_eq!(known(log(&entries, 3)), Index(3), "the store has it");
         let other = [entry(1, 2), entry(1, 3), entry(2, 4)];
-        assert_eq!(known(log(&other, 4)), Index(3), "of a log that starts anew");
+        assert_eq!(known(log(&other, 4)), Index(3), "the log restarts");
     }
 
     #[test]

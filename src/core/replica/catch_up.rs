@@ -21,7 +21,7 @@
 //! - The receiver's cursor is durable before it is sent, and the sender removes nothing beyond the last cursor that it
 //!   has received. So no tombstone can vanish between a put that was sent and the cursor.
 //! - The sender sends only applied state. That state is committed, whichever member is the leader now.
-//! - The receiver's store runs one job at a time, and no other job starts meanwhile.
+//! - The receiver's store runs one job at a time, and no other job starts during a catch-up.
 //! - Each side holds at most one chunk in memory.
 //!
 //! This module does no I/O. The store operations are in `jobs`.
@@ -241,7 +241,7 @@ enum ReceiveState {
         session: TransferSession,
         sender: NodeId,
     },
-    /// The sender was told what to send next.
+    /// The next data has been requested from the sender.
     Waiting {
         session: TransferSession,
         sender: NodeId,
@@ -370,7 +370,7 @@ impl TransferReceiver {
             return self.committed;
         }
         let term =
-            node.term_at(index).expect("the log in memory begins no later than behind what is applied");
+            node.term_at(index).expect("the log in memory begins no later than the first unapplied entry");
         EntryId { term, index }
     }
 

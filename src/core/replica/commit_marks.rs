@@ -2,7 +2,7 @@
 //! leader.
 //!
 //! Each batch includes a mark. The mark is created together with the batch's entries, so at best it names the entry
-//! before them. The latest mark gets a batch of its own at shutdown, or after `Options::mark_idle_ticks` without a
+//! before them. The latest mark gets a separate batch at shutdown, or after `Options::mark_idle_ticks` without a
 //! write. So a single put costs one write to the SD card, and a power cut loses at most the marks of that period.
 //!
 //! A single voter needs no marks. It elects itself, which commits its whole log.
@@ -33,12 +33,12 @@ impl CommitMarks {
         Some(committed)
     }
 
-    /// The mark for a batch of its own, if it is time for one.
+    /// The mark for a separate batch, if it is time for one.
     pub(super) fn due(&mut self, node: &Node, now_tick: u64, idle_ticks: u64) -> Option<EntryId> {
         if now_tick - self.written_tick < idle_ticks { None } else { self.standalone(node) }
     }
 
-    /// The mark for a batch of its own, if there is a newer one.
+    /// The mark for a separate batch, if there is a newer one.
     pub(super) fn standalone(&mut self, node: &Node) -> Option<EntryId> {
         let committed = newer_commit(node, self.marked)?;
         self.marked = committed.index;
@@ -46,7 +46,7 @@ impl CommitMarks {
     }
 }
 
-/// The committed entry, if it is worth a write of its own.
+/// The committed entry, if it is worth a separate write.
 fn newer_commit(node: &Node, than: Index) -> Option<EntryId> {
     if node.commit() <= than || node.is_catching_up() {
         return None;

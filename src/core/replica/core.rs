@@ -28,7 +28,7 @@ use crate::raft::{Envelope, Node, Persist, Ready, RejectReason, Role, WriteTicke
 #[derive(Clone, Debug)]
 pub struct Options {
     pub raft: crate::raft::Options,
-    /// After this long without a write, the commit index is written to the WAL in a batch of its own.
+    /// After this long without a write, the commit index is written to the WAL in a separate batch.
     pub mark_idle_ticks: u64,
     /// How long a client waits for an answer.
     pub request_timeout_ticks: u64,
@@ -46,7 +46,7 @@ pub struct Options {
 }
 
 /// The most bytes of proposals that wait for a leader, or that the leader may still reject. A proposal that must wait
-/// and does not fit gets "too many requests". The limit covers all large requests that the HTTP server accepts at once,
+/// and does not fit gets "too many requests". The limit covers all large requests that the HTTP server has in flight,
 /// so a leader change only delays them.
 const PENDING_PROPOSALS_BYTES_MAX: u64 = 10 << 20;
 
@@ -343,7 +343,7 @@ impl Replica {
         while let Some((first, _)) = self.unsynced_messages.front()
             && *first <= ticket
         {
-            let (_, envelopes) = self.unsynced_messages.pop_front().expect("there is a front");
+            let (_, envelopes) = self.unsynced_messages.pop_front().expect("the queue is not empty");
             effects.extend(envelopes.into_iter().map(send));
         }
     }

@@ -109,7 +109,7 @@ pub enum PeerMessage {
 )]
 pub enum DigestScope {
     /// Everything that was ever applied, up to this entry.
-    #[display("what was applied up to entry {_0}")]
+    #[display("the changes applied up to entry {_0}")]
     Applied(EntryId),
     /// All keys that can be read at `revision`.
     #[display("the keys at revision {revision}")]

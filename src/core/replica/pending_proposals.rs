@@ -115,7 +115,7 @@ mod tests {
         assert!(pending.enqueue(id(3), command(6)));
         pending.forwarded(id(4), &command(4));
         pending.forwarded(id(5), &command(1));
-        assert!(pending.requeue(id(4)) && !pending.requeue(id(5)), "there was no room for the last");
+        assert!(pending.requeue(id(4)) && !pending.requeue(id(5)), "the last does not fit");
         pending.retain(|awaited| awaited == id(4));
         assert_eq!(pending.take_queued().iter().map(|(id, _)| *id).collect::<Vec<_>>(), [id(4)]);
         assert_eq!(pending.bytes, 0);

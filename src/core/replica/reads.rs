@@ -103,7 +103,7 @@ mod tests {
         assert_eq!(reads.start_request(leader), Some(id(1)));
         reads.push(id(3));
         assert_eq!(reads.start_request(leader), None, "what came later waits");
-        assert_eq!(reads.complete(id(2)), [], "nobody asked by that name");
+        assert_eq!(reads.complete(id(2)), [], "no request has this id");
         assert_eq!(reads.complete(id(1)), [id(1), id(2)]);
         assert_eq!(reads.complete(id(1)), [], "an answer that comes twice");
         assert_eq!(reads.start_request(leader), Some(id(3)));
@@ -120,7 +120,7 @@ mod tests {
         };
         assert_eq!(after(2, Some(NodeId(2))), None);
         assert_eq!(after(1, Some(NodeId(2))), Some(id(1)));
-        assert_eq!(after(0, Some(NodeId(3))), Some(id(1)), "of another leader at once");
+        assert_eq!(after(0, Some(NodeId(3))), Some(id(1)), "a new leader is asked immediately");
         assert_eq!(after(2, Some(NodeId(3))), None);
         assert_eq!(after(9, None), None, "of nobody");
         reads.retry_due(Some(NodeId(3)), 1);

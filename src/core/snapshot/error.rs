@@ -12,27 +12,28 @@ use crate::wal::WalError;
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The file is damaged or incomplete.
-    #[error("{path} is no whole snapshot: at offset {offset}: {what}: save it again")]
+    #[error("{path} is not a valid snapshot: {what} (offset {offset}). Save the snapshot again")]
     Corrupt { path: PathBuf, offset: u64, what: String },
     /// The file is a snapshot or database of etcd itself.
     #[error(
-        "{path} is a snapshot of etcd, which Solder does not read: make a data directory of it with `etcdutl snapshot restore`, start \
-         etcd there, and copy its keys: `solder --endpoints HOST:PORT get --prefix ''` reads them"
+        "{path} is an etcd snapshot, which Solder cannot read. Restore it with `etcdutl snapshot restore`, \
+         start etcd on the result, and copy the keys. To read them, run `solder --endpoints HOST:PORT get \
+         --prefix ''`"
     )]
     Etcd { path: PathBuf },
     /// The file was written by a newer version.
-    #[error("{path} has format {version}, this build knows up to {VERSION}: install the newer build")]
+    #[error("{path} has format {version}, but this version supports up to {VERSION}. Upgrade Solder")]
     Version { path: PathBuf, version: u32 },
     /// The destination already exists.
-    #[error("{path} exists already: move it away, or what is in it, or name another directory")]
+    #[error("{path} already exists. Move it or its contents, or choose another directory")]
     Exists { path: PathBuf },
     /// There is no store that could be saved.
     #[error("{path}: {what}")]
     NoStore { path: PathBuf, what: &'static str },
     /// The CA file belongs to another cluster than the snapshot.
     #[error(
-        "{path} is a snapshot of cluster {of}, but the CA belongs to cluster {cluster}: use the CA file that was saved with \
-         the snapshot"
+        "{path} is a snapshot of cluster {of}, but the CA belongs to cluster {cluster}. Use the CA file that \
+         was saved with the snapshot"
     )]
     OtherCluster { path: PathBuf, of: ClusterId, cluster: ClusterId },
     #[error(transparent)]

@@ -92,7 +92,7 @@ pub fn extract(path: &Path, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Snapsho
         SnapshotExtract { head, members: Vec::new(), leases: Vec::new(), keys: BTreeMap::new() };
     while let Some(block) = reader.next_block()? {
         match block {
-            Block::Head(_) => unreachable!("there is one, and it was first"),
+            Block::Head(_) => unreachable!("the only head block comes first"),
             Block::Members(rows) => content.members.extend(rows),
             Block::Leases(leases) => content.leases.extend(leases),
             Block::Records(records) => {

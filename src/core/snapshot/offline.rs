@@ -98,10 +98,10 @@ pub fn save_offline(dir: &Path, out: &Path, scope: SnapshotScope) -> Result<Snap
 fn open(dir: &Path) -> Result<Store, SnapshotError> {
     let none = |what| SnapshotError::NoStore { path: dir.to_path_buf(), what };
     if !data_path(dir).exists() {
-        return Err(none("there is no store here: is it a data directory?"));
+        return Err(none("no store found. Check that this is a data directory"));
     }
     let Some(mut store) = open_read_only(dir)? else {
-        return Err(none("the store has never been one of a cluster: there is nothing to be saved"));
+        return Err(none("the store has never belonged to a cluster, so there is nothing to save"));
     };
     if store.receive_mark().is_some() {
         return Err(none("the store is catching up: save the snapshot from another member"));
@@ -139,7 +139,8 @@ pub fn replay(store: &mut Store, dir: &Path) -> Result<bool, SnapshotError> {
     if header.cluster != store.cluster() {
         return Err(SnapshotError::NoStore {
             path: dir.to_path_buf(),
-            what: "the log is another cluster's than the database: two data directories have been mixed up",
+            what: "the WAL and the database belong to different clusters. Two data directories have been \
+                   mixed up",
         });
     }
     // A log from before the store caught up is useless.

@@ -84,7 +84,7 @@ impl BlockReader {
             return Err(if self.is_etcd_snapshot(&magic) {
                 SnapshotError::Etcd { path: self.path.clone() }
             } else {
-                self.corrupt_at(0, "it does not begin as one")
+                self.corrupt_at(0, "the snapshot header is missing")
             });
         }
         self.read_exact(&mut version)?;
@@ -108,7 +108,7 @@ impl BlockReader {
         let mut header = [0; BLOCK_HEADER_BYTES];
         self.read_exact(&mut header)?;
         let Some(header) = BlockHeader::decode(&header) else {
-            return Err(self.corrupt_at(at, "no block begins so"));
+            return Err(self.corrupt_at(at, "a block header is invalid"));
         };
         let mut items = vec![0; header.len as usize];
         self.read_exact(&mut items)?;
@@ -141,21 +141,21 @@ impl BlockReader {
         bytes: &[u8],
         count: impl Fn(&mut Counts) -> &mut u64,
     ) -> Result<Vec<T>, SnapshotError> {
-        let items = decode_items(bytes).ok_or_else(|| self.corrupt_at(at, "a block holds something else"))?;
+        let items = decode_items(bytes).ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))?;
         *count(&mut self.counts) += items.len() as u64;
         Ok(items)
     }
 
     fn single_item<T: DeserializeOwned>(&self, at: u64, bytes: &[u8]) -> Result<T, SnapshotError> {
         let items: Option<[T; 1]> = decode_items(bytes).and_then(|items: Vec<T>| items.try_into().ok());
-        items.map(|[item]| item).ok_or_else(|| self.corrupt_at(at, "a block holds something else"))
+        items.map(|[item]| item).ok_or_else(|| self.corrupt_at(at, "a block has invalid contents"))
     }
 
     /// Checks the counts in the end block, then the padding and the SHA-256, and that nothing follows.
     fn read_trailer(&mut self, at: u64, items: &[u8]) -> Result<(), SnapshotError> {
         let counts: Counts = self.single_item(at, items)?;
         if counts != self.counts {
-            let what = format!("it had {counts:?}, there are {:?}", self.counts);
+            let what = format!("expected {counts:?}, found {:?}", self.counts);
             return Err(self.corrupt_at(at, &what));
         }
         let padding = padding_bytes(self.offset);
@@ -175,8 +175,8 @@ impl BlockReader {
             SHA_BYTES if self.skip_hash_check || rest == sha.as_ref() => Ok(()),
             0 if self.skip_hash_check => Ok(()),
             SHA_BYTES => Err(self.corrupt_at(at, "the sha256 is wrong")),
-            0..SHA_BYTES => Err(self.corrupt_at(at, "the sha256 is missing, or not all of it is there")),
-            _ => Err(self.corrupt_at(at, "something follows its end")),
+            0..SHA_BYTES => Err(self.corrupt_at(at, "the sha256 is missing or incomplete")),
+            _ => Err(self.corrupt_at(at, "the file has trailing data")),
         }
     }
 
@@ -187,7 +187,9 @@ impl BlockReader {
                 self.offset += buffer.len() as u64;
                 Ok(())
             }
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(self.corrupt("it ends too early")),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                Err(self.corrupt("the file is truncated"))
+            }
             Err(error) => Err(SnapshotError::io(&self.path, "cannot be read", error)),
         }
     }

@@ -98,7 +98,7 @@ pub fn restore(
     let dir_exists = check_empty(dir)?;
     let staging = StagingDir::create(dir, dir_exists)?;
     let staged = staging.data_dir();
-    add_files(&staged).map_err(|error| SnapshotError::io(&staged, "cannot be begun", error))?;
+    add_files(&staged).map_err(|error| SnapshotError::io(&staged, "cannot be initialized", error))?;
     let restored = fill_store(&mut reader, &head, &staged.join("db"), options)?;
     let wal = wal::Options {
         segment_bytes: options.wal_segment_bytes,
@@ -108,7 +108,7 @@ pub fn restore(
     };
     let path = staged.join("wal");
     let disk =
-        WalDirectory::open(&path).map_err(|error| SnapshotError::io(&path, "cannot be made", error))?;
+        WalDirectory::open(&path).map_err(|error| SnapshotError::io(&path, "cannot be created", error))?;
     create_wal(disk, wal, &options.membership, restored.applied, rng)?;
     staging.finish(dir).map_err(|error| SnapshotError::io(dir, "cannot be finished", error))?;
     Ok(restored)
@@ -202,7 +202,7 @@ impl StagingDir {
         }
         make_directory(&path).map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => SnapshotError::Exists { path: path.clone() },
-            _ => SnapshotError::io(&path, "cannot be made", error),
+            _ => SnapshotError::io(&path, "cannot be created", error),
         })?;
         let staging = StagingDir { path, is_inside };
         File::create_new(staging.path.join(MARKER_FILE))
@@ -279,7 +279,7 @@ fn fill_store(
     let replaces_internal = options.internal_keys.is_some();
     while let Some(block) = reader.next_block()? {
         let is_valid = match block {
-            Block::Head(_) => unreachable!("there is one, and it was first"),
+            Block::Head(_) => unreachable!("the only head block comes first"),
             // These are the old cluster's rows, except for the users.
             Block::Members(rows) => {
                 let users = rows.into_iter().filter(|(id, _)| *id == USERS_ROW && options.users.is_none());
@@ -294,10 +294,10 @@ fn fill_store(
             Block::Records(records) => builder.add_records(records)?,
         };
         if !is_valid {
-            return Err(reader.corrupt("no store has such records"));
+            return Err(reader.corrupt("the records are invalid"));
         }
     }
-    builder.finish(head, options)?.ok_or_else(|| reader.corrupt("no store is like this"))
+    builder.finish(head, options)?.ok_or_else(|| reader.corrupt("the contents are inconsistent"))
 }
 
 /// A store that is being restored. It is filled like a store that receives a copy from another board, with the snapshot

@@ -5,7 +5,7 @@ use solder_base::types::{Revision, is_private};
 use super::format::{BlockKind, Counts, Encoder, Head};
 use crate::store::{ExportCursor, ReadError, SliceLimits, Store, TransferTail};
 
-/// The most rows that one chunk looks at: a few milliseconds, because puts wait meanwhile.
+/// The most rows that one chunk looks at: a few milliseconds, because puts wait for it.
 const ROWS_PER_CHUNK: u32 = 512;
 
 /// The position in a stream.
@@ -92,7 +92,7 @@ pub fn next_chunk(
     cursor: &mut SnapshotCursor,
     bytes_max: usize,
 ) -> Result<Option<Vec<u8>>, ReadError> {
-    assert!(bytes_max > 0, "pieces of nothing");
+    assert!(bytes_max > 0, "the chunk size is zero");
     if !cursor.done && cursor.encoder.out.len() < bytes_max {
         fill(store, cursor, bytes_max)?;
     }

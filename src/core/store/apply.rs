@@ -254,7 +254,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Called between two changes. Seals the active layer if it is large enough, and pauses the command if
-    /// `ApplyLimits` says so. To guarantee progress, it never pauses before the command has made at least one new
+    /// `ApplyLimits` requires it. To guarantee progress, it never pauses before the command has made at least one new
     /// change.
     ///
     /// During a delete, `current_delete` holds the last deleted key and the number of keys deleted so far.
@@ -285,7 +285,7 @@ impl<'a> Applier<'a> {
 
     /// Sets a row, or deletes it if `value` is `None`, and adds the change to the state hash. `gap_bytes` is the
     /// distance from the previously changed row, which is only used to estimate the cost of the flush. `PAGE_GAP_BYTES`
-    /// means that the row is assumed to be on a page of its own.
+    /// means that the row is assumed to be on a separate page.
     fn set_with_gap(&mut self, table: Table, key: Vec<u8>, value: Option<Vec<u8>>, gap_bytes: u64) {
         let value_len = value.as_ref().map_or(u32::MAX, |value| value.len() as u32);
         self.hasher.update(&[table as u8]);

@@ -57,7 +57,7 @@ impl Store {
         match &self.partial_apply {
             Some(partial) if partial.entry != entry => Err(StoreError::Corrupt {
                 what: format!(
-                    "entry {} is half done in the database, the log goes on with {entry}",
+                    "entry {} is partly applied, but the WAL continues with {entry}",
                     partial.entry
                 ),
             }),

@@ -89,7 +89,7 @@ pub type TxnBody<'a> = dyn FnMut(&mut dyn Transaction) -> Result<(), StoreError>
 pub type CopyCheck<'a> = dyn FnMut(&dyn Snapshot) -> Result<(), StoreError> + 'a;
 
 pub trait Backend: Send + Sync {
-    /// Opens a snapshot of the committed data. A thread must not hold two snapshots at once.
+    /// Opens a snapshot of the committed data. A thread must not hold two snapshots at the same time.
     fn read(&self) -> Result<Box<dyn Snapshot + '_>, StoreError>;
 
     /// Returns whether the database is read-only, in which case `write` always fails.

@@ -62,7 +62,7 @@ impl Store {
         result: Result<DefragmentReport, StoreError>,
     ) -> Result<Defragmented, StoreError> {
         let job = self.job.take();
-        assert_eq!(job, Some(Job::Defragment), "what ended was another job: {result:?}");
+        assert_eq!(job, Some(Job::Defragment), "a different job ended: {result:?}");
         let DefragmentReport { flushed } = result?;
         let before = self.usage;
         self.backend.adopt_copy(&mut |copy| {

@@ -8,22 +8,22 @@ use solder_base::types::{DecodeError, Error};
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The disk or LMDB's memory map is full. Nothing was changed, and the call may be retried once there is space.
-    #[error("store: no room: {what}")]
+    #[error("store: out of space: {what}")]
     Full { what: String },
     /// The stored data is corrupt.
     #[error(
-        "store: damaged: {what}: restore this member from its peers (remove it, clear its data directory, \
-         join it again), or a single board from a snapshot"
+        "store: damaged: {what}. In a cluster, remove this member, clear its data directory and join again. \
+         On a single board, restore a snapshot"
     )]
     Corrupt { what: String },
     /// The data was written by an incompatible build: another format, word size or page size.
     #[error("store: {what}")]
     Foreign { what: String },
     /// Another process, or another part of this one, has the database open.
-    #[error("store: {path} is open already: stop the other solder that uses it")]
+    #[error("store: {path} is already open. Stop the other solder process that uses it")]
     InUse { path: PathBuf },
     /// The Raft log holds a command that this version of Solder cannot decode.
-    #[error("store: the log holds {0}")]
+    #[error("store: the WAL contains {0}")]
     Command(DecodeError),
     #[error("store: {what}: {error}")]
     Io { what: String, error: io::Error },

@@ -244,7 +244,7 @@ pub(super) fn encode_record(rev: KeyRev, version: &Version, key: &[u8], value: &
 /// Decodes a row of `revs`. Fails if the bytes are corrupt or belong to a revision other than `rev`.
 pub(super) fn decode_record(rev: KeyRev, bytes: &[u8]) -> Result<RecordRef<'_>, StoreError> {
     let body = verify_checksum(&rev_key(rev), bytes)
-        .ok_or_else(|| corrupt(format!("the record of revision {rev}: its checksum is wrong")))?;
+        .ok_or_else(|| corrupt(format!("wrong checksum in the record of revision {rev}")))?;
     let RecordBody { version, key, value } = postcard::from_bytes(body)
         .map_err(|error| corrupt(format!("the record of revision {rev}: {error}")))?;
     let Version { tombstone, create, version, lease } = version;
@@ -292,12 +292,12 @@ pub(super) fn encode_meta<T: Serialize>(name: &str, value: &T) -> Vec<u8> {
 
 pub(super) fn decode_meta<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Result<T, StoreError> {
     let body = verify_checksum(name.as_bytes(), bytes)
-        .ok_or_else(|| corrupt(format!("\"{name}\" in table meta: its checksum is wrong")))?;
+        .ok_or_else(|| corrupt(format!("\"{name}\" in table meta has a wrong checksum")))?;
     decode_plain(name, body)
 }
 
 fn encode<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("a vector takes what memory takes")
+    postcard::to_extend(value, bytes).expect("writing to a Vec cannot fail")
 }
 
 fn with_checksum(key: &[u8], body: impl FnOnce(Vec<u8>) -> Vec<u8>, mut bytes: Vec<u8>) -> Vec<u8> {

@@ -70,10 +70,10 @@ impl Store {
         if self.backend.is_read_only() {
             return Ok(());
         }
-        log::info!("removing what a flush had written before it was interrupted; the log has it all");
+        log::info!("removing the data of an interrupted flush. The WAL still has all of it");
         match self.remove_orphans() {
             Err(error @ StoreError::Full { .. }) => {
-                log::warn!("{error}; what the interrupted flush had written is removed by the next one");
+                log::warn!("{error}. The next flush will remove the data of the interrupted flush");
                 Ok(())
             }
             done => done,

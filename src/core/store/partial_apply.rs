@@ -88,7 +88,7 @@ impl Execution {
     /// Starts an execution. `before` is the saved progress, if any, and `hash` is the current state hash.
     pub(super) fn new(entry: EntryId, before: Option<PartialApply>, hash: u32) -> Execution {
         let progress = before.unwrap_or_else(|| PartialApply::new(entry, hash));
-        assert_eq!(progress.entry, entry, "it goes on with another entry");
+        assert_eq!(progress.entry, entry, "resumed with a different entry");
         Execution { prior_changes: progress.changes, progress, next_branch: 0, next_delete: 0 }
     }
 

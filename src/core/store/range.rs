@@ -159,7 +159,7 @@ impl Store {
 
     /// The next slice of a range.
     ///
-    /// Errors: `Compacted` if the revision was not pinned and has been removed meanwhile; `NotReady`, like all reads.
+    /// Errors: `Compacted` if the revision was not pinned and has since been removed; `NotReady`, like all reads.
     pub fn range(&self, cursor: &mut RangeCursor, limits: SliceLimits) -> Result<RangeSlice, ReadError> {
         self.check_removed(cursor.range.at.main)?;
         let snapshot = self.db_snapshot()?;

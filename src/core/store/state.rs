@@ -124,13 +124,13 @@ impl Layout {
         if self.format > FORMAT {
             let format = self.format;
             return foreign(format!(
-                "it was written in format {format}, this build knows up to {FORMAT}: install the newer build"
+                "the database has format {format}, but this version supports up to {FORMAT}. Upgrade Solder"
             ));
         }
         if self.page_bytes != usage.page_bytes || self.word_bits != usage.word_bits {
             return foreign(format!(
-                "it was written with pages of {} bytes and words of {} bits, here they are {} and {}: clear the data \
-                 directory and join the cluster again, or restore a snapshot",
+                "the database was written with {}-byte pages and {}-bit words, but this board uses {} and \
+                 {}. Clear the data directory and join the cluster again, or restore a snapshot",
                 self.page_bytes, self.word_bits, usage.page_bytes, usage.word_bits
             ));
         }

@@ -161,7 +161,7 @@ impl Applier<'_> {
             }
             TxnOp::Put(put) => Ok(OpOutcome::Put(self.put(put)?)),
             TxnOp::DeleteRange(delete) => self.delete_range(delete).map(OpOutcome::Delete),
-            TxnOp::Txn(_) => unreachable!("a nested transaction is a step of its own"),
+            TxnOp::Txn(_) => unreachable!("a nested transaction is a separate step"),
         }
     }
 }

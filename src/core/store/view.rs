@@ -133,7 +133,7 @@ impl<'a> View<'a> {
     /// The record that belongs to a row of `keys`.
     pub(super) fn record_of(&self, found: &KeyVersion) -> Result<RecordRef<'a>, StoreError> {
         self.record(found.rev)?.ok_or_else(|| StoreError::Corrupt {
-            what: format!("table keys names revision {}, table revs has no such record", found.rev),
+            what: format!("table keys names revision {}, but table revs has no such record", found.rev),
         })
     }
 

@@ -13,38 +13,38 @@ pub enum WalError {
     /// There is no space to create a segment, or to overwrite one on a copy-on-write file system. Nothing was written.
     /// The WAL works again once there is space.
     #[error(
-        "no space for the log: {directory} needs {needed_bytes} bytes more ({reason}): free space on this \
-         board"
+        "no space for the WAL: {directory} needs {needed_bytes} more bytes ({reason}). Free some space on \
+         this board"
     )]
     Full { directory: String, needed_bytes: u64, reason: String },
     /// The disk failed. After a failed write or sync it is unknown what is durable, so it is never retried.
-    #[error("{verb} {file} failed: {reason}: {}", io_advice(verb))]
+    #[error("{verb} {file} failed: {reason}. {}", io_advice(verb))]
     Io { verb: &'static str, file: String, reason: String },
     /// Data that was already synced is corrupt.
     #[error(
-        "the log is damaged: {file} at offset {offset}: {what}: a member of a cluster is removed and joins \
-         again from its peers; a single board is offered `solder wal salvage DIR`"
+        "the WAL is damaged: {file} at offset {offset}: {what}. In a cluster, remove this member and join \
+         again. On a single board, run `solder wal salvage DIR`"
     )]
     Damaged { file: String, offset: u64, what: String },
     /// The WAL starts after the store's last entry, so the entries in between are lost.
     #[error(
-        "the log in {directory} begins after entry {begins_after}, the store ends at {applied}: what is \
-         between is lost: a member of a cluster is removed and joins again from its peers; a single board \
-         is restored from a snapshot"
+        "the WAL in {directory} begins after entry {begins_after}, but the store ends at {applied}. The \
+         entries in between are lost. In a cluster, remove this member and join again. On a single board, \
+         restore a snapshot"
     )]
     Gap { directory: String, begins_after: Index, applied: Index },
     /// There is no WAL, but the store has applied entries. Votes may be lost.
     #[error(
-        "there is no log in {directory}, but the store has applied entry {applied}: put the log back, or \
-         remove this member and let it join again"
+        "there is no WAL in {directory}, but the store has applied entry {applied}. Put the WAL back, or \
+         remove this member and join again"
     )]
     Missing { directory: String, applied: Index },
     /// The WAL was written by a newer version of Solder.
-    #[error("{file} has format {version}, this build knows up to {VERSION}: install the newer build")]
+    #[error("{file} has format {version}, but this version supports up to {VERSION}. Upgrade Solder")]
     Version { file: String, version: u32 },
     /// The WAL belongs to another member or cluster.
     #[error(
-        "{file} is the log of member {member} of cluster {cluster}: this data directory has been mixed up \
+        "{file} is the WAL of member {member} of cluster {cluster}. This data directory has been mixed up \
          with another"
     )]
     Foreign { file: String, cluster: ClusterId, member: NodeId },
@@ -52,8 +52,8 @@ pub enum WalError {
 
 fn io_advice(verb: &str) -> &'static str {
     match verb {
-        "reading" | "listing" => "check the file's permissions, and the card",
-        _ => "what is on the disk is unknown now, check the card and start again",
+        "reading" | "listing" => "Check the file's permissions and the disk",
+        _ => "The state of the data is unknown. Check the disk, then restart Solder",
     }
 }
 

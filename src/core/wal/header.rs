@@ -83,7 +83,7 @@ impl SegmentHeader {
             out.extend(u16::try_from(members.len()).unwrap_or(u16::MAX).to_le_bytes());
         }
         out.extend([0; 4]);
-        assert_eq!(out.len(), IDS_OFFSET, "the drawing and the bytes differ");
+        assert_eq!(out.len(), IDS_OFFSET, "the header does not match the documented layout");
         let ids = self.members.voters.iter().chain(&self.members.learners).take(IDS_MAX);
         ids.for_each(|id| out.extend(id.0.to_le_bytes()));
         out.resize(BLOCK as usize, 0);

@@ -92,7 +92,7 @@ impl SegmentLayout {
             let expected = one.header.sequence + 1;
             if next.header.sequence != expected {
                 let found = next.header.sequence;
-                let what = format!("is segment {found} where segment {expected} must be, which is missing");
+                let what = format!("segment {expected} is missing (found segment {found})");
                 return Err(WalError::Damaged { file, offset: 0, what });
             }
         }
@@ -199,13 +199,13 @@ fn scan_spare<D: Disk>(disk: &mut D, slot: Slot, bytes: u64) -> Result<Spare, Wa
 
 pub(super) fn wrong_size<D: Disk>(disk: &D, slot: Slot, bytes: u64, written: u64) -> WalError {
     let what = format!(
-        "the file is {bytes} bytes long, at least {written} were written; a power cut does not change that"
+        "the file is {bytes} bytes long, but at least {written} were written. A power cut cannot cause this"
     );
     WalError::Damaged { file: disk.file(slot), offset: bytes, what }
 }
 
 pub(super) fn read<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: u64) -> Result<Vec<u8>, WalError> {
-    let mut buffer = vec![0; usize::try_from(bytes).expect("what is read at once fits in memory")];
+    let mut buffer = vec![0; usize::try_from(bytes).expect("one read fits in memory")];
     match disk.read(slot, offset, &mut buffer) {
         Ok(()) => Ok(buffer),
         Err(error) => Err(WalError::io("reading", disk.file(slot), &error)),

@@ -67,7 +67,7 @@ pub struct TornTail {
 
 /// A bad copy of a segment header, caused by a worn SD card or by a power failure during the write.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("one copy of a segment's header is not whole: {file} at offset {offset}")]
+#[display("one copy of a segment's header is damaged: {file} at offset {offset}")]
 pub struct RepairedHeader {
     pub file: String,
     pub offset: u64,
@@ -83,10 +83,14 @@ impl TornTail {
 
 impl fmt::Display for TornTail {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the last batch ({}) is not whole: {} at offset {}: ", self.batch, self.file, self.offset)?;
+        write!(
+            f,
+            "the last batch ({}) is incomplete: {} at offset {}: ",
+            self.batch, self.file, self.offset
+        )?;
         match (self.payload_bytes, self.records) {
             (Some(bytes), Some(records)) => write!(f, "{records} records, {bytes} bytes"),
-            _ => f.write_str("its length is not known"),
+            _ => f.write_str("unknown length"),
         }
     }
 }

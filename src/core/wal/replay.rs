@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(known(0, and(vec![mark(1, 2), entry(2, 2)])), first, "replaced");
         assert_eq!(known(2, log()), None, "the store has it");
         let start = Record::LogStart(EntryId::new(3, 9));
-        assert_eq!(known(0, and(vec![start, entry(3, 10)])), None, "of before the log began anew");
+        assert_eq!(known(0, and(vec![start, entry(3, 10)])), None, "from before the log restarted");
     }
 
     #[test]

@@ -66,7 +66,11 @@ impl Batch {
     /// Builds the error for a batch with a valid checksum but invalid content. Its writer had a bug or was newer.
     pub(super) fn corruption<D: Disk>(&self, disk: &D, cursor: &SegmentCursor<'_>, what: &str) -> WalError {
         let (file, offset) = (disk.file(cursor.segment.slot), self.offset);
-        WalError::Damaged { file, offset, what: format!("batch {} is whole, but {what}", self.header.number) }
+        WalError::Damaged {
+            file,
+            offset,
+            what: format!("batch {} has a valid checksum, but {what}", self.header.number),
+        }
     }
 
     /// Returns whether the batch holds only a commit mark.
@@ -81,7 +85,7 @@ impl Batch {
         cursor: &SegmentCursor<'_>,
         at: usize,
     ) -> WalError {
-        self.corruption(disk, cursor, &format!("what stands at byte {at} of its payload is no record"))
+        self.corruption(disk, cursor, &format!("its payload has an invalid record at byte {at}"))
     }
 }
 

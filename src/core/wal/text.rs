@@ -5,7 +5,7 @@
 //! # batch 1 at 8192: 2 records, 57 bytes
 //! hard-state  term=1 vote=1
 //! entry       term=1 index=1 id=1/1 put "a" = "1"
-//! # the log ends here: wal/00.seg at offset 12288
+//! # the WAL ends here: wal/00.seg at offset 12288
 //! ```
 //!
 //! Keys and values are escaped, and shortened if they are long.
@@ -37,7 +37,7 @@ impl fmt::Display for WalItem<'_> {
                 header.first_batch
             ),
             Self::HeaderCopy { file, offset } => {
-                write!(f, "# one copy of its header is not whole: {file} at offset {offset}")
+                write!(f, "# one copy of its header is damaged: {file} at offset {offset}")
             }
             Self::Batch { offset, header } => write!(
                 f,
@@ -45,9 +45,9 @@ impl fmt::Display for WalItem<'_> {
                 header.number, header.records, header.payload_bytes
             ),
             Self::Record(record) => record.fmt(f),
-            Self::Reused { file } => write!(f, "# {file} was written anew while it was read"),
-            Self::Torn(torn) => write!(f, "# the log ends here: {torn}"),
-            Self::End { file, offset } => write!(f, "# the log ends here: {file} at offset {offset}"),
+            Self::Reused { file } => write!(f, "# {file} was overwritten while it was being read"),
+            Self::Torn(torn) => write!(f, "# the WAL ends here: {torn}"),
+            Self::End { file, offset } => write!(f, "# the WAL ends here: {file} at offset {offset}"),
         }
     }
 }
@@ -359,7 +359,7 @@ mod tests {
     fn an_invalid_command_is_shown_with_the_reason() {
         assert_eq!(
             line(b"\x63hi".into()),
-            "(3 bytes: a command of format 99, this build knows up to 2: install the newer build) \"chi\""
+            "(3 bytes: a command in format 99, but this version supports up to 2. Upgrade Solder) \"chi\""
         );
         assert_eq!(
             Escaped(&Bytes::from(vec![b'x'; TEXT_BYTES_MAX])).to_string().len(),

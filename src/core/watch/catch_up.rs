@@ -172,7 +172,7 @@ impl<E: HubEvent> Hub<E> {
         let next = slice.next;
         assert!(
             next <= start_of(self.revision.next()),
-            "read to {next} before it was told of what is after {}",
+            "read to {next} before changes after {} were published",
             self.revision
         );
         let first_events = self.first_event_by_group(&slice.events);
@@ -247,7 +247,7 @@ impl<E: HubEvent> Hub<E> {
         let (watch, cursor, stream_id) = (watcher.id, watcher.cursor, watcher.stream);
         let was_partial = self.streams[stream_id].partial_sender == Some(slot);
         let EventBatch { events, remainder } = self.batch_from_slice(slot, was_partial);
-        let end = self.catch_up.slice.as_ref().expect("somebody waits in the slice").slice.next;
+        let end = self.catch_up.slice.as_ref().expect("a watcher waits in the slice").slice.next;
         // A continued message ends with its revision.
         let ends_here = was_partial && end.main > cursor.main;
         // Set if the watcher needs another turn in this slice, starting at that revision.
@@ -284,7 +284,7 @@ impl<E: HubEvent> Hub<E> {
         let watcher = &self.watchers[slot];
         let (range, filter, cursor) = (self.index.range(watcher.group), watcher.filter, watcher.cursor);
         let wants = |event: &E| range.contains(event.key()) && filter.accepts(event);
-        let active = self.catch_up.slice.as_mut().expect("somebody waits in the slice");
+        let active = self.catch_up.slice.as_mut().expect("a watcher waits in the slice");
         active.last_read = self.now;
         let events = &active.slice.events;
         let start = events.partition_point(|event| event.rev() < cursor);
@@ -295,7 +295,7 @@ impl<E: HubEvent> Hub<E> {
 
     /// Records that a watcher is done with the slice. Drops the slice after the last watcher.
     pub(super) fn leave_slice(&mut self) {
-        let active = self.catch_up.slice.as_mut().expect("somebody was in the slice");
+        let active = self.catch_up.slice.as_mut().expect("a watcher was in the slice");
         active.readers -= 1;
         if active.readers == 0 {
             self.catch_up.slice = None;

@@ -7,7 +7,7 @@
 //! - `InWindow`: it has events in the *window*, a bounded buffer of recent events that all watchers share.
 //! - `Behind`: it waits for a *scan*, in which the store reads a *slice* of history.
 //! - `InSlice`: it has events in the current slice.
-//! - `Compacted`: the history that it needs is gone. It only has to report that.
+//! - `Compacted`: the history that it needs was deleted. It only has to report that.
 //!
 //! The *interest* is the key range whose changes the store passes on. A live watcher that falls behind *pins* its
 //! history, so that the store keeps it despite compactions. A stream's `partial_sender` is the watcher that has sent
@@ -322,7 +322,7 @@ impl<E: HubEvent> Hub<E> {
     pub fn publish(&mut self, events: Vec<E>, published: Revision, revision: Revision) {
         assert!(
             self.revision <= revision && published <= revision,
-            "told up to {published} of {revision} after {}",
+            "published up to {published} of {revision} after {}",
             self.revision
         );
         for event in events {
@@ -444,7 +444,7 @@ impl<E: HubEvent> Hub<E> {
         let watcher = &mut self.watchers[slot];
         let idle = watcher.state == WatcherState::Live && !watcher.queued;
         let is_compacted = watcher.state == WatcherState::Compacted;
-        let notify = watcher.notify.as_mut().expect("who has a timer wants to be notified");
+        let notify = watcher.notify.as_mut().expect("a watcher with a timer wants notifications");
         let quiet = !std::mem::take(&mut notify.has_sent);
         notify.due = self.now + notify.interval;
         if !is_compacted {

@@ -17,7 +17,7 @@ impl<T> Slab<T> {
             // It grows by a quarter instead of doubling, because unused capacity still takes memory.
             self.0.reserve_exact(self.0.len() / 4 + 4);
         }
-        u32::try_from(self.0.insert(value)).expect("memory ends before four billion")
+        u32::try_from(self.0.insert(value)).expect("the slab index fits in u32")
     }
 
     pub(super) fn remove(&mut self, key: u32) -> T {

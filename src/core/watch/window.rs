@@ -54,7 +54,7 @@ impl<E: HubEvent> Window<E> {
     /// Drops the events before a revision.
     pub(super) fn drop_before(&mut self, revision: Revision) {
         while self.events.front().is_some_and(|event| event.rev().main < revision) {
-            let event = self.events.pop_front().expect("there is a front");
+            let event = self.events.pop_front().expect("the window is not empty");
             self.bytes -= event.weight_bytes();
             self.start += 1;
         }

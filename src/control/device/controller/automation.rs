@@ -185,7 +185,7 @@ impl AutomationRunner {
             && !is_limit
             && minimum.is_some_and(|minimum| !timer.is_due(since + minimum));
         if is_waiting {
-            note = format!("it waits for {}", if wanted { "min-off" } else { "min-on" });
+            note = format!("waiting for {}", if wanted { "min-off" } else { "min-on" });
         }
         (self.progress.wants, self.progress.note) = (Level::from(wanted).to_string(), note);
         let is_timely = self.was_known && !inputs.is_late;

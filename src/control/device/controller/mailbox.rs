@@ -183,7 +183,7 @@ impl Controller {
                 format!("it is a free line. Make it an input with `solder gpio set {board}/{name} input`")
             }
             Some(Role::Missing) | None => "this board has no such device or line".to_owned(),
-            Some(_) => "it is an output, which cannot be pressed: `solder gpio set` switches it".to_owned(),
+            Some(_) => "it is an output, which cannot be pressed. Use `solder gpio set` instead".to_owned(),
         })
     }
 
@@ -212,7 +212,7 @@ impl Controller {
         let line = line.ok_or("this board has no such device or line")?;
         let owner = devices.iter().find(|(_, spec)| spec.line == name || spec.line == line.address);
         if let Some((owner, _)) = owner {
-            return Err(format!("it is the line of the device {owner}: command {board}/{owner}"));
+            return Err(format!("the device {owner} uses this line. Use {board}/{owner} instead"));
         }
         let role = bias.map_or(Role::Output(OutputRules::default()), Role::Input);
         if self.devices.get(name).is_none_or(|device| device.spec.role != role) {

@@ -455,7 +455,7 @@ impl Output {
     }
 
     /// Turns a confirmed attempt into the intent, and answers its waiters. The time of a timed level starts now. An
-    /// attempt that takes too long continues, but its waiters are told that the outcome is unknown.
+    /// attempt that takes too long continues, but its waiters receive an unknown outcome.
     fn confirm_attempt(&mut self, timer: &mut Deadlines) {
         if self.driver.is_settled_at(Level::OFF) {
             self.results.extend(self.pulse_waiters.drain(..).map(|waiter| (waiter, Outcome::Done)));

@@ -253,7 +253,7 @@ impl Controller {
     }
 
     /// Schedules a report if the keys of a device are not as they should be. Also removes the placeholder for an
-    /// unknown device name once its command is gone and its error has been reported.
+    /// unknown device name once its command is deleted and its error has been reported.
     pub(super) fn check_report(&mut self, now: Duration, name: &str) {
         let (keys, device) = (self.keys.device(name), self.devices.get_mut(name));
         let Some(device) = device.filter(|device| device.outbox.in_flight.is_none()) else { return };
@@ -428,7 +428,7 @@ impl Controller {
 }
 
 fn to_json(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("texts and numbers")
+    serde_json::to_vec(value).expect("strings and numbers always serialize")
 }
 
 /// The bytes that an operation adds to the WAL, including a few for its encoding.

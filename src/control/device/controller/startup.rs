@@ -114,7 +114,7 @@ impl Controller {
     /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
     fn restore(&mut self, name: &str, saved: SavedState) {
         let keys = self.keys.device(name);
-        // The keys tell who switched the output only if `set` shows the restored level.
+        // The keys show what switched the output only if `set` shows the restored level.
         let set_shows_level = keys.text(KeyPart::Set) == Some(saved.level().to_string());
         let by = if keys.has_new_command() { Some(keys.client()) } else { keys.text(KeyPart::Reason) };
         let Some(device) = self.devices.get_mut(name) else { return };
@@ -165,7 +165,7 @@ impl Controller {
         for name in self.device_names() {
             let (device, (stored, is_from_saved_key)) = (&self.devices[&name], self.stored_state(&name));
             let Some(output) = &device.output else { continue };
-            // An inferred state has no version of its own. It counts as newer if the board has nothing beyond the
+            // An inferred state has no stored version. It counts as newer if the board has nothing beyond the
             // version in the keys, and if it was not inferred from a command that has yet to run.
             let is_newer = match is_from_saved_key {
                 true => stored.version > device.saved.version,

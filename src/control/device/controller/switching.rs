@@ -328,7 +328,7 @@ fn pending(output: &Output, is_throttled: bool) -> Option<(Level, &'static str)>
         _ if output.is_in_failsafe() => "failsafe: the board is cut off from the cluster",
         _ if output.driver.running.is_some() => "its program is running",
         _ if is_throttled => "its wires switch it too often",
-        _ if output.rules.interlock.is_some() && output.requested().is_on() => "it waits for its interlock",
+        _ if output.rules.interlock.is_some() && output.requested().is_on() => "waiting for its interlock",
         _ => "",
     };
     Some((output.requested(), why))

@@ -83,7 +83,7 @@ enum Feed {
     /// The leader sends the entries.
     #[default]
     Direct,
-    /// The learner was told to use this source. The leader keeps sending until the source has delivered.
+    /// The learner was assigned this source. The leader keeps sending until the source has delivered.
     Offered(NodeId),
     /// Only this source sends the entries.
     Relayed(NodeId),
@@ -369,7 +369,7 @@ impl Node {
     }
 
     /// The members that can be sources, shallowest first. Each is connected to a root by working subscriptions, so a
-    /// learner that the leader feeds is never offered one of its own subscribers.
+    /// learner that the leader feeds is never offered one of its subscribers.
     ///
     /// The roots are the healthy voters. If there are none, they are the `ROOTS` healthy learners with the most
     /// subscribers among those that the leader feeds. Relayed learners follow in breadth-first order.

@@ -1,7 +1,7 @@
 //! Defragments the LMDB file by replacing it with a copy that holds only the pages in use.
 //!
 //! ```text
-//!   make    data.mdb --pages in use--> data.mdb.copy, synced        meanwhile the database is read, not written
+//!   make    data.mdb --pages in use--> data.mdb.copy, synced        the database is read-only during this step
 //!   adopt   close; check the copy; rename; sync the directory; open
 //! ```
 //!
@@ -43,7 +43,8 @@ pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {
         let dir = lmdb.dir.display();
         return Err(StoreError::Full {
             what: format!(
-                "defragmenting {dir} needs {needed_bytes} bytes of free disk, {free_bytes} are free: free some space"
+                "defragmenting {dir} needs {needed_bytes} bytes of disk space, but only {free_bytes} are \
+                 free. Free some space"
             ),
         });
     }
@@ -58,7 +59,7 @@ fn write(lmdb: &Lmdb) -> Result<(), StoreError> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).custom_flags(sync).mode(0o600);
     let file = options.open(&path);
-    let mut file = file.map_err(|error| io_error(&path, "cannot be made", error))?;
+    let mut file = file.map_err(|error| io_error(&path, "cannot be created", error))?;
     // LMDB reads one snapshot during the whole copy.
     let guard = lmdb.txn_gate.read();
     let copied = lmdb.lock_shared().env.copy_to_file(&mut file, CompactionOption::Enabled);
@@ -76,7 +77,7 @@ pub(super) fn adopt(lmdb: &Lmdb, check: &mut CopyCheck<'_>) -> Result<(), StoreE
     *exclusive = None;
     let (path, data) = (copy_path(&lmdb.dir), data_path(&lmdb.dir));
     verify_copy(&path, check)?;
-    rename_durably(&path, &data).map_err(|error| io_error(&path, "cannot take its place", error))?;
+    rename_durably(&path, &data).map_err(|error| io_error(&path, "cannot replace the database", error))?;
     *exclusive = Some(OpenEnv::new(&lmdb.dir, &lmdb.options)?);
     Ok(())
 }

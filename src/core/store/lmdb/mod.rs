@@ -136,7 +136,7 @@ impl Lmdb {
     /// Opens the database in a directory, which is created if it does not exist.
     pub fn open(dir: &Path, options: &LmdbOptions) -> Result<Lmdb, StoreError> {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        made.map_err(|error| io_error(dir, "cannot be made", error))?;
+        made.map_err(|error| io_error(dir, "cannot be created", error))?;
         let lock = take_lock(dir)?;
         copy::remove(dir)?;
         // The first 0.1.0 (commit 952b495) left this file behind. Failing to delete it is harmless.
@@ -160,7 +160,8 @@ impl Lmdb {
         match copy::make(self).and_then(|()| copy::adopt(self, &mut |_| Ok(()))) {
             Err(StoreError::Full { what }) => {
                 log::warn!(
-                    "{what}; until then a full disk takes no deletes: btrfs copies the database on each write"
+                    "{what}. Until then, deletes fail on a full disk, because btrfs copies the database on \
+                     each write"
                 );
                 Ok(())
             }
@@ -188,12 +189,12 @@ impl Lmdb {
     }
 
     fn lock_shared(&self) -> EnvGuard<'_> {
-        EnvGuard(self.open.read().expect("no panic while it is held"))
+        EnvGuard(self.open.read().expect("the lock is not poisoned"))
     }
 
     /// Waits until no transaction is open, and prevents new ones.
     fn lock_exclusive(&self) -> RwLockWriteGuard<'_, Option<OpenEnv>> {
-        self.open.write().expect("no panic while it is held")
+        self.open.write().expect("the lock is not poisoned")
     }
 
     /// Runs `work` in one write transaction and commits it. A commit that fails with EIO on a nearly full disk is
@@ -239,7 +240,7 @@ impl Lmdb {
             Err(Errno::NOSPC | Errno::DQUOT) => return Err(disk_full(&self.dir)),
             // This file system cannot allocate ahead, so a full disk is only detected by a failing write.
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => open.allocated_bytes.store(u64::MAX, Ordering::Relaxed),
-            Err(error) => return Err(io_error(&self.dir, "cannot be given room", error.into())),
+            Err(error) => return Err(io_error(&self.dir, "cannot be extended", error.into())),
         }
         Ok(())
     }
@@ -252,7 +253,7 @@ impl Lmdb {
     /// The free space of the file system.
     fn free_bytes(&self, open: &OpenEnv) -> Result<u64, StoreError> {
         let free = fstatvfs(&open.data);
-        let free = free.map_err(|error| io_error(&self.dir, "cannot be asked", error.into()))?;
+        let free = free.map_err(|error| io_error(&self.dir, "cannot be inspected", error.into()))?;
         Ok(free.f_bavail.saturating_mul(free.f_frsize))
     }
 
@@ -329,7 +330,7 @@ impl Backend for Lmdb {
             let stat = table.stat(&txn).map_err(|error| db_error(&self.dir, error))?;
             used_bytes += stat.non_free_page_size() as u64;
         }
-        let file = open.data.metadata().map_err(|error| io_error(&self.dir, "cannot be asked", error))?;
+        let file = open.data.metadata().map_err(|error| io_error(&self.dir, "cannot be inspected", error))?;
         Ok(Usage {
             page_bytes: open.page_bytes,
             word_bits: usize::BITS,
@@ -354,7 +355,7 @@ const LOCK: &str = "LOCK";
 fn take_lock(dir: &Path) -> Result<FileLock, StoreError> {
     let path = dir.join(LOCK);
     let file = File::options().write(true).create(true).truncate(false).open(&path);
-    lock_file(dir, file.map_err(|error| io_error(&path, "cannot be made", error))?)
+    lock_file(dir, file.map_err(|error| io_error(&path, "cannot be created", error))?)
 }
 
 /// Takes the lock for a read-only open. Returns `None` if the file system is read-only and has no lock file.
@@ -425,7 +426,7 @@ fn find_tables(env: &Env<WithoutTls>) -> heed::Result<Option<Tables>> {
 fn map_size(bytes: u64, page_bytes: u32) -> Result<usize, StoreError> {
     let unit = u64::from(page_bytes).max(64 << 10);
     usize::try_from(bytes.next_multiple_of(unit)).map_err(|_| StoreError::Full {
-        what: format!("a map of {bytes} bytes is more than this board can address"),
+        what: format!("a memory map of {bytes} bytes is more than this board can address"),
     })
 }
 
@@ -434,12 +435,14 @@ fn io_error(path: &Path, what: &str, error: std::io::Error) -> StoreError {
 }
 
 fn disk_full(dir: &Path) -> StoreError {
-    StoreError::Full { what: format!("the disk of {} is full: free some space", dir.display()) }
+    StoreError::Full { what: format!("the disk of {} is full. Free some space", dir.display()) }
 }
 
 fn map_full(dir: &Path) -> StoreError {
     let dir = dir.display();
-    StoreError::Full { what: format!("the map of {dir} is full: compact, delete keys, or raise the quota") }
+    StoreError::Full {
+        what: format!("the memory map of {dir} is full. Compact, delete keys, or raise the quota"),
+    }
 }
 
 fn is_full(error: &std::io::Error) -> bool {
@@ -462,9 +465,9 @@ fn db_error(path: &Path, error: heed::Error) -> StoreError {
         heed::Error::Io(error) if is_full(&error) => disk_full(path),
         heed::Error::Mdb(MdbError::Invalid | MdbError::VersionMismatch) => StoreError::Foreign {
             what: format!(
-                "{dir}/data.mdb is no database of this kind of board: it was made with another word size (32 or 64 \
-                 bits), by another LMDB, or it is damaged: clear the data directory and join the cluster again, or \
-                 restore a snapshot"
+                "{dir}/data.mdb cannot be opened on this board. It is damaged, or was created with another \
+                 word size (32 or 64 bits) or LMDB version. Clear the data directory and join the cluster \
+                 again, or restore a snapshot"
             ),
         },
         heed::Error::EnvAlreadyOpened => StoreError::InUse { path: dir.to_string().into() },

@@ -17,7 +17,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 /// The number of snapshot generations that can be open: the last commit, the one before, and the one in progress.
 const GENERATIONS: usize = 3;
 
-const NO_PANIC: &str = "no panic while it is held";
+const NO_PANIC: &str = "the lock is not poisoned";
 
 /// Coordinates read and write transactions in place of LMDB's own locks.
 #[derive(Default)]
