@@ -11,7 +11,8 @@ use super::{Api, routes::Route};
 use crate::http::{Closed, Stream};
 
 const NOT_GRPC_TEXT: &[u8] =
-    b"HTTP/2 is for gRPC here: use HTTP/1.1 for everything else, as with `curl --http1.1`\n";
+    b"this server uses HTTP/2 only for gRPC. Use HTTP/1.1 for other requests, for example with `curl \
+        --http1.1`\n";
 
 pub(super) async fn handle(api: &Api, stream: &mut Stream) -> Result<(), Closed> {
     let content_type = stream.requester().header("content-type").unwrap_or_default();

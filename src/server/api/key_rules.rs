@@ -61,7 +61,8 @@ fn read_state(device: &DeviceName) -> Need {
 /// Explains to the access token `name` why its value is too long. Boards keep these values in memory.
 pub(super) fn explain_oversized(name: &str) -> String {
     format!(
-        "the access {name} may write at most {COMMAND_BYTES_MAX} bytes into a key of a device, and {SCHEDULE_BYTES_MAX} into a schedule"
+        "access token {name} may write at most {COMMAND_BYTES_MAX} bytes to a device key, and \
+         {SCHEDULE_BYTES_MAX} bytes to a schedule"
     )
 }
 
@@ -81,7 +82,8 @@ pub(super) async fn check_reserved(api: &Api, client: &str, needs: &[Need]) -> A
         };
         if let Some(part) = reserved {
             let reason = format!(
-                "{client} may change devices only by their keys `set`, `press`, `label`, `schedule` and `wire/..`, and only boards write {}",
+                "{client} may change a device only through its keys `set`, `press`, `label`, `schedule` and \
+                 `wire/..`. Only boards may write {}",
                 describe_range(&part)
             );
             return Err(ApiError::from(AuthError::Denied).because(reason));

@@ -353,7 +353,7 @@ impl Api {
     async fn propose_txn(&self, txn: TxnRequest) -> ApiResult<TxnOutcome> {
         match self.propose(Command::Txn(txn)).await?.outcome {
             Outcome::Txn(txn) => Ok(txn),
-            outcome => panic!("a txn led to {outcome:?}"),
+            outcome => panic!("unexpected result of a txn: {outcome:?}"),
         }
     }
 }

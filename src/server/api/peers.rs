@@ -53,7 +53,7 @@ pub(super) struct BoardPoller {
 
 impl BoardPoller {
     pub(super) fn status(&self, id: NodeId) -> PollResult {
-        self.results.borrow().get(&id).cloned().unwrap_or_else(|| unavailable("this board is being asked"))
+        self.results.borrow().get(&id).cloned().unwrap_or_else(|| unavailable("status not received yet"))
     }
 
     /// Returns a job that polls the boards, if a poll is due and no other client is running one.
@@ -112,7 +112,7 @@ fn own_security(member: &Member) -> Option<Security> {
 pub(crate) async fn get_from_board(member: &Member, board: &str, path: &str) -> Result<Value, String> {
     let members = member.membership().list(false).await.map_err(|error| error.to_string())?;
     let info = members.into_iter().find(|info| info.name == board);
-    let info = info.ok_or_else(|| format!("{board} is no board of this cluster"))?;
+    let info = info.ok_or_else(|| format!("this cluster has no board named {board}"))?;
     let request = PlainRequest { method: "GET", path, content_type: "", body: "" };
     let security = own_security(member).map(Arc::new);
     request_json(board, endpoints(&info, security.as_ref()), request).await.map(|(_, response)| response)
@@ -145,15 +145,15 @@ async fn request_json(
     endpoints: Vec<Endpoint>,
     request: PlainRequest<'_>,
 ) -> Result<(String, Value), String> {
-    let mut last = format!("{board} publishes no address for clients");
+    let mut last = format!("{board} advertises no client URL");
     for endpoint in endpoints.into_iter().take(URLS_MAX) {
         last = match ask_plain(&endpoint, request, REQUEST_TIMEOUT).await {
             Ok(response) if response.status == 200 => match serde_json::from_slice(&response.body) {
                 Ok(json) => return Ok((endpoint.to_string(), json)),
-                Err(error) => format!("{board} answers what is not understood: {error}"),
+                Err(error) => format!("{board} sent an invalid response: {error}"),
             },
             Ok(response) if response.status == 404 => {
-                format!("{board} cannot tell: its build of Solder is older")
+                format!("{board} runs an older version of Solder, which does not support this request")
             }
             Ok(response) => String::from_utf8_lossy(&response.body).trim().to_owned(),
             Err(reason) => reason,
@@ -163,7 +163,7 @@ async fn request_json(
 }
 
 async fn poll_board(info: &MemberInfo, security: Option<&Arc<Security>>) -> (NodeId, PollResult) {
-    let mut last = unavailable("it publishes no address for clients");
+    let mut last = unavailable("the board advertises no client URL");
     for endpoint in endpoints(info, security).into_iter().take(URLS_MAX) {
         last = fetch_status(&endpoint, info).await;
         if last.is_ok() {
@@ -185,7 +185,8 @@ fn endpoints(info: &MemberInfo, security: Option<&Arc<Security>>) -> Vec<Endpoin
 }
 
 async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
-    const LOCAL_ONLY_TEXT: &str = "its disk and version are known only on that board: after `solder access new NAME`, boards tell each other";
+    const LOCAL_ONLY_TEXT: &str = "disk usage and version are shown only on that board. Run `solder access \
+        new NAME` to let boards share them";
     // A `localhost` URL reaches this board instead of the other one, unless both run on the same machine.
     let is_misdirected =
         is_loopback_host(endpoint.name()) && !info.peer_urls.iter().any(|url| is_loopback_url(url));
@@ -205,7 +206,7 @@ async fn fetch_status(endpoint: &Endpoint, info: &MemberInfo) -> PollResult {
         // A different board has responded at this address.
         Some(_) => unavailable(LOCAL_ONLY_TEXT),
         None => unavailable(format!(
-            "{endpoint} does not tell its disk and version: its build of Solder may be older"
+            "{endpoint} did not report its disk usage and version. It may run an older version of Solder"
         )),
     }
 }

@@ -166,7 +166,7 @@ impl Connection {
                 self.socket.accept_tls(handshakes).await.inspect_err(|error| self.log_tls_failure(error)).ok()
             }
             _ if self.needs_tls => {
-                self.reject(400, "this address is for https: write https:// in place of http://").await;
+                self.reject(400, "this address requires HTTPS. Use https:// instead of http://").await;
                 None
             }
             _ => Some(()),
@@ -177,7 +177,7 @@ impl Connection {
         let from = self.addresses.peer;
         match super::tls::describe_failure(error) {
             Some(why) => self.shared.warn("tls", format_args!("rejected the TLS client at {from}: {why}")),
-            None => log::debug!("no TLS with the client at {from}: {error}"),
+            None => log::debug!("TLS handshake with the client at {from} failed: {error}"),
         }
     }
 
@@ -444,11 +444,11 @@ fn counted_bytes(held: usize) -> usize {
 fn error_response(error: HeadError) -> (u16, &'static str) {
     match error {
         HeadError::Malformed(reason) => (400, reason),
-        HeadError::TooLarge => (431, "the request's head is too large"),
+        HeadError::TooLarge => (431, "the request line and headers are too large"),
         HeadError::Version => {
-            (505, "this is HTTP/1.1: gRPC clients such as etcdctl are not served by this build")
+            (505, "this build supports only HTTP/1.1, so gRPC clients such as etcdctl cannot connect")
         }
-        HeadError::Expectation => (417, "nothing but 100-continue can be expected"),
+        HeadError::Expectation => (417, "the Expect header supports only 100-continue"),
     }
 }
 

@@ -174,7 +174,7 @@ impl<'a> Exchange<'a> {
 impl Exchange<'_> {
     /// Sends a complete response.
     pub async fn reply(&mut self, head: ResponseHead<'_>, body: &[u8]) -> Result<(), Closed> {
-        assert!(!self.has_responded(), "{} {} is answered twice", self.method(), self.path());
+        assert!(!self.has_responded(), "{} {} got two responses", self.method(), self.path());
         let framing = match head.status {
             204 | 304 => ResponseFraming::Implicit,
             _ => ResponseFraming::Length(body.len()),
@@ -227,7 +227,7 @@ impl Exchange<'_> {
 
     /// Begins a chunked response.
     pub async fn start(&mut self, head: ResponseHead<'_>) -> Result<(), Closed> {
-        assert!(!self.has_responded(), "{} {} is answered twice", self.method(), self.path());
+        assert!(!self.has_responded(), "{} {} got two responses", self.method(), self.path());
         let is_chunked = !self.head.is_http_1_0;
         self.is_last |= !is_chunked;
         let framing = if is_chunked { ResponseFraming::Chunked } else { ResponseFraming::Implicit };
@@ -267,7 +267,7 @@ impl Exchange<'_> {
 
     fn is_chunked(&self) -> bool {
         let ResponseState::Streaming { is_chunked } = self.response else {
-            panic!("{} {} is no stream: {:?}", self.method(), self.path(), self.response);
+            panic!("{} {} is not a stream: {:?}", self.method(), self.path(), self.response);
         };
         is_chunked
     }

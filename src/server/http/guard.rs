@@ -45,10 +45,11 @@ pub trait BoardIdentity {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
     #[error(
-        "this board does not answer to \"{0}\": use one of its own names or addresses, or add this one to --host-whitelist"
+        "host \"{0}\" is not allowed. Use one of this board's names or addresses, or add the host to \
+         --host-whitelist"
     )]
     Host(String),
-    #[error("web pages of \"{0}\" may not use this board: if they should, name it in --cors")]
+    #[error("web pages from \"{0}\" may not use this board. To allow them, add the origin to --cors")]
     Origin(String),
 }
 
@@ -377,7 +378,7 @@ mod tests {
         assert_eq!(
             of_page(&any, Some("evil"), "http://evil"),
             Err(GuardError::Host("evil".into())),
-            "whoever may come must call the board by its name"
+            "an allowed origin must still use an allowed host name"
         );
     }
 }

@@ -145,12 +145,14 @@ fn split_target<'a>(
             let (authority, local) = absolute.split_at(end);
             // RFC 9112 section 3.2.2 ignores a `Host` that differs from the target's authority. Refusing it is safer.
             if !host.is_some_and(|host| host.eq_ignore_ascii_case(authority.as_bytes())) {
-                return Err(HeadError::Malformed("the target names another host than the Host header"));
+                return Err(HeadError::Malformed(
+                    "the request target and the Host header name different hosts",
+                ));
             }
             local
         }
         None if target.starts_with('/') || (target == "*" && method == "OPTIONS") => target,
-        None => return Err(HeadError::Malformed("the target is not a path")),
+        None => return Err(HeadError::Malformed("the request target is not a path")),
     };
     Ok(local.split_once('?').map_or((local, None), |(path, query)| (path, Some(query))))
 }
@@ -182,7 +184,7 @@ impl<'a> ControlHeaders<'a> {
             return Err(HeadError::Malformed("there is no Host header"));
         }
         if control.chunked && is_http_1_0 {
-            return Err(HeadError::Malformed("HTTP/1.0 knows no Transfer-Encoding"));
+            return Err(HeadError::Malformed("HTTP/1.0 does not support Transfer-Encoding"));
         }
         Ok(control)
     }
@@ -236,7 +238,7 @@ impl<'a> ControlHeaders<'a> {
     fn framing(&self) -> Result<Framing, HeadError> {
         match (self.length, self.chunked) {
             (Some(_), true) => {
-                Err(HeadError::Malformed("both Content-Length and Transfer-Encoding are there"))
+                Err(HeadError::Malformed("the request has both Content-Length and Transfer-Encoding"))
             }
             (None, true) => Ok(Framing::Chunked),
             (length, false) => Ok(Framing::Length(length.unwrap_or(0))),
@@ -312,5 +314,5 @@ fn bytes<'b>(head: &'b [u8], span: &Span) -> &'b [u8] {
 }
 
 fn text<'b>(head: &'b [u8], span: &Span) -> &'b str {
-    str::from_utf8(bytes(head, span)).expect("the parser took it for text")
+    str::from_utf8(bytes(head, span)).expect("the parser has validated the text")
 }

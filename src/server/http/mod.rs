@@ -63,7 +63,7 @@ pub enum BodyError {
     #[error("the body has more than {bytes_max} bytes")]
     TooLarge { bytes_max: usize },
     /// 400: the chunks are malformed.
-    #[error("the chunks of the body are malformed")]
+    #[error("the chunked request body is malformed")]
     Malformed,
     /// 503: other requests are using all the memory for bodies. A later retry may succeed.
     #[error("too many requests have large bodies: try again later")]

@@ -73,7 +73,7 @@ pub(super) fn write_chunk_size(out: &mut Vec<u8>, bytes: usize) {
 }
 
 fn write_line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
-    out.write_fmt(text).expect("memory takes all that is written");
+    out.write_fmt(text).expect("writing to memory cannot fail");
 }
 
 /// Writes a header, replacing control characters with spaces. A newline in a value could inject headers or a response.

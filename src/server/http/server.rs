@@ -111,7 +111,10 @@ async fn handle_accept_error(listener: &Listener, error: &io::Error, log_limit: 
     if !matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::Interrupted) {
         if let Some(suppressed) = log_limit.try_acquire(Instant::now()) {
             let address = listener.address();
-            log::warn!("accepting on {address}: {error}; trying again in {ACCEPT_RETRY_DELAY:?}{suppressed}");
+            log::warn!(
+                "cannot accept connections on {address}: {error}. Retrying in \
+                {ACCEPT_RETRY_DELAY:?}{suppressed}"
+            );
         }
         Timer::after(ACCEPT_RETRY_DELAY).await;
     }

@@ -198,7 +198,7 @@ impl ClientSocket {
 
     /// Reads into the spare capacity of `buffer`. Returns 0 if the client has closed its side.
     pub(super) fn try_read(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
-        assert!(buffer.len() < buffer.capacity(), "no room in {} bytes", buffer.capacity());
+        assert!(buffer.len() < buffer.capacity(), "the buffer of {} bytes is full", buffer.capacity());
         if self.is_tls() {
             let start = buffer.len();
             buffer.resize(buffer.capacity(), 0);

@@ -68,7 +68,7 @@ impl HandshakeWorker {
     /// Processes the client's handshake messages on the handshake thread.
     async fn step(&self, session: Box<ServerConnection>) -> io::Result<HandshakeResult> {
         let (reply, result) = bounded(1);
-        let exited = || io::Error::other("the thread for handshakes has ended");
+        let exited = || io::Error::other("the TLS handshake thread has stopped");
         self.job_queue()?.send((session, reply)).await.map_err(|_| exited())?;
         result.recv().await.map_err(|_| exited())
     }
@@ -118,7 +118,7 @@ impl TlsSession {
                 // The client's last handshake message gets no reply, and the client's kernel may hold back the request
                 // until that message is acknowledged. Avoid the delayed ACK.
                 if let Err(error) = sockopt::set_tcp_quickack(socket, true) {
-                    log::debug!("the first request may come 40 ms later: {error}");
+                    log::debug!("cannot set TCP_QUICKACK (the first request may be 40 ms late): {error}");
                 }
                 return Ok(TlsSession(session));
             }

@@ -73,10 +73,10 @@ impl Exchange<'_> {
             return Err((400, b"a WebSocket needs the header Connection: Upgrade\n"));
         }
         if self.header("sec-websocket-version") != Some(b"13") {
-            return Err((426, b"this is WebSocket of version 13\n"));
+            return Err((426, b"only WebSocket version 13 is supported\n"));
         }
         if self.head.framing != Framing::Length(0) || self.head.is_http_1_0 {
-            return Err((400, b"a WebSocket begins with HTTP/1.1 and without a body\n"));
+            return Err((400, b"a WebSocket handshake must use HTTP/1.1 and have no body\n"));
         }
         match self.header("sec-websocket-key") {
             Some(key) if key.len() == KEY_BYTES && key.ends_with(b"==") => Ok(derive_accept_key(key)),

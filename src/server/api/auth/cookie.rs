@@ -12,7 +12,7 @@ pub(super) fn access_cookie(requester: &Requester<'_>) -> Option<Credential> {
     parse_credential(requester.header("cookie")?)
 }
 
-/// The token of a user who has signed in.
+/// The token of a signed-in user.
 pub(super) fn user_token<'a>(requester: &'a Requester<'_>) -> Option<&'a str> {
     cookie_value(requester.header("cookie")?, USER_COOKIE)
 }

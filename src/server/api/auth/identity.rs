@@ -98,7 +98,7 @@ impl Api {
         if !sets_password || !is_local || !self.member.auth().verify_console_proof(digits).await {
             return unauthenticated(AuthError::InvalidToken.into());
         }
-        log::warn!("a password is set on this board by a client that can write its data");
+        log::warn!("a local client with write access to the data directory is setting a password");
         let auth_revision = self.member.auth().users().revision;
         user(Login { user: ROOT.to_owned(), auth_revision })
     }
@@ -127,7 +127,8 @@ impl Api {
         match subject.filter(|subject| users.users.contains_key(&subject.common_name)) {
             Some(subject) => user(Login { user: subject.common_name, auth_revision: users.revision }),
             None => {
-                let reason = "the common name of this client's certificate is that of no user, or the certificate is a member's";
+                let reason = "the client certificate's common name matches no user, or the certificate \
+                    belongs to a member";
                 unauthenticated(ApiError::from(AuthError::UserNameEmpty).because(reason))
             }
         }
@@ -143,7 +144,8 @@ fn unauthenticated(error: ApiError) -> Caller {
 }
 
 fn no_credential() -> ApiError {
-    let reason = "authentication is enabled: use `--user NAME:PASSWORD`, `curl -u`, or an access made by `solder access new`";
+    let reason = "authentication is enabled. Use `--user NAME:PASSWORD`, `curl -u`, or an access token from \
+        `solder access new`";
     ApiError::from(AuthError::UserNameEmpty).because(reason)
 }
 

@@ -69,7 +69,7 @@ impl PasswordChecker {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> ApiResult<T> {
         let stopped =
-            || ApiError::unknown("the thread that checks passwords has ended: restart this board".into());
+            || ApiError::unknown("the thread that checks passwords has stopped. Restart this board".into());
         let (done, result) = bounded(1);
         let job = move || {
             // The client may have disconnected.
@@ -89,7 +89,7 @@ impl PasswordChecker {
         let (jobs, queue) = bounded(QUEUE_LEN);
         let thread = thread::Builder::new().name("passwords".into()).stack_size(STACK_BYTES);
         let started = thread.spawn(move || run_worker(&queue));
-        started.map_err(|error| ApiError::unknown(format!("passwords cannot be checked: {error}")))?;
+        started.map_err(|error| ApiError::unknown(format!("cannot check passwords: {error}")))?;
         Ok(self.jobs.get_or_init(|| jobs))
     }
 }
@@ -171,7 +171,7 @@ impl Api {
     fn log_wrong_password(&self, name: &str) {
         if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
             let ip = self.client_ip;
-            log::warn!("a client at {ip} has given a wrong password for the user {name:?}{suppressed}");
+            log::warn!("a client at {ip} sent a wrong password for user {name:?}{suppressed}");
         }
     }
 }
@@ -179,8 +179,9 @@ impl Api {
 /// Returns the Unix time. Fails if the clock has not been set yet.
 fn now() -> ApiResult<Duration> {
     Clock(SystemTime::now).plausible_time().ok_or_else(|| {
-        let reason = "the clock of this board is before the date of its release, so the time of tokens cannot be checked: set the clock, or log \
-                   in with a password for each request (`--user`, `curl -u`)";
+        let reason = "cannot check whether tokens have expired, because this board's clock is earlier than \
+            Solder's release date. Set the clock, or send a password with each request (`--user`, `curl \
+            -u`)";
         ApiError::from(AuthError::InvalidToken).because(reason)
     })
 }

@@ -63,8 +63,8 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Caller::Trusted | Caller::Unauthenticated(_) => f.write_str("a client without a credential"),
-            Caller::Access(grant) => write!(f, "the access {}", grant.credential.token_name()),
-            Caller::User(user) => write!(f, "the user {}", user.login.user),
+            Caller::Access(grant) => write!(f, "access token {}", grant.credential.token_name()),
+            Caller::User(user) => write!(f, "user {}", user.login.user),
         }
     }
 }
@@ -102,20 +102,20 @@ impl UserSession {
                 let what = match &needs.needs[index] {
                     // Do not reveal the names of the lease's keys.
                     Need::Read(_) | Need::Write(_) | Need::Delete(_) if index >= direct_count => {
-                        "the use of all keys of the lease".to_owned()
+                        "access to all keys of the lease".to_owned()
                     }
                     Need::Read(range) => format!("reading {}", describe_range(range)),
                     Need::Write(range) | Need::Delete(range) => format!("writing {}", describe_range(range)),
                     Need::Authenticated | Need::Mutate | Need::Admin | Need::ReadAll => "this".to_owned(),
                 };
-                return Some(format!("the roles of the user {user} do not permit {what}"));
+                return Some(format!("the roles of user {user} do not permit {what}"));
             }
         };
-        is_denied.then(|| format!("this needs the role root, which the user {user} does not have"))
+        is_denied.then(|| format!("this request needs the root role, which user {user} does not have"))
     }
 }
 
-/// Returns whether the roles of `user`, who does not have the root role, meet one need.
+/// Returns whether the roles of a non-root `user` meet one need.
 fn permits(users: &AuthState, user: &str, need: &Need) -> bool {
     match need {
         // `Mutate` is a change to something other than a key, such as granting a lease. Roles restrict only keys.
@@ -137,7 +137,7 @@ pub(crate) fn describe_range(range: &KeyRange) -> String {
         RangeEnd::Single => first,
         _ if *range == KeyRange::all() => "all keys".to_owned(),
         _ if *range == KeyRange::prefix(&range.key) => format!("all keys that begin with {first}"),
-        RangeEnd::Open => format!("all keys from {first} on"),
+        RangeEnd::Open => format!("all keys from {first} onwards"),
         RangeEnd::Before(end) => format!("all keys from {first} to {}", text(end)),
     }
 }
@@ -193,7 +193,7 @@ impl Api {
     pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
         if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
             let peer = requester.peer();
-            log::warn!("a client at {peer} has shown a credential that is wrong or was revoked{suppressed}");
+            log::warn!("a client at {peer} sent a wrong or revoked credential{suppressed}");
         }
     }
 
@@ -253,7 +253,7 @@ impl Api {
         let name = grant.credential.token_name();
         match needs.iter().find(|need| !grant.rights.allows(need)) {
             None if !needs.is_empty() => {
-                key_rules::check_reserved(self, &format!("the access {name}"), &needs).await
+                key_rules::check_reserved(self, &format!("access token {name}"), &needs).await
             }
             unmet_need => Err(ApiError::denied(name, &grant.rights, unmet_need)),
         }
@@ -270,8 +270,8 @@ impl Api {
             return Ok(());
         }
         let reason = format!(
-            "nine tenths of the store's quota are used, and the rest is not for accesses with limits, as {name} has them: delete keys, \
-             or raise --quota-backend-bytes"
+            "the store has used 90% of its quota, and limited access tokens such as {name} cannot use the \
+             rest. Delete keys, or raise --quota-backend-bytes"
         );
         Err(ApiError::from(Error::NoSpace).because(reason))
     }
@@ -331,7 +331,7 @@ impl Api {
             return Err(ApiError::from(AuthError::Denied).because(reason));
         }
         if !is_root {
-            key_rules::check_reserved(self, &format!("the user {}", user.login.user), &needs.needs).await?;
+            key_rules::check_reserved(self, &format!("user {}", user.login.user), &needs.needs).await?;
         }
         let reads = needs.needs.into_iter().filter_map(|need| match need {
             Need::Read(range) => Some(range),
@@ -389,7 +389,7 @@ pub(crate) async fn send_unauthorized(
         // The web UI explains what to do. The browser's password prompt would only get in the way.
         Route::WebUi(_) => {
             let text = match access_cookie(&exchange.requester()) {
-                Some(_) => b"the access of this device has ended\n".as_slice(),
+                Some(_) => b"this device's access token has expired or was revoked\n".as_slice(),
                 None => b"this device is not connected yet\n",
             };
             exchange.reply(text_head(error.status()), text).await
@@ -411,7 +411,8 @@ impl ApiError {
             "this address needs a credential"
         };
         ApiError::new(Code::Unauthenticated, "etcdserver: invalid auth token").because(format!(
-            "{what}: `solder access new NAME` on a board makes one; then `solder login` here, or `curl -u NAME:SECRET`"
+            "{what}. Create an access token with `solder access new NAME` on a board. Then run `solder \
+             login` here, or use `curl -u NAME:SECRET`"
         ))
     }
 
@@ -424,14 +425,14 @@ impl ApiError {
             (false, _) => format!("can only use {}", keys()),
         };
         let advice = match denied {
-            Some(Need::Admin) => ": run this command on a board, or with an access without limits",
+            Some(Need::Admin) => ". Run this command on a board, or use an access token without limits",
             Some(Need::ReadAll) => {
-                ": a snapshot holds everything, secrets too, so it needs an access without limits. Make one for backups alone: run `solder \
-                 access new backup` on a board"
+                ". A snapshot contains all data, including secrets, so it needs an access token without \
+                 limits. To create a token just for backups, run `solder access new backup` on a board"
             }
             _ => "",
         };
         ApiError::new(Code::PermissionDenied, "etcdserver: permission denied")
-            .because(format!("the access {name} {allowed}{advice}"))
+            .because(format!("access token {name} {allowed}{advice}"))
     }
 }

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl UnaryHandler for rpc::AccessNewRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessNewResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
-            let reason = "TTL: give seconds, or 0 for an access that does not end";
+            let reason = "invalid TTL. Give a number of seconds, or 0 for an access token that never expires";
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
         let rights = Rights { read_only: self.read_only, prefix: self.prefix };
@@ -53,13 +53,14 @@ fn to_status(info: AccessTokenInfo) -> rpc::AccessStatus {
 impl UnaryHandler for rpc::AccessEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::AccessEndResponse> {
         let rights = api.member.auth().token_rights(&self.name).await?.ok_or_else(|| {
-            let reason = format!("there is no access {:?}: see `solder access list`", self.name);
+            let reason = format!("there is no access token {:?}. See `solder access list`", self.name);
             ApiError::new(Code::NotFound, reason)
         })?;
         if self.wires && rights.prefix.is_empty() {
             let reason = format!(
-                "the access {} was for all keys, so any wire may be its: it is not revoked. Revoke it without --wires, and remove wires with \
-                 `solder gpio wire INPUT OUTPUT --remove`",
+                "access token {} was not revoked. It covers all keys, so Solder cannot tell which wires it \
+                 created. Revoke it without --wires, and remove wires with `solder gpio wire INPUT OUTPUT \
+                 --remove`",
                 self.name
             );
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
@@ -68,7 +69,8 @@ impl UnaryHandler for rpc::AccessEndRequest {
         // The token stays revoked even if one of the following steps fails.
         let after_revoke = |error: ApiError| {
             let reason = format!(
-                "the access {} is revoked, but its wires were not all looked up or removed: see `solder gpio list`",
+                "access token {} was revoked, but Solder could not look up or remove all of its wires. See \
+                 `solder gpio list`",
                 self.name
             );
             error.because(reason)

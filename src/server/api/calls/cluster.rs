@@ -36,7 +36,7 @@ impl UnaryHandler for rpc::MemberAddRequest {
 }
 
 /// The reason that is logged when `--stolen` revokes all invitations.
-const STOLEN_REASON: &str = "the card of a board was stolen";
+const STOLEN_REASON: &str = "a board's SD card was stolen";
 
 impl UnaryHandler for rpc::MemberEndRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberEndResponse> {

@@ -9,7 +9,7 @@ use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, UnaryHandler}
 impl UnaryHandler for rpc::InviteRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::InviteResponse> {
         if !(0..=limits::LEASE_TTL_MAX_S).contains(&self.ttl) {
-            let reason = "TTL: give seconds, or 0 for one that does not end";
+            let reason = "invalid TTL. Give a number of seconds, or 0 for an invitation that never expires";
             return Err(ApiError::new(Code::InvalidArgument, reason).into());
         }
         let role = if self.replica { JoinRole::Replica } else { JoinRole::Auto };
@@ -47,7 +47,7 @@ pub(crate) async fn revoke_all(api: &Api, reason: &str) -> ApiResult<Vec<String>
     let mut revoked = Vec::new();
     for InvitationInfo { id, .. } in api.member.joining().invitations().await? {
         api.member.joining().revoke_invitation(&id).await.map_err(ApiError::from_write)?;
-        log::info!("ended the invitation {id}, because {reason}");
+        log::info!("revoked invitation {id}, because {reason}");
         revoked.push(id);
     }
     Ok(revoked)

@@ -56,7 +56,7 @@ impl RawUnaryHandler for rpc::PutRequest {
             }),
             _ => None,
         };
-        let Some(put) = put else { panic!("a put led to {:?}", applied.outcome) };
+        let Some(put) = put else { panic!("unexpected result of a put: {:?}", applied.outcome) };
         let header = api.header_at(put.revision);
         if put.prev.is_none() {
             responder.write_message(&rpc::PutResponse { header: Some(header), prev_kv: None });
@@ -78,7 +78,7 @@ impl RawUnaryHandler for rpc::DeleteRangeRequest {
     async fn serve(self, api: &Api, _: &Caller, responder: &mut Responder<'_, '_>) -> HandlerResult {
         let applied = api.propose(Command::DeleteRange(convert::delete_range(self))).await?;
         let Outcome::Delete(delete) = &applied.outcome else {
-            panic!("a delete led to {:?}", applied.outcome)
+            panic!("unexpected result of a delete: {:?}", applied.outcome)
         };
         let header = api.header_at(delete.revision);
         respond(api, header, ResponseBody::Delete(delete), responder).await.map_err(HandlerError::after_write)
@@ -104,7 +104,9 @@ impl RawUnaryHandler for rpc::TxnRequest {
         let txn = convert::txn(self, api.options.txn_ops_max)?;
         let writes = txn.has_write();
         let applied = api.propose(Command::Txn(txn)).await?;
-        let Outcome::Txn(txn) = &applied.outcome else { panic!("a txn led to {:?}", applied.outcome) };
+        let Outcome::Txn(txn) = &applied.outcome else {
+            panic!("unexpected result of a txn: {:?}", applied.outcome)
+        };
         let body = ResponseBody::Txn { succeeded: txn.succeeded, parts: &txn.parts };
         let written = respond(api, api.header_at(txn.revision), body, responder).await;
         if writes { written.map_err(HandlerError::after_write) } else { written }

@@ -33,7 +33,7 @@ impl UnaryHandler for rpc::UnlockRequest {
         let delete = DeleteRangeRequest { range: KeyRange::single(self.key), prev_kv: false };
         let applied = api.propose(Command::DeleteRange(delete)).await?;
         let Outcome::Delete(delete) = &applied.outcome else {
-            panic!("a delete led to {:?}", applied.outcome)
+            panic!("unexpected result of a delete: {:?}", applied.outcome)
         };
         Ok(rpc::UnlockResponse { header: Some(api.header_at(delete.revision)) })
     }

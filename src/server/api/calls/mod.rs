@@ -103,7 +103,7 @@ enum HandlerFn {
 type UnaryFn = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
 type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
 
-/// Boxed, so that each call allocates only the size of its own future and small calls use little memory.
+/// Boxed, so that each call allocates only as much as its future needs and small calls use little memory.
 type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
 const fn unary<C: RawUnaryHandler>() -> Endpoint {

@@ -68,7 +68,9 @@ impl Api {
 
     async fn revoke_implicit_lease(&self, lease: LeaseId) {
         if let Err(error) = self.member.leases().revoke(lease).await {
-            log::debug!("lease {lease} of a call that has failed ends in {DEFAULT_TTL_S} s: {error}");
+            log::debug!(
+                "cannot revoke lease {lease} of a failed call (it expires in {DEFAULT_TTL_S} s): {error}"
+            );
         }
     }
 }
@@ -134,7 +136,7 @@ impl QueueEntry<'_> {
     /// Leaves the queue, so that later waiters do not have to wait for the lease to expire.
     async fn leave(&self) {
         if let Err(error) = self.position.cancel().await {
-            log::debug!("a key of a client that no longer waits stays until its lease ends: {error}");
+            log::debug!("cannot delete a former waiter's key (it expires with its lease): {error}");
         }
     }
 }

@@ -9,7 +9,7 @@ use solder_node::{auth::Credential, member::Login};
 
 use super::{Api, ApiError, Caller, HandlerResult, Need, Needs, UnaryHandler, UserRule, invite};
 
-/// Applies a change to users or roles, and logs who made it.
+/// Applies a change to users or roles, and logs the caller.
 async fn apply_change<C: Call>(
     api: &Api,
     caller: &Caller,
@@ -31,8 +31,9 @@ impl UnaryHandler for rpc::AuthEnableRequest {
         api.member.auth().change_users(AuthChange::Enable).await.map_err(ApiError::from_write)?;
         if is_changed {
             log::warn!(
-                "authentication is enabled: every client needs a credential now, commands and scripts on this board, too: `--user \
-                 NAME:PASSWORD` or SOLDER_USER, or an access made by `solder access new NAME`"
+                "authentication is enabled. Every client now needs a credential, including commands and \
+                 scripts on this board. Use `--user NAME:PASSWORD`, SOLDER_USER, or an access token from \
+                 `solder access new NAME`"
             );
             // Also revoke invitations that were created concurrently.
             invite::revoke_all(api, "authentication is enabled").await?;

@@ -95,19 +95,20 @@ impl ApiError {
         Self::from_static(Code::Unimplemented, "not implemented by this version of solder");
     pub(crate) const WRONG_CA: Self = Self::from_static(
         Code::PermissionDenied,
-        "nothing was saved: the key in that data directory belongs to no member of the saved cluster: name the data directory \
-         of a member with --with-authority=DIR",
+        "nothing was saved, because the key in that data directory does not belong to a member of the \
+         cluster being saved. Give a member's data directory with --with-authority=DIR",
     );
     pub(crate) const NO_CA_KEY: Self = Self::from_static(
         Code::FailedPrecondition,
-        "this member has no CA key, so it cannot save the cluster's invitations: name a voter with --endpoints",
+        "this member has no CA key, so it cannot save the cluster's invitations. Choose a voter with \
+         --endpoints",
     );
     pub(crate) const BAD_MEMBER_URLS: Self =
         Self::from_static(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
     pub(crate) const NO_SETTINGS: Self = Self::from_static(
         Code::InvalidArgument,
-        "there is no setting to change: give heartbeatInterval, electionTimeout (in milliseconds), voters, replaceAfter (in \
-         seconds), maxLearners or size",
+        "no setting to change. Give heartbeatInterval, electionTimeout (in milliseconds), voters, \
+         replaceAfter (in seconds), maxLearners or size",
     );
     pub(crate) const DOWNGRADE_FORMAT: Self =
         Self::from_static(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
@@ -116,15 +117,19 @@ impl ApiError {
     pub(crate) const DOWNGRADE_NONE: Self =
         Self::from_static(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
     pub(crate) const MALFORMED_BODY: Self =
-        Self::from_static(Code::InvalidArgument, "the chunks of the body are malformed");
+        Self::from_static(Code::InvalidArgument, "the chunked request body is malformed");
     pub(crate) const BUSY: Self =
         Self::from_static(Code::Unavailable, "too many requests have large bodies: try again later");
-    pub(crate) const BAD_ESCAPE: Self =
-        Self::from_static(Code::InvalidArgument, "the path has a % without two hex digits");
-    pub(crate) const BAD_REVISION: Self = Self::from_static(Code::InvalidArgument, "rev is not a revision");
+    pub(crate) const BAD_ESCAPE: Self = Self::from_static(
+        Code::InvalidArgument,
+        "the path contains a % that is not followed by two hex digits",
+    );
+    pub(crate) const BAD_REVISION: Self =
+        Self::from_static(Code::InvalidArgument, "rev must be a revision number");
     pub(crate) const BAD_ETAG: Self = Self::from_static(
         Code::InvalidArgument,
-        "If-Match has something else than entity tags such as \"7\"",
+        "If-Match accepts only `*` or entity tags such as \"7\", and If-None-Match only `*`. Do not send \
+         both headers",
     );
 
     pub(crate) const SESSION_EXPIRED: Self = Self::from_static(Code::Unknown, "mutex: session is expired");
@@ -134,32 +139,33 @@ impl ApiError {
         Self::from_static(Code::Unknown, "\"leader\" field must be provided");
     pub(crate) const TOO_MANY_WAITERS: Self = Self::from_static(
         Code::Unavailable,
-        "too many calls wait for their turn on this board: ask another one",
+        "too many lock and election calls are waiting on this board. Try another board",
     );
     pub(crate) const STOPPED: Self = Self::from_static(Code::Unavailable, "etcdserver: server stopped");
 
     pub(crate) const BAD_CLUSTER_SIZE: Self =
-        Self::from_static(Code::InvalidArgument, "size is not a whole number from 1 to 9");
+        Self::from_static(Code::InvalidArgument, "size must be a whole number from 1 to 9");
     pub(crate) const REMOTE_TOKEN_DENIED: Self = Self::from_static(
         Code::PermissionDenied,
-        "discovery tokens are made only for clients on this board itself: ask at a loopback address, or start the board with \
+        "only local clients can create discovery tokens. Use a loopback address, or start the board with \
          --discovery-public",
     );
-    pub(crate) const CROSS_SITE_TOKEN: Self =
-        Self::from_static(Code::PermissionDenied, "web pages of other sites cannot make discovery tokens");
+    pub(crate) const CROSS_SITE_TOKEN: Self = Self::from_static(
+        Code::PermissionDenied,
+        "web pages from other sites cannot create discovery tokens",
+    );
     pub(crate) const TOO_MANY_LOGINS: Self = Self::from_static(
         Code::ResourceExhausted,
         "etcdserver: too many requests: this board checks one password at a time: try again later",
     );
     pub(crate) const TOKENS_BUSY: Self =
-        Self::from_static(Code::Unavailable, "too many discovery tokens are being made: try again later");
+        Self::from_static(Code::Unavailable, "too many discovery tokens are being created. Try again later");
 
     /// The limit on tokens is reached.
     pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
         let days = limits::DISCOVERY_TTL_S / 86_400;
-        let message = format!(
-            "there are {limit} discovery tokens, and no more are allowed: each expires {days} days after it was made"
-        );
+        let message =
+            format!("the limit of {limit} discovery tokens is reached. Each token expires after {days} days");
         ApiError::new(Code::Unavailable, message)
     }
 
@@ -167,9 +173,8 @@ impl ApiError {
     pub(crate) fn token_rate_limited(wait: Duration) -> ApiError {
         let seconds = (wait + Duration::from_millis(999)).as_secs();
         let (limit, minutes) = (limits::DISCOVERY_BURST_MAX, seconds.div_ceil(60));
-        let message = format!(
-            "{limit} discovery tokens were made from this address: another can be made in {minutes} minutes"
-        );
+        let message =
+            format!("this address has created {limit} discovery tokens. Try again in {minutes} minutes");
         ApiError { retry_after_s: Some(seconds), ..ApiError::new(Code::ResourceExhausted, message) }
     }
 
@@ -181,12 +186,12 @@ impl ApiError {
 
     pub(crate) fn unknown_parameter(name: &str, allowed: &[&str]) -> ApiError {
         let allowed = if allowed.is_empty() { "none".to_owned() } else { allowed.join(", ") };
-        let message = format!("unknown parameter {name:?}: there are {allowed}");
+        let message = format!("unknown parameter {name:?}. Allowed parameters: {allowed}");
         ApiError::new(Code::InvalidArgument, message)
     }
 
     pub(crate) fn bad_boolean(name: &str, value: &str) -> ApiError {
-        let message = format!("{name}: {value:?} is neither true nor false");
+        let message = format!("{name} must be true or false, not {value:?}");
         ApiError::new(Code::InvalidArgument, message)
     }
 
@@ -225,7 +230,8 @@ impl ApiError {
     /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
     /// report that the candidate has won.
     pub(crate) fn candidate_deleted() -> ApiError {
-        ApiError::NOT_LEADER.because("the candidate's key is gone: its lease has ended, or it has resigned")
+        ApiError::NOT_LEADER
+            .because("the candidate's key was deleted, because its lease ended or the candidate resigned")
     }
 
     /// Converts an error for the lock and election services. There, etcd passes on the message but not the code.

@@ -9,7 +9,7 @@ use solder_base::types::Histogram;
 pub(crate) struct MetricsWriter(pub(crate) String);
 
 /// Writing to a `String` cannot fail.
-const INFALLIBLE: &str = "a string takes what memory takes";
+const INFALLIBLE: &str = "writing to a String cannot fail";
 
 /// Writes metrics: kind, name, value or values, and help.
 macro_rules! metrics {

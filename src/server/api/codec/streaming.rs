@@ -22,7 +22,7 @@ pub(crate) struct StreamingCall<'w, 'x> {
     decoded_bytes: usize,
 }
 
-const NOT_JSON: &str = "a client of gRPC gets no JSON";
+const NOT_JSON: &str = "a gRPC client never receives JSON";
 
 /// Stops nginx from buffering the messages.
 pub(crate) const UNBUFFERED: (&str, &str) = ("X-Accel-Buffering", "no");

@@ -29,7 +29,7 @@ pub(crate) async fn read_json(exchange: &mut Exchange<'_>) -> HandlerResult<Valu
         error => bad_request(error.to_string()).into(),
     })?;
     let object = serde_json::from_slice(&body).ok().filter(Value::is_object);
-    object.ok_or_else(|| bad_request("the body is no JSON object").into())
+    object.ok_or_else(|| bad_request("the body is not a JSON object").into())
 }
 
 /// The head of a successful JSON response outside of etcd's calls.

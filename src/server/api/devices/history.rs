@@ -21,20 +21,21 @@ const HOURS_MAX: u32 = 24 * 8;
 pub(crate) async fn handle_history(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let query = query::parse_strict(exchange.query(), &["device", "hours", "here"])?;
     let name = query.first("device").unwrap_or_default();
-    let device = DeviceName::parse(name)
-        .ok_or_else(|| bad_request(format!("device={name} is no device: it is called like kitchen/lamp")))?;
+    let device = DeviceName::parse(name).ok_or_else(|| {
+        bad_request(format!("invalid device name {name:?}. Use BOARD/NAME, such as kitchen/lamp"))
+    })?;
     api.require(caller, Need::Read(KeyRange::single(device.key(&KeyPart::State)))).await?;
     let hours = match query.first("hours").map(str::parse::<u32>) {
         None => HOURS_MAX,
         Some(Ok(hours)) => hours,
-        Some(Err(_)) => return Err(bad_request("hours: give a number, for example 24").into()),
+        Some(Err(_)) => return Err(bad_request("hours must be a whole number, such as 24").into()),
     };
     // A request for another board's device is forwarded with `here=true`, which forbids forwarding it again.
     let history = if device.board == api.member.name() {
         json(&view(api)?.history().query(&device.name, i64::from(hours) * 3600).await)
     } else if query.flag("here")? {
         // This board has just been renamed. It must not forward the request to itself under its old name.
-        let reason = format!("{} is not the board of {name}", api.member.name());
+        let reason = format!("board {} does not have device {name}", api.member.name());
         return Err(ApiError::new(Code::Unavailable, reason).into());
     } else {
         let name: String = name.bytes().map(|byte| format!("%{byte:02x}")).collect();

@@ -11,8 +11,8 @@ pub(crate) async fn write_metrics(api: &Api, caller: &Caller, page: &mut Metrics
     let Some(devices) = api.devices.as_ref().and_then(View::agent) else { return };
     let reported = devices.report_stats();
     metrics! { page,
-        counter "solder_device_reports_bytes_total" = reported.bytes, "What the devices of this member have written into the log since its start.";
-        gauge "solder_device_reports_limit_bytes_per_day" = reported.bytes_per_day, "What they may write in a day: --device-report-bytes.";
+        counter "solder_device_reports_bytes_total" = reported.bytes, "Bytes that this member's devices have written to the WAL since Solder started.";
+        gauge "solder_device_reports_limit_bytes_per_day" = reported.bytes_per_day, "Bytes that this member's devices may write per day (--device-report-bytes).";
     }
     let (board, mut readable) = (api.member.name(), Vec::new());
     for (name, report) in devices.reports().await {

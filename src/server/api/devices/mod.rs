@@ -55,7 +55,7 @@ async fn withdraw(api: &Api, caller: &Caller, device: &DeviceName) -> HandlerRes
     api.require(caller, Need::Delete(KeyRange::single(device.key(&KeyPart::Set)))).await?;
     match view(api)?.cancel(device).await {
         Ok(true) => Ok(()),
-        Ok(false) => Err(ApiError::new(Code::NotFound, format!("no command waits for {device}")).into()),
+        Ok(false) => Err(ApiError::new(Code::NotFound, format!("no command is pending for {device}")).into()),
         Err(error) => Err(to_api_error(device, error).into()),
     }
 }

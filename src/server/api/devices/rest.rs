@@ -68,8 +68,9 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
             // The name may also resolve to a free line: a GPIO line that is not in use as a device, and so has no
             // state.
             let state = overview.devices.get(&device.to_string());
-            let state =
-                state.ok_or_else(|| ApiError::new(Code::NotFound, format!("{device} is a free line")))?;
+            let state = state.ok_or_else(|| {
+                ApiError::new(Code::NotFound, format!("{device} is a free line, not a device"))
+            })?;
             serde_json::to_string(state)
         }
     };
@@ -93,7 +94,7 @@ async fn put(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
     let when = match query.first("when") {
         None | Some("now") => IfOffline::Fail,
         Some("back") => IfOffline::Wait,
-        Some(other) => return Err(bad_request(format!("when={other} is neither now nor back")).into()),
+        Some(other) => return Err(bad_request(format!("when must be `now` or `back`, not {other:?}")).into()),
     };
     let is_linearizable = false;
     let overview = overview(api, caller, is_linearizable).await?;

@@ -76,7 +76,7 @@ async fn check_automation(api: &Api, caller: &Caller, exchange: &mut Exchange<'_
 }
 
 fn parse_device(name: &str) -> ApiResult<DeviceName> {
-    DeviceName::parse(name).ok_or_else(|| bad_request("that is no device"))
+    DeviceName::parse(name).ok_or_else(|| bad_request("invalid device name"))
 }
 
 /// A server-sent event: its name and its JSON data.

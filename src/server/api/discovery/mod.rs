@@ -105,7 +105,7 @@ pub(super) async fn handle(
         "GET" | "HEAD" => get(api, &token, &name, exchange).await,
         "PUT" => put(api, &token, &name, exchange).await,
         "DELETE" => Err(V2ErrorKind::ReadOnly
-            .with_cause("members of a token are never removed: make a new token")
+            .with_cause("members cannot be removed from a token. Create a new token")
             .into()),
         _ => Err(V2ErrorKind::Method.with_cause("only GET and PUT are supported").into()),
     };
@@ -137,13 +137,17 @@ async fn get(api: &Api, token: &Token, name: &str, exchange: &mut Exchange<'_>) 
 async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) -> DiscoveryResult {
     let query = query::parse_lenient(exchange.query());
     if query.first("prevExist").is_some_and(|value| value != "false") {
-        let cause = "a registration cannot be changed, only made: use prevExist=false";
+        let cause = "a registration can be created but not changed. Use prevExist=false";
         return Err(V2ErrorKind::InvalidField.with_cause(cause).into());
     }
     let form = read_form(exchange).await?;
     let value = match &form[..] {
         [(name, value)] if name == "value" => value,
-        _ => return Err(V2ErrorKind::InvalidForm.with_cause("one field is expected: value=NAME=URL").into()),
+        _ => {
+            return Err(V2ErrorKind::InvalidForm
+                .with_cause("expected exactly one field: value=NAME=URL")
+                .into());
+        }
     };
     let node = register(api, token, id, value).await?;
     let body = document::created(token, &node);
@@ -159,7 +163,7 @@ async fn read_form(exchange: &mut Exchange<'_>) -> DiscoveryResult<Vec<(String, 
         Err(error) => return Err(V2ErrorKind::InvalidForm.with_cause(error.to_string()).into()),
     };
     let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());
-    pairs.ok_or_else(|| V2ErrorKind::InvalidForm.with_cause("the form is not well encoded").into())
+    pairs.ok_or_else(|| V2ErrorKind::InvalidForm.with_cause("the form is not correctly URL-encoded").into())
 }
 
 /// Sends a response. `index` is the token's current index.

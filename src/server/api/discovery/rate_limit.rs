@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(limiter.try_acquire(host(1), later), Err(REFILL_INTERVAL), "one, and not one more");
         let long_after = later + 2 * FULL_REFILL;
         assert!((0..burst).all(|_| limiter.try_acquire(host(1), long_after).is_ok()));
-        assert!(limiter.try_acquire(host(1), long_after).is_err(), "no more at once for having waited");
+        assert!(limiter.try_acquire(host(1), long_after).is_err(), "waiting does not raise the burst limit");
     }
 
     #[test]
@@ -98,7 +98,7 @@ mod tests {
             assert_eq!(limiter.try_acquire(host(client), now), Ok(()));
         }
         assert_eq!(limiter.clients.borrow().len(), CLIENTS_MAX);
-        assert!(limiter.try_acquire(host(0), now).is_err(), "others do not help who has made many");
+        assert!(limiter.try_acquire(host(0), now).is_err(), "other clients do not reset a client's limit");
         assert_eq!(limiter.try_acquire(host(9999), now + FULL_REFILL + REFILL_INTERVAL), Ok(()));
         assert_eq!(limiter.clients.borrow().len(), 1);
     }

@@ -40,7 +40,8 @@ pub(super) async fn register<'m>(
         if registry.is_full() {
             let size = registry.node(SIZE_PATH).map_or("?", |node| node.value);
             let count = registry.members().count();
-            let cause = format!("{count} members have registered for a cluster of {size}: make a new token");
+            let cause =
+                format!("{count} members have registered for a cluster of {size}. Create a new token");
             return Err(V2ErrorKind::ReadOnly.with_cause(cause).at_index(index).into());
         }
         // The transaction fails if the registry has changed since it was read.

@@ -91,13 +91,14 @@ pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error
         return Err(V2ErrorKind::ReadOnly.with_cause("a token cannot be changed"));
     }
     if !is_id(id) {
-        return Err(V2ErrorKind::InvalidField.with_cause("an id has letters, digits, - and ., at most 64"));
+        return Err(V2ErrorKind::InvalidField
+            .with_cause("an ID must be at most 64 letters, digits, hyphens and dots"));
     }
     let is_named =
         |part: &str| part.split_once('=').is_some_and(|(name, url)| !name.is_empty() && url.contains("://"));
     if value.len() > limits::DISCOVERY_VALUE_BYTES_MAX || !value.split(',').all(is_named) {
         let cause = format!(
-            "the value is not NAME=URL[,NAME=URL], of at most {} bytes",
+            "the value must be NAME=URL[,NAME=URL] and at most {} bytes long",
             limits::DISCOVERY_VALUE_BYTES_MAX
         );
         return Err(V2ErrorKind::InvalidField.with_cause(cause));

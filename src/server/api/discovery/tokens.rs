@@ -94,7 +94,7 @@ async fn store_token(api: &Api, token: &Token, size: u8, lease: LeaseId) -> ApiR
         failure: Vec::new(),
     };
     let outcome = api.propose_txn(txn).await?;
-    assert!(outcome.succeeded, "128 drawn bits came twice");
+    assert!(outcome.succeeded, "two random 128-bit tokens collided");
     Ok(())
 }
 

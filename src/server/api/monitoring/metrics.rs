@@ -73,7 +73,7 @@ impl MetricsWriter {
     fn positions(&mut self, api: &Api) {
         if let Some(source) = api.member.membership().replication_source() {
             metrics! { self,
-                gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that sends this one its entries.";
+                gauges "solder_source" = [(format!("source=\"{source}\""), 1)], "The member that replicates entries to this member.";
             }
         }
         let positions = api.member.membership().local_positions().into_iter().filter_map(|(item, age)| {
@@ -84,7 +84,7 @@ impl MetricsWriter {
         if !behind.is_empty() {
             metrics! { self,
                 gauges "solder_member_behind_entries" = behind, "On the leader: committed entries that a member lacks.";
-                gauges "solder_member_position_age_seconds" = ages, "On the leader: how long ago that was so.";
+                gauges "solder_member_position_age_seconds" = ages, "On the leader: seconds since a member's position was measured.";
             }
         }
     }
@@ -141,7 +141,7 @@ impl MetricsWriter {
             gauge "etcd_debugging_mvcc_watcher_total" = figures.watchers, "Total number of watchers.";
             gauge "etcd_debugging_mvcc_slow_watcher_total" = figures.slow_watchers, "Total number of unsynced slow watchers.";
             gauge "etcd_debugging_mvcc_pending_events_total" = figures.pending_events, "Total number of pending events to be sent.";
-            gauge "solder_store_pending_bytes" = figures.pending_bytes, "Bytes of changes that are in the log and not yet in the database.";
+            gauge "solder_store_pending_bytes" = figures.pending_bytes, "Bytes of changes that are in the WAL but not yet in the database.";
             counter "solder_slow_requests_total" = figures.slow_requests, "Requests that took longer than --warning-unary-request-duration.";
         }
     }
@@ -194,10 +194,10 @@ impl MetricsWriter {
     /// Writes the SD card wear metrics. Values that are not known yet are omitted.
     fn wear(&mut self, wear: &Wear) {
         metrics! { self,
-            counter "solder_disk_written_bytes_total" = wear.bytes, "What this member has written to its disk for log and database since its start.";
-            optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_per_day(), "The same in a day: the mean of the last week, or since the start.";
-            optional_gauge "solder_card_endurance_bytes" = wear.card_endurance_bytes, "What can be written to a new card: --card-endurance.";
-            optional_gauge "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "How long a new card lasts at this rate.";
+            counter "solder_disk_written_bytes_total" = wear.bytes, "Bytes written to disk for the WAL and the database since Solder started.";
+            optional_gauge "solder_disk_written_bytes_per_day" = wear.bytes_per_day(), "Bytes written to disk per day, averaged over the last week or since Solder started.";
+            optional_gauge "solder_card_endurance_bytes" = wear.card_endurance_bytes, "Bytes that can be written to a new SD card (--card-endurance).";
+            optional_gauge "solder_card_lifetime_seconds" = wear.card_days().map(|days| days.saturating_mul(86_400)), "Estimated lifetime of a new SD card at the current write rate.";
         }
     }
 

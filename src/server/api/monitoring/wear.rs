@@ -124,7 +124,7 @@ impl WearMeter {
         self.is_warning.set(days < if self.is_warning.get() { CLEAR_ABOVE_DAYS } else { WARN_BELOW_DAYS });
         self.is_warning.get().then(|| {
             format!(
-                "the card wears out early: a new one lasts {} at what this board writes, {}",
+                "the SD card is wearing out early. A new card lasts {} at this board's write rate of {}",
                 format_lifetime(days),
                 wear.describe_rate()
             )
@@ -165,9 +165,9 @@ impl Wear {
         match self.bytes_per_day() {
             Some(bytes) => format!("{} a day (mean of {time})", units::format_size(bytes)),
             None if self.period < Duration::from_secs(60) => {
-                format!("{} since its start", units::format_size(self.bytes))
+                format!("{} since Solder started", units::format_size(self.bytes))
             }
-            None => format!("{} since its start {time} ago", units::format_size(self.bytes)),
+            None => format!("{} since Solder started {time} ago", units::format_size(self.bytes)),
         }
     }
 
@@ -176,7 +176,7 @@ impl Wear {
         self.bytes_per_day()?;
         Some(match (self.card_days(), self.card_endurance_bytes) {
             (Some(days), _) => format!("a new card lasts {} at this rate", format_lifetime(days)),
-            (None, Some(_)) => "how long a card lasts is known after a day".into(),
+            (None, Some(_)) => "the card's lifetime is estimated after a day".into(),
             (None, None) => {
                 "set `--card-endurance`, for example to 30TB, to see how long a card lasts at this rate"
                     .into()
@@ -203,8 +203,9 @@ fn format_lifetime(days: u64) -> String {
     }
 }
 
-const WEAR_FIX: &str = "write values only when they change, and several changes in one transaction, or put the data on a disk that endures \
-                        more (--data-dir). If the card endures more than --card-endurance says, correct that";
+const WEAR_FIX: &str = "write values only when they change, and batch changes in one transaction. Or move \
+    the data to a more durable disk (--data-dir). If the card's rated endurance is higher than \
+    --card-endurance, correct that setting";
 
 /// Keeps the warning of this board's status up to date.
 pub async fn watch_wear(api: Rc<Api>) {
@@ -215,7 +216,7 @@ pub async fn watch_wear(api: Rc<Api>) {
             Some(condition) if warned => api.member.health().report(condition),
             Some(condition) => api.member.health().warn(condition),
             None if warned => {
-                log::info!("the card no longer wears out early: this board writes less now");
+                log::info!("the SD card is no longer wearing out early, because this board writes less");
                 api.member.health().clear(CARD_WEAR);
             }
             None => {}
@@ -256,8 +257,8 @@ mod tests {
     #[test]
     fn sentences() {
         let minutes = Duration::from_secs(300);
-        assert_eq!(wear(3_400_000, Duration::ZERO, None).describe_rate(), "3.4 MB since its start");
-        assert_eq!(wear(3_400_000, minutes, None).describe_rate(), "3.4 MB since its start 5 min ago");
+        assert_eq!(wear(3_400_000, Duration::ZERO, None).describe_rate(), "3.4 MB since Solder started");
+        assert_eq!(wear(3_400_000, minutes, None).describe_rate(), "3.4 MB since Solder started 5 min ago");
         assert!(wear(GB, minutes, Some(TB)).to_rpc().is_none());
         let status = |wear: Wear| wear.to_rpc().map(|status| status.text).unwrap_or_default();
         assert_eq!(
@@ -266,7 +267,7 @@ mod tests {
         );
         assert!(
             status(wear(GB, 3 * HOUR, Some(TB)))
-                .ends_with("8.0 GB a day (mean of 3 h); how long a card lasts is known after a day")
+                .ends_with("8.0 GB a day (mean of 3 h); the card's lifetime is estimated after a day")
         );
         assert!(status(wear(GB, DAY, None)).contains("; set `--card-endurance`"));
     }

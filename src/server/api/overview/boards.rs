@@ -84,7 +84,7 @@ fn compat_notes(conditions: &[Condition]) -> Vec<String> {
 
 fn describe_disk(api: &Api, status: &Status) -> String {
     let size = units::format_size;
-    let data = format!("{} of {} for data used", size(status.db_in_use_bytes), size(status.quota_bytes));
+    let data = format!("{} of the {} quota used", size(status.db_in_use_bytes), size(status.quota_bytes));
     match api.member.health().disk_usage() {
         Some(disk) => {
             format!("{data}; {} of {} free on the disk", size(disk.free_bytes), size(disk.size_bytes))
@@ -152,7 +152,7 @@ async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
 /// Builds the JSON of one board. `known` is the board's `own_status`, or the reason why it is unavailable. `all` holds
 /// the conditions of all boards and of the cluster.
 ///
-/// An offline board, or a board whose poll has timed out, gets a condition that says so. Any other failure of the poll
+/// An offline board, or a board whose poll has timed out, gets a matching condition. Any other failure of the poll
 /// only appears as text in the field `unknown`. `state` is "away" for an offline board, "awaited" while its
 /// reachability is not known yet, and otherwise "warning" or "good".
 fn board_status(

@@ -36,8 +36,7 @@ pub fn summarize(overview: &mut Value) {
     }
     // Errors first, then warnings, then the rest: `false` sorts before `true`.
     all.sort_by_key(|condition| ["error", "warning"].map(|severity| condition.severity != severity));
-    overview["summary"] =
-        format!("{} {}: {summary}", boards.len(), if boards.len() == 1 { "board" } else { "boards" }).into();
+    overview["summary"] = summary.into();
     overview["conditions"] = json!(all);
 }
 
@@ -49,7 +48,7 @@ pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     })
 }
 
-/// How many more boards may fail before writes stop.
+/// Returns the headline: how many more boards may fail before writes stop.
 /// Only current voters count: those that are online and not stale. A stale board misses changes although it is online,
 /// for example because its disk is full. `is_blocked`: some condition says that writes are blocked.
 fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
@@ -58,26 +57,33 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let current = online.iter().filter(|board| board["isStale"] != true);
     let mut current: Vec<&str> = current.map(|board| text(&board["name"])).collect();
     current.sort_unstable();
-    let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+    let (total, count, quorum) = (boards.len(), voters.len(), voters.len() / 2 + 1);
+    let noun = if count == total { "boards" } else { "voters" };
+    let advice = if total == 2 { ". Add a third board" } else { "" };
     // The number of spare voters, or `None` if fewer than a quorum are current.
     match current.len().checked_sub(quorum) {
-        _ if boards.len() == 1 => {
-            "no other board has a copy of its data. Add one with `solder invite`".to_owned()
+        _ if total == 1 => {
+            "1 board: no other board has a copy of its data. Add one with `solder invite`".to_owned()
         }
         _ if online.len() < quorum => {
-            format!("no quorum, {} of {count} voters online. Writes are blocked", online.len())
+            format!("No quorum: {} of {count} {noun} online. Writes are blocked", online.len())
         }
-        None => format!("only {} of {count} voters can store changes. Writes are blocked", current.len()),
+        None => format!(
+            "{total} boards: only {} of {count} voters can store changes. Writes are blocked",
+            current.len()
+        ),
         // Boards count as online for a moment after they have failed.
-        _ if is_blocked => "writes are blocked".to_owned(),
-        Some(0) => format!("no failover. Writes stop if {} fails", current.join(" or ")),
-        Some(1) => "one may fail".to_owned(),
-        Some(spare) => format!("{spare} may fail"),
+        _ if is_blocked => format!("{total} boards: writes are blocked"),
+        Some(0) => {
+            format!("{total} boards, no failover: writes stop if {} fails{advice}", current.join(" or "))
+        }
+        Some(1) => format!("{total} boards: one may fail"),
+        Some(spare) => format!("{total} boards: {spare} may fail"),
     }
 }
 
 /// Returns a device's most important problem: a failure, then a broken automation, then throttling. An offline device
-/// has no condition of its own.
+/// has no separate condition.
 fn device_condition(item: &Value) -> Option<Condition> {
     let (device, name) = (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
     let reason = text(&device["reason"]);
@@ -143,13 +149,14 @@ mod tests {
     #[test]
     fn only_current_voters_count_towards_the_tolerance() {
         for (boards, expected) in [
-            ("vl", "2 boards: no failover. Writes stop if b0 fails"),
-            ("vv", "2 boards: no failover. Writes stop if b0 or b1 fails"),
+            ("vl", "2 boards, no failover: writes stop if b0 fails. Add a third board"),
+            ("vv", "2 boards, no failover: writes stop if b0 or b1 fails. Add a third board"),
             ("vvvll", "5 boards: one may fail"),
-            ("vov", "3 boards: no failover. Writes stop if b0 or b2 fails"),
-            ("vvs", "3 boards: no failover. Writes stop if b0 or b1 fails"),
+            ("vov", "3 boards, no failover: writes stop if b0 or b2 fails"),
+            ("vvs", "3 boards, no failover: writes stop if b0 or b1 fails"),
             ("vos", "3 boards: only 1 of 3 voters can store changes. Writes are blocked"),
-            ("voo", "3 boards: no quorum, 1 of 3 voters online. Writes are blocked"),
+            ("voo", "No quorum: 1 of 3 boards online. Writes are blocked"),
+            ("vool", "No quorum: 1 of 3 voters online. Writes are blocked"),
             ("vvvvv", "5 boards: 2 may fail"),
             ("vvvvs", "5 boards: one may fail"),
         ] {

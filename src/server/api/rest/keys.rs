@@ -55,7 +55,7 @@ const EXPOSE_ETAG: (&str, &str) = ("Access-Control-Expose-Headers", "ETag");
 const SANDBOX: (&str, &str) = ("Content-Security-Policy", "sandbox");
 
 /// `curl -d` sends a POST by default.
-const POST_TEXT: &[u8] = b"POST stores nothing here: use PUT, with curl: curl -X PUT -d VALUE URL\n";
+const POST_TEXT: &[u8] = b"POST does not store a key. Use PUT, for example: curl -X PUT -d VALUE URL\n";
 const POST_HEAD: ResponseHead<'static> = ResponseHead {
     status: status::METHOD_NOT_ALLOWED,
     content_type: "text/plain; charset=utf-8",
@@ -108,7 +108,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
         return events::watch(api, range, start.map(Revision), exchange).await;
     }
     if query.first("rev").is_some() {
-        return Err(ApiError::unknown_parameter("rev", &["prefix", "watch (and rev with it)"]).into());
+        return Err(ApiError::unknown_parameter("rev", &["prefix", "watch, rev (only with watch)"]).into());
     }
     if is_prefix { list(api, range, exchange).await } else { get_value(api, range, exchange).await }
 }
@@ -233,7 +233,7 @@ async fn put(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
             let head = ResponseHead { status: status::OK, content_type: "", headers };
             Ok(exchange.reply(head, b"").await?)
         }
-        Some(part) => panic!("a put led to {part:?}"),
+        Some(part) => panic!("unexpected result of a put: {part:?}"),
         None => precondition_failed(exchange).await,
     }
 }
@@ -247,7 +247,7 @@ async fn delete(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<
     let op = TxnOp::DeleteRange(DeleteRangeRequest { range: range.clone(), prev_kv: false });
     let deleted = match propose(api, &condition, range, vec![op]).await? {
         Some(OpOutcome::Delete(delete)) => delete.deleted,
-        Some(part) => panic!("a delete led to {part:?}"),
+        Some(part) => panic!("unexpected result of a delete: {part:?}"),
         None => return precondition_failed(exchange).await,
     };
     if is_prefix {
@@ -307,7 +307,7 @@ impl Precondition {
     fn compares(&self, range: KeyRange) -> Vec<Compare> {
         let (result, value) = match *self {
             Precondition::Always => return Vec::new(),
-            Precondition::OneOf(_) => unreachable!("each revision is compared by itself"),
+            Precondition::OneOf(_) => unreachable!("each revision is compared separately"),
             Precondition::Exists => (CompareResult::Greater, CompareValue::Version(0)),
             Precondition::Absent => (CompareResult::Equal, CompareValue::Version(0)),
             Precondition::Revision(revision) => (CompareResult::Equal, CompareValue::Mod(revision)),
@@ -366,7 +366,7 @@ fn matches_etag(tags: &[u8], tag: &str) -> bool {
 fn parse_ttl(text: &str) -> ApiResult<i64> {
     let invalid = |error| bad_request(format!("ttl: {error}"));
     match input::parse_duration(text, input::SECOND).map(input::ceil_seconds).map_err(invalid)? {
-        0 => Err(invalid("a TTL must be longer than zero: write for example 10s, 5min or 1 day".into())),
+        0 => Err(invalid("a TTL must be longer than zero, such as 10s, 5min or 1 day".into())),
         seconds if seconds > limits::LEASE_TTL_MAX_S => Err(Error::LeaseTtlTooLarge.into()),
         seconds => Ok(seconds),
     }
@@ -385,10 +385,7 @@ mod tests {
         }
         for bad in ["", "s", "10x", "-1s", "0", "1,5s", "99999999999999999999s"] {
             let error = parse_ttl(bad).expect_err(bad);
-            assert!(
-                error.code == Code::InvalidArgument && error.message.contains("write for example"),
-                "{error:?}"
-            );
+            assert!(error.code == Code::InvalidArgument && error.message.contains("10s"), "{error:?}");
         }
         assert_eq!(parse_ttl("9000000001"), Err(Error::LeaseTtlTooLarge.into()));
     }

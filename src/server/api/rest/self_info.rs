@@ -61,7 +61,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
         Some(text) => {
             let after = text.parse().ok().filter(|revision| (0..i64::MAX).contains(revision));
             let invalid =
-                || bad_request(format!("wait: {text:?} is no revision: use the one of an earlier answer"));
+                || bad_request(format!("wait must be a revision from an earlier response, not {text:?}"));
             let after = after.ok_or_else(invalid)?;
             wait_for_change(api, &board, Revision(after), exchange).await?;
         }

@@ -75,27 +75,28 @@ async fn change(
     let board = api.member.name();
     api.require(caller, Need::Write(KeyRange::single(key(&name, &board)))).await?;
     let body = exchange.body(api.options.request_bytes_max).await?;
-    let text = String::from_utf8(body).map_err(|_| bad_request("the body is no text"))?;
+    let text = String::from_utf8(body).map_err(|_| bad_request("the body is not UTF-8 text"))?;
     let query = exchange.query();
     let (request, done) = match health {
         "" if exchange.method() == "DELETE" => {
             let is_temporary = query::parse_strict(query, &["temporary"])?.flag("temporary")?;
             let remove = if is_temporary { ServiceRequest::RemoveTemporary } else { ServiceRequest::Remove };
-            (remove, "is no longer served here")
+            (remove, "is no longer registered")
         }
-        "" => (ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?), "is served here"),
+        "" => (ServiceRequest::Add(parse_description(query, &text).map_err(bad_request)?), "is registered"),
         health => {
             query::parse_strict(query, &[])?;
             if health == "pass" {
-                (ServiceRequest::Heartbeat, "is well")
+                (ServiceRequest::Heartbeat, "is healthy")
             } else {
-                (ServiceRequest::Fail(text.trim().to_owned()), "fails")
+                (ServiceRequest::Fail(text.trim().to_owned()), "is unhealthy")
             }
         }
     };
-    let services = api.services.as_ref().ok_or_else(|| bad_request("this board serves nothing"))?;
+    let services =
+        api.services.as_ref().ok_or_else(|| bad_request("services are not available on this board"))?;
     let (status, text) = match services.send(&name, request).await {
-        Ok(()) => (status::OK, format!("{name} {done}, at {board}\n")),
+        Ok(()) => (status::OK, format!("{name} {done} on {board}\n")),
         Err(ServiceError::NotFound(what)) => (status::NOT_FOUND, format!("{what}\n")),
         Err(ServiceError::Invalid(what)) => return Err(bad_request(what).into()),
     };
@@ -131,7 +132,7 @@ fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
         return if text.is_empty() || text.contains('=') {
             parse_form(text)
         } else {
-            Err(format!("{text:?} describes no service: write for example port=8080&check=/health"))
+            Err(format!("{text:?} is not a service description. Example: port=8080&check=/health"))
         };
     }
     let plain = |value: &Value| match value {
@@ -151,11 +152,11 @@ fn parse_body(text: &str) -> Result<Vec<(String, String)>, String> {
             }
             value => plain(value),
         };
-        let text = text.ok_or_else(|| format!("{key}: {value} is no value here"))?;
+        let text = text.ok_or_else(|| format!("invalid value for {key}: {value}"))?;
         Ok((key.to_ascii_lowercase(), text))
     };
     let object: serde_json::Map<String, Value> =
-        serde_json::from_str(text).map_err(|error| format!("the body is no JSON object: {error}"))?;
+        serde_json::from_str(text).map_err(|error| format!("the body is not a JSON object: {error}"))?;
     object.iter().map(pair).collect()
 }
 
@@ -175,13 +176,13 @@ mod tests {
         assert_eq!(parse(""), "");
         let json = r#"{"Port": 8080, "udp": true, "tags": ["a", "b"], "meta": {"path": "/x"}}"#;
         assert_eq!(parse(json), "meta=path=/x port=8080 tags=a,b udp=true");
-        assert_eq!(parse(r#"{"port": null}"#), "port: null is no value here");
-        assert!(parse("{port: 1}").starts_with("the body is no JSON object"));
+        assert_eq!(parse(r#"{"port": null}"#), "invalid value for port: null");
+        assert!(parse("{port: 1}").starts_with("the body is not a JSON object"));
         assert!(parse("a=%zz").contains("%-escape"));
         assert_eq!(parse("tags=a&meta=x=1&Tags=b&meta=y=2"), "meta=x=1,y=2 tags=a,b");
         assert_eq!(parse("port=80&port=81"), "port is given twice");
         assert!(
-            parse("port: 80").starts_with("\"port: 80\" describes no service: write for example port=8080")
+            parse("port: 80").starts_with("\"port: 80\" is not a service description. Example: port=8080")
         );
         let both = parse_description(Some("port=80&tags=a"), r#"{"tags": ["b"]}"#).expect("right");
         assert_eq!((&*both["port"], &*both["tags"]), ("80", "a,b"));

@@ -113,7 +113,7 @@ impl StreamHandler for WatchRequest {
 /// Returns an error if this member has stopped sending events.
 ///
 /// A large message first waits until slow clients have read their backlog (`backpressure`). It then waits for `share`,
-/// its reservation in the memory budget for events. The next message may change meanwhile, hence the loop.
+/// its reservation in the memory budget for events. The next message may change during the wait, hence the loop.
 pub(crate) async fn next_message(
     stream: &mut WatchStream,
     backpressure: &Backpressure,
@@ -255,9 +255,7 @@ impl WatchSession {
                 call.respond(WatchResponse { header: Some(header), watch_id, ..Default::default() }).await
             }
             WatchUpdate::Compacted(_) if self.sender.is_mid_message() => {
-                log::warn!(
-                    "ended a watch in the middle of a message: the rest of revision {revision} is compacted"
-                );
+                log::warn!("aborted a watch in mid-message: the rest of revision {revision} was compacted");
                 Err(Closed)
             }
             WatchUpdate::Compacted(compacted) => {
