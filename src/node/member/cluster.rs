@@ -60,7 +60,8 @@ impl Cluster {
             && let Err(error) = self.0.engine.update_identity(|identity| identity.former_name = None)
         {
             log::warn!(
-                "this board still remembers its former name, and looks for keys under it at the next start: {error}"
+                "cannot clear this board's former name: {error}. The board will look for keys under that \
+                 name again at the next start"
             );
         }
     }

@@ -65,7 +65,7 @@ impl OwnLease {
                 if self.id.replace(id) == Some(id) { LeaseOutcome::Renewed } else { LeaseOutcome::New }
             }
             Err(error) => {
-                log::debug!("the lease of this board is renewed later: {error}");
+                log::debug!("cannot renew this board's lease, will retry: {error}");
                 self.on_failure(&error);
                 LeaseOutcome::Failed
             }

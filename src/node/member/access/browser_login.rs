@@ -90,7 +90,7 @@ impl AuthHandle<'_> {
             return Err(invalid_code(token_name));
         }
         self.discard_lease(code_lease).await;
-        log::info!("a browser uses the access {token_name} now");
+        log::info!("a browser has logged in with the access token {token_name}");
         let credential = Credential { name: format!("{BROWSER_PREFIX}{token_name}"), secret };
         self.engine.wait_with_timeout(CACHE_TIMEOUT, |core| core.rights(&credential).is_some()).await;
         Ok(credential)
@@ -99,8 +99,8 @@ impl AuthHandle<'_> {
 
 fn invalid_code(token_name: &str) -> InviteError {
     InviteError::Refused(format!(
-        "this code was used already, or is older than {} minutes: run `solder access revoke {token_name}` and `solder access new \
-         {token_name}` on a board, and scan the new one",
+        "this login code was already used, or is older than {} minutes. Run `solder access revoke \
+         {token_name}` and `solder access new {token_name}` on a board, then scan the new code",
         CODE_TTL_S / 60
     ))
 }

@@ -95,7 +95,8 @@ impl AuthHandle<'_> {
         let count = self.engine.with_core(|core| core.tokens.tokens().keys().filter(is_client_token).count());
         if count >= ACCESS_TOKENS_MAX {
             return Err(InviteError::Refused(format!(
-                "there are {ACCESS_TOKENS_MAX} accesses: end some with `solder access revoke NAME`"
+                "the limit of {ACCESS_TOKENS_MAX} access tokens is reached. Revoke some with `solder access \
+                 revoke NAME`"
             )));
         }
         let (lease, ttl_s) = self.member.joining().grant_internal_lease(ttl_s).await?;
@@ -115,12 +116,13 @@ impl AuthHandle<'_> {
             self.discard_lease(code_lease).await;
             self.discard_lease(lease).await;
             return Err(InviteError::Refused(format!(
-                "there is an access {name:?} already: choose another name, or end it with `solder access revoke {name}`"
+                "the access token {name:?} already exists. Choose another name, or run `solder access revoke \
+                 {name}`"
             )));
         }
         self.discard_lease(old_code_lease).await;
         self.wait_for_code(name).await;
-        log::info!("made the access {name}");
+        log::info!("created the access token {name}");
         // The first token makes all boards serve HTTPS. Wait for them, so that the URL lists other boards to fail over
         // to.
         self.engine.wait_with_timeout(HTTPS_READY_TIMEOUT, |core| core.all_serve_https()).await;
@@ -139,8 +141,8 @@ impl AuthHandle<'_> {
             Ok(())
         } else {
             Err(InviteError::Refused(
-                "the members of this cluster have no CA of their own, which clients could trust: give each --cert-file and \
-                 --key-file, and listen on https:// with --listen-client-urls"
+                "this cluster has no CA that clients could trust. Start each member with --cert-file, \
+                 --key-file and an https:// URL in --listen-client-urls"
                     .into(),
             ))
         }
@@ -190,7 +192,7 @@ impl AuthHandle<'_> {
         self.member.internal_write(vec![delete_key(&key), browser, code]).await?;
         self.discard_lease(token.lease).await;
         self.discard_lease(code_lease).await;
-        log::info!("revoked the access {name}");
+        log::info!("revoked the access token {name}");
         Ok(true)
     }
 
@@ -231,7 +233,7 @@ impl AuthHandle<'_> {
         });
         for name in expired {
             if let Err(error) = self.revoke_token(&name).await {
-                log::debug!("the access {name} is over, but still listed: {error}");
+                log::debug!("cannot remove the expired access token {name}: {error}");
             }
         }
     }
@@ -274,7 +276,7 @@ impl AuthHandle<'_> {
                 let key = format!("{ACCESS_PREFIX}{}", own.name);
                 let result = self.member.internal_write(vec![put(key, value.encode(), LeaseId::NONE)]).await;
                 if let Err(error) = result {
-                    log::debug!("the other boards do not know this board's access yet: {error}");
+                    log::debug!("cannot publish this board's access token yet: {error}");
                 }
             }
             Timer::after(RETRY_DELAY).await;
@@ -321,13 +323,13 @@ fn check_name(name: &str) -> Result<(), InviteError> {
         Ok(())
     } else {
         Err(InviteError::Refused(format!(
-            "{name:?} cannot be the name of an access: use up to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.', for example \
-             laptop"
+            "invalid access token name {name:?}. Use up to {NAME_BYTES_MAX} letters, digits, '-', '_' and \
+             '.', for example laptop"
         )))
     }
 }
 
-/// The parts of an access URL.
+/// The parts of an access token's URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessUrl {
     /// `host:port` of boards.
@@ -342,24 +344,25 @@ impl AccessUrl {
         let url = solder_base::input::clean_url(text);
         let invalid = |reason: &str| {
             format!(
-                "this is no URL of an access: {reason}: copy the whole line that `solder access new NAME` prints"
+                "invalid access token URL: {reason}. Copy the whole line that `solder access new NAME` prints"
             )
         };
         if url.contains("/join/") {
-            return Err(invalid("it is an invitation, with which a board joins (`sudo solder join`)"));
+            return Err(invalid("it is an invitation, which is for `sudo solder join`"));
         }
         let rest = url.strip_prefix("https://").ok_or_else(|| invalid("it does not begin with https://"))?;
         let (location, secrets) =
             rest.split_once('#').ok_or_else(|| invalid("the part from # on is missing"))?;
-        let (hosts, name) = location.split_once("/access/").ok_or_else(|| invalid("it has no /access/"))?;
+        let (hosts, name) =
+            location.split_once("/access/").ok_or_else(|| invalid("it does not contain /access/"))?;
         let is_name = |name: &str| check_name(name.strip_prefix(BOARD_PREFIX).unwrap_or(name)).is_ok();
         let (secret, pin) = secrets.split_once('.').ok_or_else(|| invalid("its end is missing"))?;
         let secret: [u8; SECRET_BYTES] =
-            from_hex(secret).ok_or_else(|| invalid("its secret is not complete"))?;
+            from_hex(secret).ok_or_else(|| invalid("its secret is incomplete"))?;
         let pin = from_hex(pin).ok_or_else(|| invalid("its end is missing"))?;
         let hosts: Vec<_> = hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect();
         if hosts.is_empty() || !is_name(name) {
-            return Err(invalid("it has no host or no name"));
+            return Err(invalid("the host or the token name is missing"));
         }
         let credential = Credential { name: name.to_owned(), secret: Secret(secret) };
         Ok(AccessUrl { hosts, credential, pin })
@@ -395,7 +398,7 @@ mod tests {
             (url.split('#').next().unwrap_or_default().into(), "from # on"),
             (url[..url.len() - 1].to_owned(), "end is missing"),
             (url.replace("/access/", "/join/"), "invitation"),
-            (url.replace("laptop", ""), "no name"),
+            (url.replace("laptop", ""), "token name is missing"),
             ("laptop".into(), "https://"),
         ] {
             let error = AccessUrl::parse(&typed).expect_err(&typed);

@@ -117,7 +117,7 @@ pub struct DataDir {
 pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     create_data_dir(path)?;
     if !clean_up_unfinished(path, has_data(path)) {
-        let problem = "a restore was cut off here: run `solder snapshot restore` again, which starts from the beginning";
+        let problem = "a restore was interrupted. Run `solder snapshot restore` again to start over";
         return Err(OpenError::no_store(path, problem));
     }
     // Unexpected files are acceptable only if a member owns the directory, or if `clear` was interrupted.
@@ -207,8 +207,8 @@ impl DataDir {
         identity.starts.record_start(random_id());
         if let Err(error) = self.write(&identity) {
             log::warn!(
-                "{} cannot be written: {error}: should this card be replaced by an older copy of it, the other members may not \
-                 notice",
+                "cannot write {}: {error}. If this SD card is replaced by an older copy, the other members \
+                 may not detect the rollback",
                 self.path.join(MEMBER).display()
             );
             identity.starts = StartHistory::default();
@@ -304,7 +304,8 @@ fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
 
 fn foreign_dir_error(path: &Path, file: &str) -> OpenError {
     OpenError(format!(
-        "{} is not empty and no data directory of solder (it holds {file:?} and no member.toml): give another --data-dir",
+        "{} is not empty and is not a Solder data directory (it contains {file:?} but no member.toml). Use \
+         another --data-dir",
         path.display()
     ))
 }
@@ -313,20 +314,22 @@ fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
     let damaged = |problem: String| {
         let path = path.display();
         OpenError(format!(
-            "{path} is damaged ({problem}): restore it from a copy, or this member from a snapshot or its peers"
+            "{path} is damaged ({problem}). Restore the file from a backup, or restore this member from a \
+             snapshot or from its peers"
         ))
     };
     let FormatHeader { format } = toml::from_str(text).map_err(|error| damaged(one_line(&error)))?;
     if format != FORMAT {
         return Err(OpenError(format!(
-            "{} is of format {format}, this build knows format {FORMAT}: install the build that wrote it, or a newer one",
+            "{} has format {format}, but this version of Solder supports format {FORMAT}. Install the \
+             version that wrote the file, or a newer version",
             path.display()
         )));
     }
     let written: IdentityFile = toml::from_str(text).map_err(|error| damaged(one_line(&error)))?;
     let id = |name: &str, text: &str| match u64::from_str_radix(text, 16) {
         Ok(id) if id != 0 => Ok(id),
-        _ => Err(damaged(format!("{name} {text:?} is no id"))),
+        _ => Err(damaged(format!("{name} {text:?} is not a valid ID"))),
     };
     Ok(Identity {
         cluster: ClusterId(id("cluster_id", &written.cluster_id)?),
@@ -339,7 +342,8 @@ fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
         converting_to: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
         is_forced: written.is_forced.unwrap_or(false),
         founded_s: written.founded_s.unwrap_or(0),
-        starts: parse_starts(&written.starts).ok_or_else(|| damaged("starts cannot be read".into()))?,
+        starts: parse_starts(&written.starts)
+            .ok_or_else(|| damaged("the field `starts` is invalid".into()))?,
     })
 }
 
@@ -357,15 +361,15 @@ fn one_line(error: &toml::de::Error) -> String {
 }
 
 fn create_data_dir(path: &Path) -> Result<(), OpenError> {
-    let failed = |error| io_error(path, "cannot be made", &error);
+    let failed = |error| io_error(path, "cannot be created", &error);
     match fs::metadata(path) {
         Ok(found) if found.is_dir() => Ok(()),
-        Ok(_) => Err(OpenError(format!("{} is no directory: give another --data-dir", path.display()))),
+        Ok(_) => Err(OpenError(format!("{} is not a directory. Use another --data-dir", path.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
             sync_directory(path.parent().unwrap_or(path)).map_err(failed)
         }
-        Err(error) => Err(io_error(path, "cannot be looked at", &error)),
+        Err(error) => Err(io_error(path, "cannot be accessed", &error)),
     }
 }
 
@@ -380,7 +384,7 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
             let result = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
             // The pid is only for a second process's error message. A full copy-on-write disk may reject the write.
             result.unwrap_or_else(|error| {
-                log::debug!("{} does not hold this process's id: {error}", name.display())
+                log::debug!("cannot write the process ID to {}: {error}", name.display())
             });
             Ok(lock)
         }
@@ -391,7 +395,7 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
             let pid = pid.trim().parse::<u32>();
             let holder = pid.map_or_else(|_| "another process".to_owned(), |pid| format!("process {pid}"));
             Err(OpenError(format!(
-                "the data directory {} is in use by {holder}: stop it, or give this one another --data-dir",
+                "the data directory {} is in use by {holder}. Stop that process, or use another --data-dir",
                 path.display()
             )))
         }
@@ -405,7 +409,8 @@ pub fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
 
 pub(crate) fn io_error(path: &Path, problem: &str, error: &io::Error) -> OpenError {
     OpenError(format!(
-        "{} {problem}: {error}: check the path, its owner and permissions, and that the disk is mounted for writing",
+        "{} {problem}: {error}. Check the path, its owner and permissions, and that the disk is mounted \
+         read-write",
         path.display()
     ))
 }

@@ -37,7 +37,7 @@ pub(crate) fn check_level(cluster_level: u32) -> Result<(), OpenError> {
         return Ok(());
     }
     Err(OpenError(format!(
-        "the cluster uses feature level {cluster_level}, and this build supports levels up to {supported}: install the build that the \
-         other members run"
+        "the cluster uses feature level {cluster_level}, but this version of Solder supports only levels up \
+         to {supported}. Install the version that the other members run"
     )))
 }

@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(of(&all[1..], Some(v6), None), "http://[fd00::5]:2379");
         assert_eq!(of(&all, None, None), "http://localhost:2379");
         let configured = ["http://localhost:2379", "http://kitchen.lan:80"];
-        assert_eq!(of(&configured, Some(v4.into()), Some(v4)), configured.join(" "), "what was told stays");
+        assert_eq!(of(&configured, Some(v4.into()), Some(v4)), configured.join(" "), "kept as configured");
     }
 
     #[test]
@@ -124,6 +124,6 @@ mod tests {
         {
             assert_eq!(initial_urls(&configured, &urls(other)), client_urls(&configured), "{other}");
         }
-        assert_eq!(initial_urls(&home, &urls("http://127.0.0.3:2379")), home, "it was told another");
+        assert_eq!(initial_urls(&home, &urls("http://127.0.0.3:2379")), home, "another URL is set");
     }
 }

@@ -128,7 +128,7 @@ pub(crate) struct Engine {
     /// This board's keys and certificates, with which boards authenticate each other. They are created when the first
     /// board is invited.
     pub(crate) board_tls: RefCell<Option<TlsIdentity>>,
-    /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no key of its own.
+    /// The hex-encoded SHA-256 of this board's HTTPS key. Empty if the board has no such key.
     pub(crate) https_key: RefCell<String>,
     /// Held by the task that creates or renews the keys.
     pub(crate) key_lock: Arc<smol::lock::Mutex<()>>,
@@ -162,9 +162,9 @@ impl Engine {
                 core.init_client_urls(&urls);
             }
             // The store thread will hit the same error on its first entry and terminate the process.
-            Err(error) => log::error!("the accesses of clients cannot be read: {error}"),
+            Err(error) => log::error!("cannot read the access tokens: {error}"),
         }
-        core.member_table_changed().expect("the level was looked at when the store was opened");
+        core.member_table_changed().expect("the feature level was checked when the store was opened");
         // There were no alarms before, so a stored CORRUPT alarm about this member takes effect like a new one.
         core.apply_corrupt_alarm(&[]);
         core.adopt_alarm();
@@ -358,7 +358,7 @@ impl Engine {
         self.submit(EngineRequest::Store(StoreJob::FlushAll));
         let is_flushed = |core: &mut Core| core.storage.progress.flushed >= applied;
         if !self.wait_with_timeout(FINAL_FLUSH_TIMEOUT, is_flushed).await {
-            log::warn!("stopping without a last flush: the log holds what it would have written");
+            log::warn!("stopping without a final flush. The unflushed writes are safe in the WAL");
         }
         let peers = self.peers.borrow_mut().take();
         if let Some(peers) = peers {

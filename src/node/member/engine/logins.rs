@@ -97,7 +97,7 @@ mod tests {
         assert_eq!(logins.touch("t.1", after(299)), Some(login("a")));
         assert_eq!(logins.touch("t.1", after(598)), Some(login("a")));
         assert_eq!(logins.touch("t.1", after(898)), None);
-        assert_eq!(logins.touch("t.1", after(0)), None, "it is gone for good");
+        assert_eq!(logins.touch("t.1", after(0)), None, "it stays expired");
     }
 
     #[test]

@@ -40,9 +40,7 @@ impl MemberTable {
                 NodeId(0) => table.cluster = ClusterRow::decode(row).unwrap_or_default(),
                 USERS_ROW => {
                     table.users = Rc::new(AuthState::decode(row).unwrap_or_else(|error| {
-                        log::error!(
-                            "the users and roles cannot be read, so all clients are refused: {error}"
-                        );
+                        log::error!("cannot read the users and roles, so all clients are rejected: {error}");
                         AuthState { is_enabled: true, ..AuthState::default() }
                     }))
                 }
@@ -309,7 +307,7 @@ mod tests {
             MemberRow { peer_urls: vec![url(host).to_string()], ..MemberRow::default() }.encode()
         };
         let mut member_table = MemberTable::new(&[(NodeId(1), at("me"))]);
-        assert!(!member_table.add_url_hint(NodeId(2), url("is")), "nobody has heard of such a member");
+        assert!(!member_table.add_url_hint(NodeId(2), url("is")), "the member is unknown");
         let change = MembershipChange::AddLearner(NodeId(2));
         let payload = Payload::Membership { id: ProposalId::default(), change, info: at("was") };
         member_table.on_appended(&Entry { id: EntryId::default(), payload });

@@ -68,8 +68,8 @@ impl Quota {
         let over = self.used_bytes > self.warn_bytes();
         if over && !self.warned {
             log::warn!(
-                "the store uses {} of {} bytes of its quota: `solder compaction` and `solder defrag` give room, deleting \
-                 keys too; --quota-backend-bytes raises it",
+                "the store uses {} of {} bytes of its quota. To free space, delete keys, and run `solder \
+                 compaction` and `solder defrag`. To raise the quota, set --quota-backend-bytes",
                 self.used_bytes,
                 self.quota_bytes
             );

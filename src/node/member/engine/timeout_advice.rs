@@ -93,8 +93,10 @@ impl TimeoutAdvisor {
         let [round_trip, sync, heartbeat, election] =
             [round_trip, sync, heartbeat, election].map(|time| time.as_millis());
         Some(TIMEOUTS_TOO_SHORT.with(
-            format!("round trips take {round_trip} ms and syncs {sync} ms"),
-            format!("`solder cluster set --heartbeat-interval {heartbeat} --election-timeout {election}` would suit"),
+            format!("the timeouts are too short for round trips of {round_trip} ms and syncs of {sync} ms"),
+            format!(
+                "run `solder cluster set --heartbeat-interval {heartbeat} --election-timeout {election}`"
+            ),
         ))
     }
 }
@@ -118,8 +120,7 @@ mod tests {
     }
 
     fn suits(suggestion: Option<String>, heartbeat_ms: u32, election_ms: u32) -> bool {
-        let timeouts =
-            format!("set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}` would suit");
+        let timeouts = format!("set --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms}`");
         suggestion.is_some_and(|text| text.contains(&timeouts))
     }
 

@@ -68,7 +68,7 @@ impl TokenRecord {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        serde_json::to_vec(self).expect("an access is text").into()
+        serde_json::to_vec(self).expect("a token record serializes").into()
     }
 
     fn access(&self) -> Option<AccessToken> {

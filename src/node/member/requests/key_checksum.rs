@@ -14,7 +14,7 @@ pub(crate) async fn compute_checksums<T>(member: Member) -> T {
                 member.engine.with_core(|core| core.broadcast_checksum(subject, hash));
                 member.engine.schedule_turn();
             }
-            Err(error) => log::debug!("the keys at revision {revision} are not compared: {error}"),
+            Err(error) => log::debug!("cannot compare the keys at revision {revision}: {error}"),
         }
     }
 }

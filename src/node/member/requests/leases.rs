@@ -180,6 +180,6 @@ impl LeaseHandle<'_> {
 }
 
 fn unexpected_reply(reply: &PeerResponse) -> Error {
-    log::error!("a member of another build answered a question with {reply:?}");
+    log::error!("unexpected response from a member that runs another version: {reply:?}");
     Error::NotLeader
 }

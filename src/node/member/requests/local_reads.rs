@@ -54,7 +54,8 @@ async fn collect(
         bytes += matching().map(|row| row.weight_bytes()).sum::<u64>();
         if bytes > BYTES_MAX {
             log::warn!(
-                "the keys from {:?} on take more than {} MiB, which this board does not read at once: delete what is not needed",
+                "the keys starting at {:?} exceed this board's limit of {} MiB for one read. Delete the keys \
+                 that you do not need",
                 range.key,
                 BYTES_MAX >> 20
             );

@@ -332,7 +332,7 @@ impl MembershipHandle<'_> {
         if self.engine.is_stopping() {
             return Err(Error::NoLeader);
         }
-        let proposer = |slot| Proposer::new("change of the members", slot);
+        let proposer = |slot| Proposer::new("membership change", slot);
         self.engine.request(|slot| EngineRequest::ChangeMembers(change, info, proposer(slot))).await.map(drop)
     }
 

@@ -86,7 +86,7 @@ impl HealthHandle<'_> {
             self.engine.with_core(|core| voter_connectivity(core, &links));
         (is_voter && !missing.is_empty()).then(|| {
             let fix =
-                "start what is missing, or remove it if it is lost for good: `solder member remove NAME`";
+                "start the missing boards. If a board is lost for good, run `solder member remove NAME`";
             conditions::BOARD_OFFLINE.with(format!("{MISSING_VOTERS}: {}", format_missing(&missing)), fix)
         })
     }
@@ -117,13 +117,14 @@ impl HealthHandle<'_> {
                 // connect, in which case it cannot tell whether the member is reachable.
                 let (contact, status) = match links.iter().find(|link| link.id == id) {
                     _ if id == me => (Contact::Reachable, "this board".to_owned()),
-                    Some(link) if link.disconnected_for.is_some() && link.tried_for.is_none() => {
-                        (Contact::Pending, format!("{REACHABILITY_UNKNOWN}: only a leader connects with it"))
-                    }
+                    Some(link) if link.disconnected_for.is_some() && link.tried_for.is_none() => (
+                        Contact::Pending,
+                        format!("{REACHABILITY_UNKNOWN}: only a leader connects to this member"),
+                    ),
                     Some(link) if link.disconnected_for.is_some() => {
                         (Contact::Unreachable, format!("{UNREACHABLE} ({})", core.describe_unreachable(link)))
                     }
-                    Some(_) => (Contact::Reachable, "connected with this board".to_owned()),
+                    Some(_) => (Contact::Reachable, "connected to this board".to_owned()),
                     None => (Contact::Unreachable, UNREACHABLE.to_owned()),
                 };
                 let since_s = core.member_table.row(id).map_or(0, |row| row.since_s);
@@ -173,7 +174,7 @@ impl Core {
         // A board does not connect to itself.
         match self.member_table.peer_urls(link.id).iter().find(|url| own_urls.contains(url)) {
             Some(url) if link.attempts.is_empty() => {
-                format!("its peer URL {url} is that of {}, too", self.display_name(self.id()))
+                format!("it has the same peer URL ({url}) as {}", self.display_name(self.id()))
             }
             _ => describe_unreachable(link),
         }
@@ -213,24 +214,30 @@ impl VoterConnectivity {
             let start = format!("{NO_LEADER}: {count} of {voters} voters are reachable ({names}), ");
             return match &self.rolled_back {
                 Some((rolled_back, why)) if count.saturating_sub(*rolled_back) < needed => conditions::NO_LEADER.with(format!("{start}but {why}"), ""),
-                _ if !self.is_overdue => conditions::NO_LEADER.with(start + "which is enough: one of them is elected within seconds", ""),
-                _ if self.missing.is_empty() => conditions::NO_LEADER
-                    .with(start + "but they elect none", "check the disks and logs of these boards, and the network between them"),
+                _ if !self.is_overdue => conditions::NO_LEADER
+                    .with(start + "which is a quorum. A leader should be elected within seconds", ""),
+                _ if self.missing.is_empty() => conditions::NO_LEADER.with(
+                    start + "but they have not elected a leader",
+                    "check the disks and logs of these boards, and the network between them",
+                ),
                 _ => conditions::LEADER_UNREACHABLE.with(
                     format!("{start}but they probably follow a leader that this board cannot reach. Unreachable: {missing}"),
-                    "repair the network between this board and the unreachable ones",
+                    "repair the network between this board and the unreachable boards",
                 ),
             };
         }
         let names = if count == 0 { names } else { format!(" ({names})") };
-        let learner = if self.is_voter { "" } else { "this board is a learner; " };
+        let learner = if self.is_voter { "" } else { "this board is a learner. " };
         let details = format!(
-            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: {missing}. Writes and linearizable reads need {needed}"
+            "{NO_LEADER}: {learner}{count} of {voters} voters reachable{names}. Unreachable: {missing}. \
+             Writes and linearizable reads need a quorum of {needed}"
         );
-        let mut fix = "start the others, or repair the network between them and this board; `solder get --consistency=s KEY` reads this \
-                       board's own data".to_owned();
+        let mut fix = "start the missing boards, or repair the network. Until then, `solder get \
+            --consistency=s KEY` reads this board's local data"
+            .to_owned();
         if self.missing.iter().all(|missing| missing.unreachable_for >= RECOVER_ADVICE_AFTER) {
-            fix += ". If they are lost for good, run `sudo solder recover`. Without the service, start this board once with --force-new-cluster";
+            fix += ". If the boards are lost for good, run `sudo solder recover`. Without the service, start \
+                this board once with --force-new-cluster";
         }
         conditions::NO_QUORUM.with(details, fix)
     }
@@ -287,8 +294,9 @@ mod tests {
         assert_eq!(
             voters.condition().to_string(),
             "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, connection refused, for 40 s), \
-             attic ([fe80::1]:2380, attic:1, timed out, for 3 min). Writes and linearizable reads need 2: start the others, or \
-             repair the network between them and this board; `solder get --consistency=s KEY` reads this board's own data"
+             attic ([fe80::1]:2380, attic:1, timed out, for 3 min). Writes and linearizable reads need a \
+             quorum of 2: start the missing boards, or repair the network. Until then, \
+             `solder get --consistency=s KEY` reads this board's local data"
         );
     }
 
@@ -314,14 +322,15 @@ mod tests {
         let voters = VoterConnectivity { is_voter: false, ..as_voter(&[], vec![missing("hall", &[], 3)]) };
         let text = voters.condition().to_string();
         let begin =
-            "no leader: this board is a learner; 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
+            "no leader: this board is a learner. 0 of 1 voters reachable. Unreachable: hall (for 3 s)";
         assert!(text.starts_with(begin), "{text}");
     }
 
     #[test]
     fn an_election_is_under_way() {
         let voters = as_voter(&["kitchen", "hall"], vec![missing("attic", &[], 3)]);
-        let expected = "no leader: 2 of 3 voters are reachable (kitchen, hall), which is enough: one of them is elected within seconds";
+        let expected = "no leader: 2 of 3 voters are reachable (kitchen, hall), which is a quorum. \
+            A leader should be elected within seconds";
         assert_eq!(voters.condition().to_string(), expected);
     }
 

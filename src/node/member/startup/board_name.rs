@@ -25,16 +25,19 @@ pub(super) fn resolve_name(
     let is_taken = |name: &str| member_table.is_name_taken(name, identity.member);
     if let Some(host) = ignored_host_name(options, &identity) {
         log::info!(
-            "the host is called {host} now, and this board is still called {0}, because the commands and wires of its devices have \
-             that name: --name={host} renames it with them",
+            "the host name is now {host}, but this board keeps the name {0}, because its device commands and \
+             wires use that name. To rename the board and update them, use --name={host}",
             identity.name
         );
     }
     let Some((name, host_name)) = new_name(options, &identity, is_taken) else { return identity };
     if name != identity.name {
-        log::info!("this board's name is {name} from now on, not {}", identity.name);
+        log::info!("renamed this board from {} to {name}", identity.name);
         if is_taken(&name) {
-            log::warn!("another member has the name {name}, too: commands that name it will ask for an id");
+            log::warn!(
+                "another member is also called {name}. Commands will ask for a member ID instead of \
+                this name"
+            );
         }
     }
     let former_name = former_name_after(options, &identity, &name);
@@ -136,7 +139,7 @@ mod tests {
         let chosen = identity("shed", None);
         assert_eq!(of(&started(Some("shed"), "pi"), &chosen), None);
         assert_eq!(of(&started(None, "attic"), &chosen), None, "it was chosen once");
-        assert_eq!(of(&started(None, "pi"), &identity("pi", None)), is("pi", "pi"), "of an older build");
+        assert_eq!(of(&started(None, "pi"), &identity("pi", None)), is("pi", "pi"), "an older version");
         assert_eq!(of(&started(None, "pi"), &identity("pi-5081", None)), is("pi-5081", "pi"));
         assert_eq!(of(&Options::new(""), &chosen), None);
     }
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!(
             names(&start(kept.clone(), None, "corridor", false)),
             is("corridor", ""),
-            "the devices are gone"
+            "the devices were removed"
         );
         let chosen = start(kept, Some("corridor"), "corridor", true);
         assert_eq!(names(&chosen), is("corridor", "hall"));

@@ -26,9 +26,10 @@ pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), String
     let id = me.member;
     if list.cluster != me.cluster {
         return Err(format!(
-            "cluster ID mismatch: member {} belongs to cluster {}, but --initial-cluster and --initial-cluster-token here make \
-             cluster {}: to found a cluster, give all boards the same; to join that one, add this board with `solder \
-             member add {} --peer-urls={}` and start it with --initial-cluster-state existing",
+            "cluster ID mismatch: member {} belongs to cluster {}, but this board's --initial-cluster and \
+             --initial-cluster-token define cluster {}. To create a cluster, use the same values on all \
+             boards. To join the existing cluster, run `solder member add {} --peer-urls={}`, and start this \
+             board with --initial-cluster-state existing",
             list.member,
             list.cluster,
             me.cluster,
@@ -41,9 +42,11 @@ pub fn check_founding(options: &Options, list: &MemberList) -> Result<(), String
             row if row.has_served() => Err(already_bootstrapped(id, &row.name)),
             _ => Ok(()),
         },
+        // `solder join` (also in released versions) matches "was removed from the cluster".
         None => Err(format!(
-            "member {} ({id}) was removed from the cluster, as member {} says: to bring this board back, add it with `solder member \
-             add {} --peer-urls={}` and start it with --initial-cluster-state existing",
+            "member {} ({id}) was removed from the cluster, according to member {}. To bring this board \
+             back, run `solder member add {} --peer-urls={}`, and start the board with \
+             --initial-cluster-state existing",
             me.name,
             list.member,
             me.name,
@@ -71,7 +74,7 @@ pub fn find_own_member(
         |problem: String| format!("error validating peerURLs of cluster {}: {problem}", list.cluster);
     let Some((me, my_row)) = rows.iter().find(|(_, row)| normalize_urls(&row.peer_urls) == own_urls) else {
         return Err(invalid(format!(
-            "no member has those of this board: add it with `solder member add {} --peer-urls={}` first",
+            "no member has this board's peer URLs. Run `solder member add {} --peer-urls={}` first",
             options.name,
             options.peer_urls.join(",")
         )));
@@ -81,7 +84,8 @@ pub fn find_own_member(
     }
     if rows.len() != members.len() {
         return Err(invalid(format!(
-            "member count is unequal: it has {}, --initial-cluster names {}; give it as `solder member add` has printed it",
+            "member count is unequal: the cluster has {}, but --initial-cluster lists {}. Use the value that \
+             `solder member add` printed",
             rows.len(),
             members.len()
         )));
@@ -99,17 +103,21 @@ pub fn find_own_member(
 
 /// The error for a member that has lost its data. If it rejoined under its old id, it could vote twice in one term.
 fn already_bootstrapped(id: NodeId, name: &str) -> String {
+    // `solder join` (also in released versions) matches "has already been bootstrapped".
     format!(
-        "member {name} ({id}) has already been bootstrapped, and its data is not here: what it voted for is lost with it, so it must \
-         not come back under its old id; remove it with `solder member remove {id}`, add this board with `solder member add`, and \
-         start it with --initial-cluster-state existing"
+        "member {name} ({id}) has already been bootstrapped, but its data is missing. This board has lost \
+         the record of its votes, so it must not rejoin under its old ID. Run `solder member remove {id}` \
+         and `solder member add`. Then start this board with --initial-cluster-state existing"
     )
 }
 
 fn row(entry: &ListedMember) -> Result<MemberRow, String> {
     MemberRow::decode(&entry.row).map_err(|error| {
         let id = entry.id;
-        format!("what the cluster knows of member {id} cannot be read ({error}): install the build that its members have")
+        format!(
+            "the cluster's record of member {id} cannot be read ({error}). Install the version that the \
+            other members run"
+        )
     })
 }
 
@@ -135,7 +143,7 @@ mod tests {
     }
 
     /// Builds a member list. Members with uppercase names have served.
-    fn told(cluster: ClusterId, names: &[(u64, &str)]) -> MemberList {
+    fn list(cluster: ClusterId, names: &[(u64, &str)]) -> MemberList {
         let entry = |(id, name): &(u64, &str)| {
             let peer_urls = vec![format!("http://{}:2380/", name.to_lowercase())];
             let has_served = name.to_lowercase() != *name;
@@ -158,15 +166,15 @@ mod tests {
     fn who_founds() {
         let options = options("b", Bootstrap::Static(members(&["a", "b"])));
         let me = initial_identity(&options);
-        let of = |names: &[(u64, &str)]| check_founding(&options, &told(me.cluster, names));
+        let of = |names: &[(u64, &str)]| check_founding(&options, &list(me.cluster, names));
         let id = me.member.0;
-        assert_eq!(of(&[]), Ok(()), "who answers knows nothing yet");
+        assert_eq!(of(&[]), Ok(()), "the peer has no member list yet");
         assert_eq!(of(&[(1, "A"), (id, "b")]), Ok(()), "the others were faster");
         let text = refusal(of(&[(1, "A"), (id, "B")]));
         assert!(text.starts_with(&format!("member B ({id:x}) has already been bootstrapped")), "{text}");
         let text = refusal(of(&[(1, "A")]));
         assert!(text.starts_with(&format!("member b ({id:x}) was removed from the cluster")), "{text}");
-        let text = refusal(check_founding(&options, &told(ClusterId(5), &[(1, "A")])));
+        let text = refusal(check_founding(&options, &list(ClusterId(5), &[(1, "A")])));
         assert!(text.starts_with("cluster ID mismatch: member 1 belongs to cluster 5"), "{text}");
     }
 
@@ -175,14 +183,14 @@ mod tests {
         let cluster = ClusterId(5);
         let options = options("c", Bootstrap::Alone);
         let configured = members(&["a", "b", "c"]);
-        let of = |names: &[(u64, &str)]| find_own_member(&options, &configured, &told(cluster, names));
+        let of = |names: &[(u64, &str)]| find_own_member(&options, &configured, &list(cluster, names));
         assert_eq!(of(&[]), Ok(None));
         let start = Bootstrap::Join { cluster, member: NodeId(3) };
         assert_eq!(of(&[(1, "A"), (2, "B"), (3, "c")]), Ok(Some(start)));
         let text = refusal(of(&[(1, "A"), (2, "B")]));
         assert!(text.contains("`solder member add c --peer-urls=http://c:2380` first"), "{text}");
         let text = refusal(of(&[(1, "A"), (3, "c")]));
-        assert!(text.contains("member count is unequal: it has 2, --initial-cluster names 3"), "{text}");
+        assert!(text.contains("is unequal: the cluster has 2, but --initial-cluster lists 3"), "{text}");
         let text = refusal(of(&[(1, "A"), (2, "D"), (3, "c")]));
         assert!(
             text.contains("unmatched member while checking PeerURLs") && text.contains("member 2"),
@@ -190,7 +198,7 @@ mod tests {
         );
         let text = refusal(of(&[(1, "A"), (2, "B"), (3, "C")]));
         assert!(text.starts_with("member C (3) has already been bootstrapped"), "{text}");
-        let mut newer = told(cluster, &[(1, "A")]);
+        let mut newer = list(cluster, &[(1, "A")]);
         newer.members[0].row = vec![9].into();
         let text = refusal(find_own_member(&options, &configured, &newer));
         assert!(text.contains("member 1 cannot be read"), "{text}");

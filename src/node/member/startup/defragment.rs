@@ -13,7 +13,7 @@ use crate::member::board::{data_dir::lock_data_dir, open_error::OpenError};
 /// or if the disk has too little free space for a copy of the data.
 pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
     if !path.join("member.toml").exists() || !path.join("db/data.mdb").exists() {
-        return Err(OpenError::no_store(path, "there is no store here: is it a data directory?"));
+        return Err(OpenError::no_store(path, "no store found. Check that this is a data directory"));
     }
     let dir = lock_data_dir(path)?;
     // The next server allocates its reserve again.
@@ -21,7 +21,10 @@ pub fn defragment(path: &Path) -> Result<Defragmented, OpenError> {
     let backend = Arc::new(Lmdb::open(&dir.db(), &options)?);
     let mut store = Store::open(backend.clone(), store::Options::default())?;
     let Some(job) = store.start_defragment() else {
-        return Err(OpenError::no_store(path, "the store is catching up: let it end, then defragment"));
+        return Err(OpenError::no_store(
+            path,
+            "the store is still catching up. Let it finish, then defragment",
+        ));
     };
     let done = job.run(&*backend);
     Ok(store.finish_defragment(done)?)

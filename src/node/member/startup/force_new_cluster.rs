@@ -82,7 +82,7 @@ fn convert(
     identity: Identity,
     tokens: Option<&[String]>,
 ) -> Result<Identity, OpenError> {
-    let cluster = identity.converting_to.expect("it was begun");
+    let cluster = identity.converting_to.expect("the conversion has started");
     let (backend, mut store) = open_store(options, dir)?;
     // Skipped if an interrupted run has already converted the database.
     if store.cluster() != cluster {
@@ -109,12 +109,12 @@ fn convert(
     create_wal(options, dir, identity.member, &store)?;
     let uses_board_keys = ensure_ca(dir, &store, identity.member)?;
     log::warn!(
-        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, revision {}; boards of \
-         the old one are to join it with empty data directories: {}",
+        "--force-new-cluster: this board is the only member of the new cluster {cluster}, at index {}, \
+         revision {}. Join the old cluster's boards again with empty data directories, using {}",
         store.applied().index,
         store.revision(),
         if uses_board_keys {
-            "with a new URL of `solder invite`; older URLs are not valid any more"
+            "a new URL from `solder invite`. Older URLs are no longer valid"
         } else {
             "`solder member add`"
         }
@@ -157,8 +157,8 @@ fn begin_conversion(
     }
     let last = entries.last().map_or(store.applied(), |entry| entry.id);
     log::warn!(
-        "--force-new-cluster: this board's data ends at term {}, index {}; {} of its entries are not in the database yet, which \
-         is at revision {}; all of them are applied, the other members removed",
+        "--force-new-cluster: this board's data ends at term {}, index {}. {} entries are not yet in the \
+         database, which is at revision {}. Applying these entries and removing the other members",
         last.term,
         last.index,
         entries.len(),
@@ -177,7 +177,8 @@ fn ensure_ca(dir: &DataDir, store: &Store, me: NodeId) -> Result<bool, OpenError
     let Some(mut tls) = TlsIdentity::open(&dir.tls_dir()).map_err(OpenError)? else { return Ok(false) };
     if !tls.has_ca_key() {
         log::warn!(
-            "--force-new-cluster: this board does not have the old cluster's CA key: making a new CA. Browsers and curl must trust it"
+            "--force-new-cluster: creating a new CA, because this board does not have the old cluster's CA \
+             key. Browsers and curl must trust the new CA"
         );
     }
     tls.refound_cluster().map_err(OpenError)?;
@@ -196,13 +197,15 @@ fn open_store(options: &Options, dir: &DataDir) -> Result<(Arc<Lmdb>, Store), Op
     let store = Store::open(backend.clone(), options.store)?;
     if !store.is_initialised() || store.membership().is_unknown() {
         return Err(no_store(
-            "this board has not received its cluster's data yet: use --force-new-cluster on a board that has served",
+            "this board has not received its cluster's data yet. Use --force-new-cluster on a board that has \
+             the data",
         ));
     }
     // The mark is set while the store holds only part of a copy from another member.
     if store.receive_mark().is_some() {
         return Err(no_store(
-            "the store was catching up and is not whole: use --force-new-cluster on another board",
+            "the store is incomplete, because this board was still catching up. Use --force-new-cluster on \
+             another board",
         ));
     }
     Ok((backend, store))

@@ -74,7 +74,7 @@ pub(super) fn open_disk(path: &Path) -> Result<WalDirectory, OpenError> {
 
 fn load_identity(options: &Options, dir: &DataDir) -> Result<Identity, OpenError> {
     if options.force_new_cluster && !has_data(dir.path()) {
-        let what = "this board has no data to make a cluster of: leave out --force-new-cluster";
+        let what = "this board has no data to create a cluster from. Remove --force-new-cluster";
         return Err(OpenError::no_store(dir.path(), what));
     }
     let identity = dir.ensure_identity(|| initial_identity(options))?;
@@ -110,7 +110,8 @@ fn assemble<D: Disk + Send + 'static>(
     }
     if store.cluster() != cluster {
         return Err(OpenError(format!(
-            "{} belongs to cluster {}, but member.toml beside it says {cluster}: this data directory has been mixed up with another",
+            "{} belongs to cluster {}, but member.toml belongs to cluster {cluster}. This data directory \
+             contains files from another data directory",
             dir.db().display(),
             store.cluster()
         )));
@@ -142,8 +143,8 @@ fn apply_stored_identity(options: &mut Options, identity: &Identity, row: Option
     if is_configured && !stored.is_empty() && normalize_urls(stored) != normalize_urls(&options.peer_urls) {
         let (configured, id) = (options.peer_urls.join(","), identity.member);
         log::warn!(
-            "--initial-advertise-peer-urls={configured} is ignored: the cluster has {} for this member; `solder member update {id} \
-             --peer-urls={configured}` changes that",
+            "--initial-advertise-peer-urls={configured} is ignored, because the cluster has {} for this \
+             member. To change the peer URLs, run `solder member update {id} --peer-urls={configured}`",
             stored.join(",")
         );
     }
@@ -165,7 +166,10 @@ pub(super) fn open_wal<D: Disk>(
         members: store.membership(),
     };
     let (mut wal, recovered) = Wal::open(disk, wal_options, checkpoint, rng.fork())?;
-    recovered.warning.iter().for_each(|torn| log::warn!("{torn}: it was being written when the power went"));
+    recovered
+        .warning
+        .iter()
+        .for_each(|torn| log::warn!("{torn}. The batch was being written when the power failed"));
     recovered.repaired.iter().for_each(|header| log::warn!("{header}"));
     let Recovered { hard_state, start, entries, committed, .. } = recovered;
     let log = boot::RecoveredLog { hard_state, start, entries, committed };
@@ -325,7 +329,7 @@ impl OpenedMember {
         if let Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(std::time::Duration::ZERO)) =
             self.options.auto_compaction
         {
-            log::warn!("automatic compaction that keeps nothing is switched off");
+            log::warn!("automatic compaction is off, because its retention is 0");
         }
         let engine = Engine::start(self, peers);
         engine.accept_join_requests();

@@ -42,7 +42,8 @@ pub fn restore(
     if config.ca.is_some() && !matches!(options.start, Bootstrap::Alone) {
         return Err(SnapshotError::NoStore {
             path: options.data_dir.clone(),
-            what: "with --with-authority one board starts alone, and the others join it by a URL: leave out --initial-cluster",
+            what: "--with-authority cannot be used with --initial-cluster. Remove --initial-cluster: this \
+                board starts alone, and the other boards join with an invite URL",
         });
     }
     let (identity, (membership, members)) = match config.ca {

@@ -52,7 +52,7 @@ pub enum StoreUse {
 /// will join with. Does not modify the directory.
 pub fn find_store_use(data_dir: &Path, token: &str) -> Result<Option<StoreUse>, SnapshotError> {
     if let Some(file) = foreign_file(data_dir) {
-        return Ok(Some(StoreUse::Standalone(format!("there are other files in it ({file})"))));
+        return Ok(Some(StoreUse::Standalone(format!("the directory contains other files ({file})"))));
     }
     // Power failed during the first start.
     let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
@@ -93,7 +93,7 @@ fn use_in_store(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<StoreUse>
     let long_leases = store.leases()?.into_iter().filter(|(_, lease)| lease.ttl_s > SHORT_TTL_S);
     let first_key_of_each = long_leases.map(|(id, _)| store.lease_keys(id, None, 1));
     if first_key_of_each.collect::<Result<Vec<_>, _>>()?.iter().any(Vec::is_empty) {
-        return Ok(Some(StoreUse::Standalone("a client has a lease there".into())));
+        return Ok(Some(StoreUse::Standalone("a client holds a lease".into())));
     }
     Ok(use_in_history(store, own)?.map(StoreUse::Standalone))
 }
@@ -118,7 +118,7 @@ fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>
     let is_own = |revision: i64| own_revisions.contains(&Revision(revision));
     let all_own = (INITIAL_REVISION.0..=store.revision().0).all(is_own);
     let compacted =
-        || format!("it may have had keys of clients before it was compacted (revision {})", store.revision());
+        || format!("it may have held client keys before it was compacted (revision {})", store.revision());
     Ok((!all_own).then(compacted))
 }
 
@@ -130,13 +130,13 @@ fn use_in_record(record: &RevRecord, own: OwnKeyFilter<'_>) -> Option<String> {
         return None;
     }
     let Some(suffix) = key.strip_prefix(REGISTRY) else {
-        return Some("clients have written keys there".into());
+        return Some("clients have written keys".into());
     };
     if !own.token.is_empty() && suffix.starts_with(own.token.as_bytes()) {
-        return Some("this board itself is the discovery service of that URL, for other boards".into());
+        return Some("this board hosts that discovery URL for other boards".into());
     }
     let is_registration = suffix.windows(MEMBERS_SEGMENT.len()).any(|part| part == MEMBERS_SEGMENT);
-    is_registration.then(|| "other boards find each other by a discovery token there".into())
+    is_registration.then(|| "other boards use this board as their discovery service".into())
 }
 
 /// Returns whether this board writes the key automatically, to describe its devices or services.

@@ -242,7 +242,7 @@ impl FlushScheduler {
             }
             Err(StoreError::Full { what }) => {
                 if !self.is_disk_full() {
-                    log::warn!("{what}: reads continue, and writes do as long as there is memory for them");
+                    log::warn!("{what}. Reads continue, and writes continue while there is enough memory");
                 }
                 self.not_before = Some(now + self.back_off);
                 self.back_off = (self.back_off * 2).min(BACK_OFF_MAX);

@@ -30,8 +30,8 @@ impl LongCommandLog {
         running.logged_at = now;
         if let Some((entry, changes)) = store.partly_applied() {
             log::info!(
-                "entry {entry} changes many keys: {changes} are done after {} s; until all are, readers see the data as it was \
-                 before, and other writes wait",
+                "entry {entry} changes many keys: {changes} done after {} s. Until it finishes, reads return \
+                 the previous data and other writes wait",
                 now.saturating_duration_since(running.started_at).as_secs()
             );
         }
@@ -42,7 +42,7 @@ impl LongCommandLog {
             && logged_at > started_at
         {
             let took = now.saturating_duration_since(started_at);
-            log::info!("entry {} is done, after {} s", store.applied(), took.as_secs());
+            log::info!("entry {} finished after {} s", store.applied(), took.as_secs());
         }
     }
 }

@@ -68,7 +68,7 @@ pub(crate) enum StoreJob {
 }
 
 pub(crate) struct Options {
-    /// This member's id. Only the outcomes of its own proposals are reported.
+    /// This member's id. Only the outcomes of this member's proposals are reported.
     pub(crate) origin: NodeId,
     /// The first index after the entries that the WAL held at startup. Replayed entries are applied even if pending
     /// changes are at their limit, because reads wait for them and would wait forever on a full disk. Their size was
@@ -194,7 +194,7 @@ impl StoreThread {
     /// Delays a query until a transfer has completed the store. There is at most one such query.
     pub(super) fn defer_query(&mut self, query: Box<dyn Query>) {
         let before = self.deferred_query.replace(query);
-        assert!(before.is_none(), "two queries are put off");
+        assert!(before.is_none(), "a query is already deferred");
     }
 
     /// Reports a fatal store error, which terminates the process.
@@ -507,11 +507,12 @@ impl StoreThread {
         let outcome = match self.flush.defragment_done(&mut self.store, result) {
             Ok(Defragmented { before, after }) => {
                 let (before, after) = (before.file_bytes, after.file_bytes);
-                log::info!("defragmented: the database had {before} bytes, it has {after}");
+                log::info!("defragmented the database from {before} to {after} bytes");
                 if !self.store.is_gc_done(self.defragment_after) {
                     log::warn!(
-                        "the database still has compacted history, which a client or a peer was reading, or for whose removal \
-                         there was no room: `solder defrag` may give more room later"
+                        "the database still contains compacted history, because a client or peer was reading \
+                         it, or there was too little free space to delete it. Running `solder defrag` later \
+                         may free more space"
                     );
                 }
                 Ok(())

@@ -218,10 +218,10 @@ impl<D: Disk> WalThread<D> {
             Some(error) => {
                 // Rate-limit the warning, because a nearly full disk can change state often.
                 if let Some(suppressed) = self.space_warnings.try_acquire(Instant::now()) {
-                    log::warn!("{error}; writing then continues by itself{suppressed}");
+                    log::warn!("{error}. Writes then resume automatically{suppressed}");
                 }
             }
-            None => log::debug!("the log has room again"),
+            None => log::debug!("the WAL has free space again"),
         }
         self.inbox.send(ThreadReport::WalSpace(self.has_space));
     }

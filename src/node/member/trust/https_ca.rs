@@ -95,7 +95,7 @@ impl CertificateHandle<'_> {
         loop {
             let step = self.engine.find_on_ticks(|core| self.next_rotation_step(core)).await;
             if let Err(error) = self.run_rotation_step(step).await {
-                log::debug!("the new CA for https has to wait: {error}");
+                log::debug!("cannot replace the HTTPS CA yet: {error}");
             }
             Timer::after(STEP_DELAY).await;
         }
@@ -111,13 +111,13 @@ impl CertificateHandle<'_> {
             CaRotationStep::Create => {
                 let ca = self.with_board_tls(TlsIdentity::renew_https_ca).await?;
                 log::info!(
-                    "made a new CA for https: clients that know the boards by the old one need a new access"
+                    "created a new HTTPS CA. Clients that trust only the old CA need a new access token"
                 );
                 self.publish_https_ca(&ca).await
             }
             CaRotationStep::Install(ca) => {
                 self.with_board_tls(move |tls| tls.install_https_ca(&ca)).await?;
-                log::info!("this board serves https with a certificate of the new CA from now on");
+                log::info!("this board now serves HTTPS with a certificate from the new CA");
                 Ok(())
             }
             CaRotationStep::Publish(ca) => self.publish_https_ca(&ca).await,

@@ -38,8 +38,8 @@ impl CertificateHandle<'_> {
                 let is_installed = installed_names.as_ref() == Some(&names);
                 self.refresh_certificate(names.clone(), now_s, is_installed, &mut requested_at).await
             } else {
-                Err("its cluster has no CA: `solder access new NAME` makes one for a board that no list of members names; \
-                              otherwise give --cert-file and --key-file"
+                Err("its cluster has no CA. If this board does not use a static member list, `solder access \
+                    new NAME` creates a CA. Otherwise, set --cert-file and --key-file"
                     .into())
             };
             match found {
@@ -50,7 +50,7 @@ impl CertificateHandle<'_> {
                 }
                 Ok(None) => {}
                 Err(why) => {
-                    let text = format!("this board has no certificate for https: {why}");
+                    let text = format!("this board has no HTTPS certificate: {why}");
                     if last_warning.as_ref() != Some(&text) {
                         log::warn!("{text}");
                         last_warning = Some(text.clone());
@@ -111,7 +111,7 @@ impl CertificateHandle<'_> {
                     https = smol::unblock(install).await?;
                 }
                 Err(why) if is_valid => {
-                    log::debug!("the certificate for https is not replaced yet: {why}");
+                    log::debug!("cannot replace the HTTPS certificate yet: {why}");
                     if is_installed {
                         return Ok(None);
                     }
@@ -119,7 +119,7 @@ impl CertificateHandle<'_> {
                 Err(why) => return Err(why),
             }
         }
-        let (chain, key) = https.chain_and_key().ok_or("it was lost")?;
+        let (chain, key) = https.chain_and_key().ok_or("the certificate or its key is missing")?;
         *self.engine.https_key.borrow_mut() = hex(https.key_hash());
         // Wakes the task that publishes the hash of this board's HTTPS key.
         self.engine.with_core(|core| core.tokens.wake());

@@ -87,8 +87,8 @@ impl CertificateHandle<'_> {
             (Some(key), _) if key != before => Ok(key),
             (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
             _ => Err(RenewalError::Refused(format!(
-                "{} has not renewed its key within {} s: it is off or cannot be reached, or its build is older. Run `solder member \
-                 renew-key` on that board",
+                "{} did not renew its key within {} s. The board is offline, is unreachable, or runs an \
+                 older version. Run `solder member renew-key` on that board",
                 self.engine.with_core(|core| core.member_table.name(id).to_owned()),
                 RENEWAL_TIMEOUT.as_secs()
             ))),
@@ -108,13 +108,13 @@ impl CertificateHandle<'_> {
                         RenewalError::Refused(why) => why,
                         RenewalError::Failed(error) => error.to_string(),
                     };
-                    log::warn!("another board has asked this one to renew its key, which failed: {why}");
+                    log::warn!("cannot renew this board's key as another board requested: {why}");
                     let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
                     self.member.internal_write(vec![why]).await
                 }
             };
             if let Err(error) = result {
-                log::debug!("the renewal of this board's key is not reported yet: {error}");
+                log::debug!("cannot report the result of the key renewal yet: {error}");
                 Timer::after(RETRY_DELAY).await;
             }
         }
@@ -124,12 +124,12 @@ impl CertificateHandle<'_> {
         let refused = |why: &str| Err(RenewalError::Refused(why.into()));
         if !self.engine.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate) {
             return refused(
-                "this member has no key of its own to renew: it uses the files of --peer-cert-file and --peer-key-file, which \
-                 may be replaced while it runs, or its peers use no TLS",
+                "this member has no key to renew. Either its peers do not use TLS, or it uses \
+                 --peer-cert-file and --peer-key-file. You can replace those files while the member runs",
             );
         }
         if self.engine.with_core(|core| core.member_table.cluster.forming != 0) {
-            return refused("this cluster is being founded: renew keys once all its boards have joined");
+            return refused("the cluster is still forming. Renew keys after all its boards have joined");
         }
         // Only the kind of command matters for this check, so the key is empty.
         let command = identify_command(self.member, Bytes::new());

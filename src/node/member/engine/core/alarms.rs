@@ -61,8 +61,8 @@ impl Core {
             return;
         }
         log::error!(
-            "the store has reached its quota of {} bytes, puts are refused (NOSPACE): `solder compaction REVISION`, then \
-             `solder defrag`, then `solder alarm disarm`; or raise --quota-backend-bytes",
+            "the store has reached its quota of {} bytes, so puts are rejected (NOSPACE). Run `solder \
+             compaction REVISION`, `solder defrag` and `solder alarm disarm`, or raise --quota-backend-bytes",
             self.metrics.quota_bytes
         );
         (self.alarms.is_proposed, self.alarms.is_for_full_disk) = (true, false);
@@ -102,7 +102,7 @@ impl Core {
             log::warn!("{}", self.alarm_condition(*alarm));
         }
         for (member, kind) in before.iter().filter(|alarm| !self.alarms.active.contains(alarm)) {
-            log::info!("the alarm {} of {} is lifted", name(*kind), self.describe_member(*member));
+            log::info!("alarm {} on {} is cleared", name(*kind), self.describe_member(*member));
         }
     }
 
@@ -116,25 +116,36 @@ impl Core {
     }
 
     pub(super) fn alarm_condition(&self, (member, kind): (NodeId, AlarmKind)) -> Condition {
-        let alarm = format!("alarm {} of {}", name(kind), self.describe_member(member));
+        let alarm = format!("alarm {} on {}", name(kind), self.describe_member(member));
         let condition = match kind {
             AlarmKind::NoSpace => {
-                let rejected = if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
-                let remove = if self.has_others() { format!(". `solder member remove {member}` lifts it too") } else { String::new() };
+                let rejected =
+                    if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
+                let remove = if self.has_others() {
+                    format!(". `solder member remove {member}` also clears the alarm")
+                } else {
+                    String::new()
+                };
                 let fix = format!(
-                    "if its disk is full, free some space, and the alarm is lifted by itself. If its store has reached the quota, run \
-                     `solder compaction REVISION`, `solder defrag` and `solder alarm disarm`{remove}"
+                    "if the disk is full, free some space, and the alarm clears automatically. If the store \
+                     has reached its quota, run `solder compaction REVISION`, `solder defrag` and `solder \
+                     alarm disarm`{remove}"
                 );
-                ALARM_NOSPACE.with(format!("{alarm}: {rejected} are refused by all members"), fix)
+                ALARM_NOSPACE.with(format!("{alarm}. All members reject {rejected}"), fix)
             }
             AlarmKind::Corrupt if member == NodeId(0) => {
-                let fix = "compare the members by `solder endpoint hashkv --cluster` and decide whose data to keep. Remove the others, let \
-                           them join again with empty data directories, then run `solder alarm disarm`";
-                return ALARM_CORRUPT.with(format!("{alarm}: writes are refused"), fix);
+                let fix = "compare the members with `solder endpoint hashkv --cluster`, and decide whose \
+                    data to keep. Remove the other members, and join them again with empty data directories. \
+                    Then run `solder alarm disarm`";
+                return ALARM_CORRUPT.with(format!("{alarm}. Writes are rejected"), fix);
             }
             AlarmKind::Corrupt => ALARM_CORRUPT.with(
-                format!("{alarm}: its data differs from the other members' data, and writes are refused"),
-                format!("`solder member remove {member}` lifts it; clear that board's whole data directory, and {}", self.rejoin_advice()),
+                format!("{alarm}. Its data differs from the other members' data, so writes are rejected"),
+                format!(
+                    "run `solder member remove {member}` to clear the alarm. Then empty that board's \
+                    data directory, and {}",
+                    self.rejoin_advice()
+                ),
             ),
         };
         self.attribute_to(member, condition)
@@ -147,7 +158,7 @@ impl Core {
             row => row.map_or("", |row| &row.name),
         };
         match name {
-            _ if member == NodeId(0) => "the members together".to_owned(),
+            _ if member == NodeId(0) => "the whole cluster".to_owned(),
             "" => format!("member {member}"),
             name => format!("member {member} ({name})"),
         }

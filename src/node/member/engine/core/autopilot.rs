@@ -2,7 +2,8 @@
 //!
 //! This module also tracks cluster formation. The cluster accepts no writes until all founding boards have joined.
 //!
-//! `Autopilot::advise` decides whom to promote, demote or remove. This file collects its input and acts on its advice.
+//! `Autopilot::advise` decides which members to promote, demote or remove. This file collects its input and acts on
+//! its advice.
 //! Besides the change, the advice lists the learners that must first get the CA key (which a voter needs to admit
 //! boards), the learners that must test their connections, and the reason for each member's role.
 //!
@@ -166,7 +167,7 @@ impl Core {
             autopilot.awaiting_key_since.entry(*id).or_insert(now);
         });
         autopilot.awaiting_key = without_key;
-        // Peers are told which members may receive the key.
+        // The `peer` module needs to know which members may receive the key.
         self.peers.table_dirty = true;
     }
 
@@ -208,8 +209,8 @@ impl Core {
         if !distinct.is_empty() && distinct != self.autopilot.hardware_clashes {
             let ids: Vec<String> = distinct.iter().map(NodeId::to_string).collect();
             log::warn!(
-                "members {} are different boards with the same serial number or network address: if one of them loses its data, \
-                 remove its old member with `solder member remove`",
+                "members {} are different boards with the same serial number or network address. If one of \
+                 these boards loses its data, remove its old member with `solder member remove`",
                 ids.join(" and ")
             );
         }
@@ -291,7 +292,7 @@ impl Core {
     fn log_demotion(&mut self) {
         if self.autopilot.was_voter && self.is_learner(self.id()) {
             let why = match &*self.autopilot.demotion_reason {
-                "" => "the cluster changed its role while it was away",
+                "" => "the cluster changed its role while it was offline",
                 why => why,
             };
             log::warn!("this board is a learner now: {why}");

@@ -29,7 +29,7 @@ impl Core {
     }
 
     pub(super) fn propose_lease(&mut self, command: Command, slot: Option<ResultSlot<()>>) {
-        assert!(self.is_supported_by_all(&command), "{command:?} proposed, and somebody does not know it");
+        assert!(self.is_supported_by_all(&command), "proposed {command:?}, which a member does not support");
         let data = command.encode();
         self.submit(RequestWaiter::Lease(command, slot), |request| Event::Propose { request, data });
     }
@@ -88,7 +88,7 @@ impl Core {
 
     /// Proposes a command for which no client waits.
     pub(super) fn propose_internal(&mut self, command: &Command) {
-        assert!(self.is_supported_by_all(command), "{command:?} proposed, and somebody does not know it");
+        assert!(self.is_supported_by_all(command), "proposed {command:?}, which a member does not support");
         let proposer = Proposer::new(command_name(command), Slot::new());
         self.handle_request(EngineRequest::Propose(command.encode(), proposer));
     }

@@ -285,7 +285,7 @@ impl Core {
         let broken: Vec<String> = self.lasting_broken_links(id).map(describe).collect();
         let broken = (!broken.is_empty()).then(|| format!("cannot reach {}", broken.join(", ")));
         let shared = self.shared_peer_url(id);
-        let shared = shared.map(|(url, others)| format!("it has the same peer URL as {others}, {url}"));
+        let shared = shared.map(|(url, others)| format!("has the same peer URL ({url}) as {others}"));
         broken.into_iter().chain(shared).collect()
     }
 
@@ -315,8 +315,8 @@ impl Core {
         let shared = shared.iter().map(|(url, names)| {
             conditions::DUPLICATE_PEER_URL.with(
                 format!("{} have the same peer URL, {url}", names.join(", ")),
-                "give each the address at which the others reach it, with `solder member update NAME --peer-urls=URL`, or \
-                 --initial-advertise-peer-urls at the first start",
+                "give each member an address that the other members can reach. Run `solder member update \
+                 NAME --peer-urls=URL`, or set --initial-advertise-peer-urls at the first start",
             )
         });
         let broken = members().flat_map(|id| self.lasting_broken_links(id).map(move |peer| (id, peer)));
@@ -328,9 +328,9 @@ impl Core {
             .collect();
         let broken = (!broken.is_empty()).then(|| {
             let links = broken.join(", ");
-            let risk = "if this leader fails, members that cannot reach each other cannot elect another";
-            let fix = "check that the network lets them connect (guest Wi-Fi often keeps devices apart)";
-            conditions::PEERS_DISCONNECTED.with(format!("{links}: {risk}"), fix)
+            let risk = "If the leader fails, members that cannot reach each other cannot elect a new leader";
+            let fix = "check that the network lets these boards connect (guest Wi-Fi often isolates devices)";
+            conditions::PEERS_DISCONNECTED.with(format!("{links}. {risk}"), fix)
         });
         shared.chain(broken).collect()
     }

@@ -30,7 +30,8 @@ impl Core {
             // A sole member has the only copy of the data, so it keeps serving.
             (false, true) if self.has_others() && !self.alarms.is_corrupt => {
                 log::error!(
-                    "this member refuses all requests: its data differs from the other members' data, as the alarm CORRUPT says"
+                    "this member rejects all requests, because its data differs from the other members' data \
+                     (alarm CORRUPT)"
                 );
                 self.mark_corrupt();
             }
@@ -59,8 +60,9 @@ impl Core {
     fn on_local_mismatch(&mut self, subject: DigestScope) {
         let me = self.id();
         log::error!(
-            "this member's data differs from that of the majority ({subject}): it refuses all requests from now on (CORRUPT). To \
-             repair it: `solder member remove {me}` at another member, stop this one, clear its whole data directory, and {}",
+            "this member's data differs from the majority's data ({subject}), so it now rejects all requests \
+             (CORRUPT). To repair it, run `solder member remove {me}` on another member. Then stop this \
+             board, empty its data directory, and {}",
             self.rejoin_advice()
         );
         self.mark_corrupt();
@@ -83,8 +85,9 @@ impl Core {
             return;
         }
         log::error!(
-            "the members' data differs ({subject}), and no majority agrees (CORRUPT): compare them by `solder endpoint hashkv \
-             --cluster` and decide whose data to keep; remove the others, and let them join again with empty data directories"
+            "the members' data differs ({subject}), and no majority agrees (CORRUPT). Compare the members \
+             with `solder endpoint hashkv --cluster`, and decide whose data to keep. Remove the other \
+             members, and join them again with empty data directories"
         );
         self.raise_alarm(NodeId(0), AlarmKind::Corrupt);
     }

@@ -35,14 +35,14 @@ impl Core {
             log::warn!("{}", self.paused_condition(*id));
         }
         for id in self.storage.paused_members.difference(&paused).filter(|_| self.is_leader()) {
-            log::info!("{} gets what it lacks", self.describe_member(*id));
+            log::info!("resuming replication to {}", self.describe_member(*id));
         }
         self.storage.paused_members = paused;
     }
 
     pub(super) fn paused_condition(&self, id: NodeId) -> Condition {
         let member = self.describe_member(id);
-        let details = format!("the disk of {member} is full: the others go on without it");
+        let details = format!("the disk of {member} is full, so the cluster continues without that member");
         let fix = "free some space on that board. It then catches up automatically";
         self.attribute_to(id, DISK_FULL.with(details, fix))
     }
@@ -54,8 +54,8 @@ impl Core {
             let name = &self.options.name;
             let details =
                 format!("the disk of this board ({name}) is full, so it rejects puts and may miss changes");
-            let alternative = if self.has_others() { ", or ask another member" } else { "" };
-            DISK_FULL.with(details, format!("free some space on it{alternative}"))
+            let alternative = if self.has_others() { ", or use another member" } else { "" };
+            DISK_FULL.with(details, format!("free some space on this board{alternative}"))
         })
     }
 

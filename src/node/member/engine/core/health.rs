@@ -62,8 +62,8 @@ impl Health {
     fn slow_disk_condition(&self) -> Option<Condition> {
         let is_slow = self.slow_score >= SLOW_SCORE;
         let (_, took) = self.last_slow_sync.filter(|(at, _)| is_slow && at.elapsed() < SLOW_DISK_TTL)?;
-        let details = format!("the disk is slow, and a sync takes {} ms", took.as_millis());
-        let fix = "stop other programs that write to it, or replace the SD card";
+        let details = format!("the disk is slow (a sync takes {} ms)", took.as_millis());
+        let fix = "stop other programs that write to the disk, or replace the SD card";
         Some(conditions::DISK_SLOW.with(details, fix))
     }
 

@@ -137,7 +137,7 @@ pub(crate) struct LogProgress {
     pub(super) serves_from: Index,
     pub(crate) applied: Index,
     pub(crate) flushed: Index,
-    /// The last synced index of the WAL that the store thread was told of.
+    /// The last synced index of the WAL that was reported to the store thread.
     pub(super) durable_sent: Index,
 }
 
@@ -391,7 +391,7 @@ impl Core {
             self.requests.deferred.front()
             && now.saturating_duration_since(proposer.submitted_at) >= self.options.request_timeout
         {
-            reject_overloaded(self.requests.deferred.pop_front().expect("there is a front"));
+            reject_overloaded(self.requests.deferred.pop_front().expect("the queue is not empty"));
         }
         if is_due(Some(self.storage.last_ping), PING_INTERVAL, now) {
             self.storage.last_ping = now;
@@ -556,7 +556,7 @@ impl Core {
         }
     }
 
-    /// Updates the engine's copies of the store's state from a batch of applied entries. The replica is told last,
+    /// Updates the engine's copies of the store's state from a batch of applied entries. The replica is last,
     /// because that completes the waiting requests, whose results take the report's pin from `requests.pin`.
     fn on_applied(&mut self, mut report: AppliedReport) -> Result<(), FatalError> {
         let metrics = &mut self.metrics;
@@ -647,7 +647,7 @@ impl Core {
 
     fn complete_request(&mut self, request: RequestId, answer: RequestResult) {
         let waiter = self.requests.waiting.remove(&request);
-        match waiter.unwrap_or_else(|| panic!("{request:?} is answered twice, with {answer:?}")) {
+        match waiter.unwrap_or_else(|| panic!("{request:?} got a second result: {answer:?}")) {
             RequestWaiter::Proposal(proposer) => {
                 self.log_if_slow(proposer.command, proposer.submitted_at);
                 let result = self.to_result(answer);
@@ -697,9 +697,9 @@ impl Core {
         let RequestTimings { applied, last_sync, .. } = self.requests.timings;
         let phases = applied.and_then(|(at, apply)| Some((at.checked_duration_since(proposed_at)?, apply)));
         let parts = match phases {
-            None => ", in which nothing was committed".to_owned(),
+            None => " (nothing was committed)".to_owned(),
             Some((to_commit, apply)) => format!(
-                ": to be committed {} ms (last sync {} ms), to be applied {} ms",
+                ": commit {} ms (last sync {} ms), apply {} ms",
                 to_commit.as_millis(),
                 last_sync.as_millis(),
                 apply.as_millis()
@@ -735,14 +735,14 @@ fn reject_overloaded(incoming: EngineRequest) {
 fn log_root_password_change(before: &AuthState, now: &AuthState) {
     let password = |state: &AuthState| state.users.get(ROOT).map(|user| user.password.clone());
     if password(before).is_some_and(|old| password(now).is_some_and(|new| new != old)) {
-        log::warn!("the password of the user root was changed");
+        log::warn!("the root user's password was changed");
     }
 }
 
 fn to_error(answer: RequestResult) -> Error {
     match answer {
         RequestResult::Refused(error) | RequestResult::Unknown(error) => error,
-        answer => unreachable!("not an answer to this request: {answer:?}"),
+        answer => unreachable!("unexpected result for this request: {answer:?}"),
     }
 }
 
@@ -757,13 +757,13 @@ pub(crate) fn command_name(command: &Command) -> &'static str {
         Command::LeaseRevoke { .. } => "lease revoke",
         Command::LeaseCheckpoint { .. } => "lease checkpoint",
         Command::Alarm(_) => "alarm",
-        Command::Publish { .. } => "publishing of a member",
+        Command::Publish { .. } => "member publication",
         Command::UpdateMember { .. } => "member update",
         Command::UpdateCluster(_) => "cluster update",
-        Command::Identify { .. } => "identifying of a member",
+        Command::Identify { .. } => "member identification",
         Command::Autopilot(_) => "autopilot",
-        Command::Amend { .. } => "amendment of members",
-        Command::Auth(_) => "change of users",
+        Command::Amend { .. } => "member amendment",
+        Command::Auth(_) => "user or role change",
         #[cfg(feature = "testing")]
         Command::Probe => "probe",
     }

@@ -38,27 +38,28 @@ impl Core {
         let now = Instant::now();
         match notice {
             Notice::StorageIsOld { by, last, votes } => log::warn!(
-                "the storage of this board went back in time: its log ends at entry {last}, and {} remembers more of it. An older copy \
-                 of its card does that, a card that loses what it has written, or a system that keeps changes in memory only. {}",
+                "this board's storage was rolled back. Its WAL ends at entry {last}, but {} knows that it \
+                 had more data. Possible causes are an older image of the SD card, an SD card that loses \
+                 writes, or a system that keeps changes only in memory. {}",
                 self.display_name(by),
                 if votes {
-                    "It gets what is missing from the other voter"
+                    "The other voter will send the missing data"
                 } else {
-                    "Until the leader has refilled it, this board does not vote and answers no linearizable reads; serializable ones \
-                     show its old data"
+                    "Until the leader has sent the missing data, this board does not vote or serve \
+                     linearizable reads. Serializable reads return its old data"
                 }
             ),
             Notice::StorageIsWhole { last } => {
                 self.health.notices.rolled_back_since = None;
                 self.storage.rollback_repaired = true;
-                log::info!("this board has all data again, up to entry {last}, and votes as before");
+                log::info!("this board has all data again, up to entry {last}, and can vote");
             }
             Notice::PeerIsOld { peer, acknowledged } => {
                 let peer = self.display_name(peer);
                 if let Some(suppressed) = self.health.notices.peer_rollbacks.try_acquire(now) {
                     log::warn!(
-                        "{peer} has lost entries that it had acknowledged, up to {acknowledged}: its storage went back in time; it is sent \
-                         them again{suppressed}"
+                        "the storage of {peer} was rolled back, and has lost acknowledged entries up to \
+                         {acknowledged}. Sending the entries again{suppressed}"
                     );
                 }
             }
@@ -66,9 +67,10 @@ impl Core {
                 let source = self.display_name(source);
                 if let Some(suppressed) = self.health.notices.contradictions.try_acquire(now) {
                     log::error!(
-                        "{source} has committed entry {entry}, and this board has committed another one at that index: the storage of a \
-                         majority went back in time. This board takes nothing from it, and asks the leader. Compare the boards by \
-                         `solder endpoint hashkv --cluster`{suppressed}"
+                        "{source} and this board have committed different entries at index {entry}, so the \
+                         storage of a majority was rolled back. This board ignores entries from {source} and \
+                         asks the leader instead. Compare the boards with `solder endpoint hashkv \
+                         --cluster`{suppressed}"
                     );
                 }
             }
@@ -76,9 +78,12 @@ impl Core {
                 let leader = self.display_name(leader);
                 if let Some(suppressed) = self.health.notices.contradictions.try_acquire(now) {
                     log::error!(
-                        "{leader} leads, and its log contradicts what is committed here, at entry {commit}: the storage of one of these boards \
-                         went back in time. This board takes nothing from it. If the newest data is here, start this board with \
-                         --force-new-cluster and let the others join it; otherwise stop it, clear its data directory, and {}{suppressed}",
+                        "the leader {leader} contradicts this board's committed entry {commit}, so the \
+                         storage of one of the two boards was rolled back. This board ignores entries from \
+                         {leader}. If this board has the newest data, stop the other boards, run `sudo \
+                         solder recover` here (without the service, start once with --force-new-cluster), \
+                         and join the other boards again. Otherwise stop this board, empty its data \
+                         directory, and {}{suppressed}",
                         self.rejoin_advice()
                     );
                 }
@@ -93,11 +98,11 @@ impl Core {
             return None;
         }
         let state = if node.is_leader_confirmed() {
-            "the leader is refilling it"
+            "The leader is sending the missing data"
         } else {
-            "it waits for a leader that a majority of the voters confirms without it"
+            "The board is waiting for a leader that has a quorum without this board"
         };
-        Some(STORAGE_ROLLED_BACK.with(format!("the storage of this board went back in time: {state}"), ""))
+        Some(STORAGE_ROLLED_BACK.with(format!("this board's storage was rolled back. {state}"), ""))
     }
 
     /// The names of the voters whose storage was rolled back.
@@ -119,30 +124,37 @@ impl Core {
         let (voters, needed) = (self.membership().voters.len(), self.membership().quorum_size());
         let (last, newest) = self.newest_log();
         let names = rolled_back.join(", ");
-        let restart = "with --force-new-cluster, and let the others join it with empty data directories";
+        let restart = "(without the service, start it once with --force-new-cluster). Then join the other \
+            boards again with empty data directories";
         // The cases, in order: no voter is rolled back; the only voter is, and no known member has newer data; the only
         // voter is, and a learner has newer data; too few intact voters remain for a quorum; enough remain, but they
         // must be online.
         Some(match rolled_back.len() {
             0 => return None,
             _ if voters == 1 && rolled_back.contains(&newest) => format!(
-                "the storage of {names} went back in time, and it is the only voter: it takes no writes. Start the learner that has newer \
-                 data, or {names} with --force-new-cluster to go on with the older data"
+                "the only voter, {names}, rejects writes because its storage was rolled back. Start the \
+                 learner that has newer data. To keep the older data instead, start {names} with \
+                 --force-new-cluster"
             ),
             _ if voters == 1 => format!(
-                "the storage of {names} went back in time, and it is the only voter: it takes no writes. {newest} has newer data, up to \
-                 entry {last}. Start {newest} with --force-new-cluster to go on with its data, or {names} to go on with the older data, \
-                 and let the others join it with empty data directories"
+                "the only voter, {names}, rejects writes because its storage was rolled back. {newest} has \
+                 newer data, up to entry {last}. To keep the newer data, stop {names} and run `sudo solder \
+                 recover` on {newest} (without the service, start it once with --force-new-cluster). To keep \
+                 the older data, start {names} with --force-new-cluster. Then join the other boards again \
+                 with empty data directories"
             ),
             count if voters - count < needed => format!(
-                "the storage of {count} of {voters} voters went back in time ({names}). They do not vote until a leader has refilled them, \
-                 and without them no leader can be elected. Of the boards that this one has heard from, {newest} has the newest data, up \
-                 to entry {last}. To go on with that data, start {newest} {restart}"
+                "the storage of {count} of {voters} voters was rolled back ({names}). These voters cannot \
+                 vote until a leader sends them the missing data, and no leader can be elected without them. \
+                 {newest} has the newest known data, up to entry {last}. To keep that data, stop the other \
+                 boards and run `sudo solder recover` on {newest} {restart}"
             ),
             count => format!(
-                "the storage of {count} of {voters} voters went back in time ({names}). Until a leader has refilled it, such a board does \
-                 not vote, so {needed} others must be up. Start the missing ones. If they are lost for good, start {newest}, which has \
-                 the newest data of the boards that this one has heard from, up to entry {last}, {restart}"
+                "the storage of {count} of {voters} voters was rolled back ({names}). These voters cannot \
+                 vote until a leader sends them the missing data, so {needed} other voters must be online. \
+                 Start the missing voters. {newest} has the newest known data, up to entry {last}. If the \
+                 missing voters are lost for good, stop the other boards and run `sudo solder recover` on \
+                 {newest} {restart}"
             ),
         })
     }

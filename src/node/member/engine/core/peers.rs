@@ -65,9 +65,10 @@ impl Core {
     /// Called when a member's table lists this one as removed.
     pub(crate) fn on_removed(&mut self, peer: NodeId) {
         let me = self.id();
+        // `solder join` (also in released versions) matches "was removed from the cluster".
         let why = format!(
-            "member {me} was removed from the cluster, as member {peer} says: to bring this board back, clear its whole data \
-             directory, tls/ in it too, and {}",
+            "member {me} was removed from the cluster, according to member {peer}. To bring this board back, \
+             empty its data directory (including tls/), and {}",
             self.rejoin_advice()
         );
         self.peers.removal.get_or_insert_with(|| (Instant::now(), FatalError::permanent(why)));
@@ -96,8 +97,8 @@ impl Core {
             return Err(self.lost_data_error(peer));
         }
         log::warn!(
-            "ignoring member {peer}: it knows this board's id with other data than this board has. Check that its peer URL for \
-             member {} is right, and whether this board was meant to replace that member",
+            "ignoring member {peer}, which knows this board's ID as a member with different data. Check its \
+             peer URL for member {}, and whether this board was meant to replace that member",
             self.id()
         );
         Ok(())
@@ -105,10 +106,11 @@ impl Core {
 
     fn lost_data_error(&self, peer: NodeId) -> FatalError {
         let me = self.id();
+        // `solder join` (also in released versions) matches "has already been bootstrapped" and "--fresh".
         FatalError::permanent(format!(
-            "member {me} has already been bootstrapped, with other data than this board has, as member {peer} says: what it voted \
-             for is lost with its disk, so it must not come back under its old id; remove it with `solder member remove {me}`, \
-             clear its whole data directory, tls/ in it too, and {}",
+            "member {me} has already been bootstrapped with different data, according to member {peer}. This \
+             board has lost the record of its votes, so it must not rejoin under its old ID. Run `solder \
+             member remove {me}`. Then empty this board's data directory (including tls/), and {}",
             self.rejoin_advice()
         ))
     }
@@ -118,7 +120,8 @@ impl Core {
         // A board that was admitted but never reached the others does not know how they authenticate each other.
         let is_new = !self.member_table.has_other_rows(self.id()) && self.options.uses_board_keys;
         if is_new || self.member_table.uses_board_keys() {
-            "start it with a URL that `solder invite` prints (where it is a service, `sudo solder join --fresh` does both)"
+            "start it with a URL from `solder invite` (if Solder runs as a service, `sudo solder join \
+             --fresh` does both)"
         } else {
             "add it with `solder member add` and start it with --initial-cluster-state existing"
         }

@@ -89,7 +89,8 @@ impl Transfers {
             }
             TransferJob::Begin { .. } => {
                 log::info!(
-                    "this member is too far behind to catch up from the log: the leader is sending its store"
+                    "this member is too far behind to catch up from the WAL, so the leader is sending its \
+                     store"
                 );
                 self.incoming = Some(TransferProgress::new(now));
             }
@@ -109,9 +110,12 @@ impl Transfers {
         // Only the sender knows how much is still to come.
         let records = self.received().unwrap_or(0);
         let blocked = conditions::DISK_FULL.with(
-            format!("this member has no room for the cluster's store, of which it has {records} records so far: {what}"),
-            "free some space, or give it a larger disk or --db-map-bytes. It needs somewhat more than the DB SIZE of `solder endpoint \
-             status --cluster`, and continues automatically",
+            format!(
+                "this member has too little free space for the cluster's store, after receiving \
+                {records} records ({what})"
+            ),
+            "free some space, use a larger disk, or raise --db-map-bytes. The member needs somewhat more \
+             than the DB SIZE in `solder endpoint status --cluster`, and then continues automatically",
         );
         log::error!("{blocked}");
         self.blocked = Some(blocked);
@@ -123,7 +127,7 @@ impl Transfers {
             TransferDone::Begun { .. } | TransferDone::Stored { .. } | TransferDone::Finished { .. }
         );
         if is_incoming && self.blocked.take().is_some() {
-            log::info!("there is room again: catching up continues");
+            log::info!("there is free space again, so catching up continues");
         }
         if matches!(done, TransferDone::Finished { .. })
             && let Some(TransferProgress { started_at, records, revision, .. }) = self.incoming.take()
@@ -140,7 +144,7 @@ fn describe_sending(peer: NodeId, progress: &TransferProgress, newest: Revision)
 }
 
 fn describe_receiving(progress: &TransferProgress) -> String {
-    format!("catching up: {} records, up to revision {}, so far", progress.records, progress.revision)
+    format!("catching up: received {} records so far, up to revision {}", progress.records, progress.revision)
 }
 
 impl Core {
@@ -161,15 +165,18 @@ impl Core {
         let (missing, size) = self.missing_boards()?;
         let present = size.saturating_sub(missing).max(1);
         Some(conditions::FORMING.with(
-            format!("{note}; until then writes are not accepted"),
-            format!("start the missing boards with this board's discovery URL, or continue without them: `solder cluster set --size={present}`"),
+            format!("{note}. Writes are blocked until then"),
+            format!(
+                "start the missing boards with this board's discovery URL. To continue without them, run \
+                `solder cluster set --size={present}`"
+            ),
         ))
     }
 
     pub(crate) fn replay_condition(&self) -> Option<Condition> {
         let (applied, until) = self.replay_progress()?;
         let details = format!(
-            "starting: {applied} of {until} log entries are applied that were committed before the start; reads wait until all are"
+            "starting: replayed {applied} of {until} WAL entries. Reads wait until the replay is complete"
         );
         Some(conditions::STARTING.with(details, ""))
     }

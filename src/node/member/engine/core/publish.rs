@@ -144,9 +144,7 @@ impl Core {
         check_level(level).map_err(|error| FatalError::permanent(error.to_string()))?;
         if level > self.peers.published.level_logged {
             self.peers.published.level_logged = level;
-            log::info!(
-                "the cluster uses feature level {level} from now on: every member's build supports it"
-            );
+            log::info!("the cluster now uses feature level {level}, which all members support");
         }
         self.peers.published.proposed_at = None;
         if let Some(stored) = self.member_table.cluster.timeouts_ms() {
@@ -163,8 +161,8 @@ impl Core {
             return;
         }
         log::info!(
-            "using the cluster's timeouts, heartbeat {heartbeat:?} and election {election:?}, in place of this board's {:?} and \
-             {:?} (`solder cluster set` changes them for all members)",
+            "using the cluster's timeouts (heartbeat {heartbeat:?}, election {election:?}) instead of this \
+             board's ({:?}, {:?}). `solder cluster set` changes them for all members",
             running.0,
             running.1
         );

@@ -33,7 +33,7 @@ fn who_is_alone_by_the_log_alone_does_not_answer_alone() {
     let OpenedMember { options, identity, mut replica, store, leases, .. } =
         open(Options::new(dir.path())).unwrap();
     lead(&mut replica, &options);
-    assert!(replica.node().membership().members().eq([identity.member]), "the log knows nobody else");
+    assert!(replica.node().membership().members().eq([identity.member]), "the log has no other member");
     let row = |id: NodeId| (id, MemberRow::default().encode());
     let both = [row(identity.member), row(NodeId(1))];
     let mut core = Core::new(replica, &store, MemberTable::new(&both), leases, &identity, &options);
