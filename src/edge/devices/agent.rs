@@ -41,7 +41,8 @@ const LEASE_TTL: Duration = Duration::from_secs(60);
 /// The maximum number of local commands that wait for their result.
 const PENDING_COMMANDS_MAX: usize = 1024;
 
-const WIRES_ONLY: &str = "its board is cut off from the cluster, and `when-cut-off` lets it obey only wires";
+const WIRES_ONLY: &str = "the device's board is cut off from the cluster, and `when-cut-off` \
+     allows only wires to switch the device";
 
 type ReplySender = Sender<Result<CommandReply, CommandError>>;
 
@@ -317,7 +318,8 @@ impl DeviceAgent {
         match change {
             Ok(change) => self.controller.input_changed(now, name, change.is_on, change.edges),
             Err(error) => {
-                let error = format!("its line is gone, and will be used again when it is back: {error}");
+                let error =
+                    format!("the line disappeared: {error}. Solder will use it again when it returns");
                 self.lines.release(name);
                 self.controller.line_lost(now, name, error);
                 self.refresh_line_list();

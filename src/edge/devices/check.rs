@@ -32,7 +32,8 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<String> {
         // If both devices spell the line the same way, the config parser already reports the conflict.
         if let Some((other, line)) = other.filter(|(_, line)| line != own_line) {
             faults.push(format!(
-                "devices {other} and {name} have the same line: {line} is {own_line}. Only one of them can work"
+                "devices {other} and {name} have the same line ({line} is {own_line}). Only one of them can \
+                 work"
             ));
         }
     }
@@ -46,12 +47,12 @@ pub(super) fn check_program(program: &Program) -> Result<(), String> {
 /// Checks that the file of a sensor or a program exists, and that a program is executable.
 pub(super) fn check_file(path: &Path, is_program: bool) -> Result<(), String> {
     let (file, verb) = (path.display(), if is_program { "run" } else { "read" });
-    let metadata = fs::metadata(path).map_err(|error| format!("{file} cannot be {verb}: {error}"))?;
+    let metadata = fs::metadata(path).map_err(|error| format!("cannot {verb} {file}: {error}"))?;
     let is_executable = metadata.permissions().mode() & 0o111 != 0;
     Err(match is_program {
-        true if !metadata.is_file() => format!("{file} is no program"),
-        true if !is_executable => format!("{file} cannot be run: try `sudo chmod +x {file}`"),
-        false if metadata.is_dir() => format!("{file} is a folder, not a file with a number"),
+        true if !metadata.is_file() => format!("{file} is not a program"),
+        true if !is_executable => format!("{file} is not executable. Run `sudo chmod +x {file}`"),
+        false if metadata.is_dir() => format!("{file} is a directory, not a file that contains a number"),
         _ => return Ok(()),
     })
 }
@@ -113,7 +114,7 @@ mod tests {
         );
         assert_eq!(
             faults(&[("button", input("GPIO5")), ("door", input("simulated:5"))]),
-            ["devices button and door have the same line: GPIO5 is simulated:5. Only one of them can work"]
+            ["devices button and door have the same line (GPIO5 is simulated:5). Only one of them can work"]
         );
     }
 
@@ -133,10 +134,10 @@ mod tests {
         let folder = dir.path().display();
         let expected = [
             "device a: there is no line \"GPIO28\"".to_owned(),
-            format!("device b: {folder}/none cannot be read: "),
-            format!("device c: {folder} is a folder"),
-            format!("device d: {plain} cannot be run: try `sudo chmod +x {plain}`"),
-            "device e: /none/level cannot be run: ".to_owned(),
+            format!("device b: cannot read {folder}/none: "),
+            format!("device c: {folder} is a directory"),
+            format!("device d: {plain} is not executable. Run `sudo chmod +x {plain}`"),
+            "device e: cannot run /none/level: ".to_owned(),
         ];
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for (fault, expected) in found.iter().zip(&expected) {

@@ -90,8 +90,9 @@ impl ClockMonitor {
             return cluster.clear(CLOCK_NOT_SET);
         }
         cluster.report(CLOCK_NOT_SET.with(
-            "its clock is not synchronized, so its schedules keep their outputs off",
-            "give it NTP (see `timedatectl`) or an RTC. If you set the clock yourself, add `trust-clock = true` to its config file",
+            "the clock is not synchronized, so this board's schedules keep their outputs off",
+            "set up NTP (see `timedatectl`) or add an RTC. If you set the clock yourself, add `trust-clock \
+             = true` to the board's config file",
         ));
     }
 

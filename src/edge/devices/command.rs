@@ -30,7 +30,7 @@ const LEASE_TTL: Duration = Duration::from_secs(20);
 /// How many leased commands in a row are skipped to find the command before them.
 const LOOKBACK_MAX: usize = 8;
 
-const NO_TIMERS: &str = "which has no timed commands or pulses. Upgrade it first";
+const NO_TIMERS: &str = "which does not support timed commands or pulses. Upgrade it first";
 
 /// A command for a device of any board.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,7 +154,7 @@ impl View {
             None => registry.devices().next().is_some() && !registry.is_online(board),
         };
         if is_offline && if_offline == IfOffline::Fail {
-            return Err(CommandError::Offline(format!("{board} is away, so the command was not given")));
+            return Err(CommandError::Offline(format!("{board} is offline, so the command was not sent")));
         }
         let is_momentary = state.as_ref().is_some_and(|state| state.momentary);
         let is_pulse = |action: &Action| *action == Action::Pulse || is_momentary && action.level().is_on();
@@ -178,12 +178,12 @@ impl View {
                 return rejected(&format!("{board} runs an older version of Solder, {NO_TIMERS}"));
             }
             Command::Action(action) if if_offline == IfOffline::Wait && is_pulse(action) => {
-                return rejected("a pulse cannot wait for its board. Leave out --when-back");
+                return rejected("a pulse cannot wait for an offline board. Remove --when-back");
             }
             Command::Action(action) => action.to_string(),
             Command::Toggle => match state.and_then(|state| state.is_wanted_on()) {
                 Some(is_on) => Level::from(!is_on).to_string(),
-                None => return rejected("its state is unknown. Switch it on or off instead"),
+                None => return rejected("the device's state is unknown. Switch it on or off instead"),
             },
             Command::Input(text) => text.clone(),
         };

@@ -27,7 +27,7 @@ pub fn wires<'a>(
         let missing = [input, output].into_iter().find_map(|device| missing(device, boards))?;
         let key = output.key(&KeyPart::Wire(input.clone()));
         Some(format!(
-            "the wire from {input} to {output} does nothing: {missing}. `solder del '{}'` removes it",
+            "the wire from {input} to {output} does nothing: {missing}. Remove it with `solder del '{}'`",
             String::from_utf8_lossy(&key)
         ))
     };
@@ -43,8 +43,9 @@ pub fn access_tokens<'a>(
     let message = |(name, prefix): (&str, &str)| {
         let missing = missing_in_prefix(prefix.strip_prefix(DEVICES)?, boards)?;
         Some(format!(
-            "the access {name} is for keys that begin with {prefix}, and {missing}: end it with `solder access revoke {name}`, and make \
-             another with `solder access new {name} --prefix {DEVICES}BOARD/`"
+            "the access token {name} is limited to the prefix {prefix}, but {missing}. Revoke it with \
+             `solder access revoke {name}`, and create a new token with `solder access new {name} --prefix \
+             {DEVICES}BOARD/`"
         ))
     };
     tokens.into_iter().filter_map(message).collect()
@@ -75,7 +76,7 @@ fn missing_in_prefix(path: &str, boards: &DevicesByBoard) -> Option<String> {
 }
 
 fn no_board(board: &str) -> String {
-    format!("no board {board} has devices")
+    format!("no board named {board} has devices")
 }
 
 fn no_device(device: &DeviceName) -> String {
@@ -99,7 +100,7 @@ mod tests {
             ("kitchen/lamp", "hall/button", None),
             ("kitchen/light", "hall/button", Some("kitchen has no device light")),
             ("kitchen/lamp", "hall/bell", Some("hall has no device bell")),
-            ("kitchen/lamp", "cellar/button", Some("no board cellar has devices")),
+            ("kitchen/lamp", "cellar/button", Some("no board named cellar has devices")),
             ("attic/lamp", "attic/button", None),
         ] {
             let [output, input] = [output, input].map(|name| DeviceName::parse(name).expect("a name"));
@@ -126,8 +127,8 @@ mod tests {
             ("devices/shed/", None),
             ("devices/kitchen/la/", Some("kitchen has no device la")),
             ("devices/shed/lamp", Some("shed has no device lamp")),
-            ("devices/cellar/", Some("no board cellar has devices")),
-            ("devices/x", Some("no board x has devices")),
+            ("devices/cellar/", Some("no board named cellar has devices")),
+            ("devices/x", Some("no board named x has devices")),
         ] {
             let found = access_tokens([("phone", prefix)], &boards());
             assert_eq!(found.len(), usize::from(expected.is_some()), "{prefix}: {found:?}");

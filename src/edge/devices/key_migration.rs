@@ -30,9 +30,8 @@ pub(super) async fn begin(
     devices: &BTreeMap<String, DeviceConfig>,
 ) -> (RenamePlan, KeyMigration) {
     let read = read(cluster).await;
-    let failed = |error: &Error| {
-        log::info!("cannot read the keys of devices yet: {error}. Outputs start without them")
-    };
+    let failed =
+        |error: &Error| log::info!("cannot read the device keys yet: {error}. Outputs start without them");
     let (rows, revision) = read.inspect_err(failed).unwrap_or((Vec::new(), Revision(i64::MAX)));
     let migration = KeyMigration { devices: Rc::new(devices.clone()), revision, is_done: Rc::default() };
     let renaming = migration.plan(cluster, &rows);
@@ -72,7 +71,8 @@ impl KeyMigration {
             match cluster.txn(request).await {
                 Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
                     log::warn!(
-                        "commands and wires of renamed devices keep their old names: too many or too long"
+                        "the commands and wires of renamed devices keep their old names, because they are \
+                         too many or too long to move"
                     );
                     break;
                 }

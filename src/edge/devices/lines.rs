@@ -41,7 +41,7 @@ impl OpenLines {
     pub(super) fn open_input(&mut self, name: &str, device: &DeviceConfig) -> Result<bool, String> {
         self.release(name);
         let line = self.hardware.open_input(name, device)?;
-        let is_on = line.is_on().map_err(|error| format!("{} cannot be read: {error}", device.line))?;
+        let is_on = line.is_on().map_err(|error| format!("cannot read {}: {error}", device.line))?;
         self.inputs.push((name.to_owned(), line));
         Ok(is_on)
     }

@@ -9,7 +9,8 @@ use solder_control::device::{DEVICES, DeviceName, Overview};
 pub fn parse_device_name(raw: &str) -> Result<DeviceName, String> {
     let text = input::unquote(raw);
     DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
-        format!("{text:?} is not the name of a device: write BOARD/NAME, for example kitchen/lamp")
+        // `solder gpio` matches "write BOARD/NAME" to choose its exit code.
+        format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp")
     })
 }
 
@@ -27,7 +28,9 @@ pub fn parse_line_name(name: &str) -> Result<String, String> {
     let number = |prefix: &str| lower.strip_prefix(prefix).and_then(|rest| rest.trim().parse::<u8>().ok());
     if let Some(pin) = number("pin") {
         let line = HEADER_PINS.iter().position(|known| *known == pin).map(|line| format!("GPIO{line}"));
-        return line.ok_or(format!("pin {pin} is no line: it is power or ground, or there is no such pin"));
+        return line.ok_or(format!(
+            "pin {pin} is not a GPIO line. It is a power or ground pin, or it does not exist"
+        ));
     }
     Ok(number("gpio").map_or_else(|| name.to_owned(), |line| format!("GPIO{line}")))
 }
@@ -37,7 +40,7 @@ pub fn validate_name(name: &str) -> Result<String, String> {
     let name = input::unquote(name);
     if name.is_empty() || name.contains(['/', ',']) || name.chars().any(char::is_control) {
         return Err(format!(
-            "{name:?} cannot be the name of a device: it must not be empty, or have '/' or ',' in it"
+            "{name:?} is not a valid device name. A name must not be empty or contain '/' or ','"
         ));
     }
     Ok(name.to_owned())
@@ -48,7 +51,7 @@ pub fn validate_name(name: &str) -> Result<String, String> {
 pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, String> {
     let typed = parse_device_name(raw)?;
     let board = board(&typed.board, overview)
-        .ok_or_else(|| format!("no board {:?} has published devices: see `solder gpio list`", typed.board))?;
+        .ok_or_else(|| format!("no board {:?} has published devices. See `solder gpio list`", typed.board))?;
     let line = parse_line_name(&typed.name)?;
     let all = overview.devices.iter().filter_map(|(name, state)| Some((DeviceName::parse(name)?, state)));
     let on_board = || all.clone().filter(|(name, _)| name.board == board);
@@ -65,7 +68,7 @@ pub fn resolve_device(raw: &str, overview: &Overview) -> Result<DeviceName, Stri
     }
     let names: Vec<String> = on_board().map(|(name, _)| name.to_string()).collect();
     let names = if names.is_empty() { "no devices".to_owned() } else { names.join(", ") };
-    Err(format!("{typed} is not there: {board} has {names}"))
+    Err(format!("{typed} does not exist: {board} has {names}"))
 }
 
 fn board(raw: &str, overview: &Overview) -> Option<String> {

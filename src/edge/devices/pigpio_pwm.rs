@@ -186,7 +186,7 @@ impl DeviceAgent {
         let mut opened = self.lines.drive(&name, &with(new), level);
         let is_refused = opened.is_err();
         if let Err(error) = &opened {
-            log::warn!("device {name} keeps its frequency: {error}");
+            log::warn!("cannot change the frequency of device {name}: {error}");
             self.pins.pulse_configs.insert(line, before);
             opened = self.lines.drive(&name, &with(old), level);
         }

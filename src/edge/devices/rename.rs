@@ -87,8 +87,8 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> 
     }));
     if identity.others.contains(identity.board) {
         renaming.warnings.push(format!(
-            "another member is called {0}, too, so the commands and wires of this board's devices are not moved to {0}: give one of the \
-             two another --name",
+            "another member is also named {0}, so the commands and wires of this board's devices are not \
+             moved to {0}. Give one of the two boards a different --name",
             identity.board
         ));
         return renaming;
@@ -132,12 +132,13 @@ impl<'a> NameMapping<'a> {
                 (identity.board, board != identity.board && identity.others.contains(board));
             if is_taken && !known.is_empty() {
                 renaming.warnings.push(format!(
-                    "this board was called {board}, and another member has that name now: the commands and wires below \
-                     {DEVICES}{board}/ stay there. Give them again for {own_board}"
+                    "this board was named {board}, but another member has that name now. The commands and \
+                     wires under {DEVICES}{board}/ are not moved. Create them again for {own_board}"
                 ));
             } else if board != own_board && !known.is_empty() {
                 let text = format!(
-                    "this board was called {board}: the commands and wires of its devices move to {own_board}"
+                    "this board was named {board}. Moving the commands and wires of its devices to \
+                     {own_board}"
                 );
                 renaming.messages.push(text);
             }
@@ -184,8 +185,9 @@ impl<'a> NameMapping<'a> {
             for old in chain {
                 if let Some((new, line)) = next.remove(&old).filter(|_| known.contains(&old)) {
                     renaming.warnings.push(format!(
-                        "{line} was {board}/{old} and is {new} now, but one of these names is or was in use for another line: the \
-                         commands and wires of {old} do not move to {new}. `solder gpio list` shows what {new} does"
+                        "{line} was renamed from {board}/{old} to {new}, but another line has or had one of \
+                         these names. The commands and wires of {old} are not moved to {new}. Check {new} \
+                         with `solder gpio list`"
                     ));
                 }
             }
@@ -193,7 +195,7 @@ impl<'a> NameMapping<'a> {
         for (old, (new, _)) in &next {
             if known.contains(old) {
                 renaming.messages.push(format!(
-                    "the device {old} is called {new} now, and keeps its last command and its wires"
+                    "device {old} was renamed to {new}, and keeps its last command and its wires"
                 ));
             }
             if !now.contains_key(old) {
@@ -605,7 +607,7 @@ mod tests {
             "{deleted:?}"
         );
         let twice = settle(&Case { others: &["hall"], ..HALL }, &mut cluster);
-        assert!(twice.request.is_none() && twice.warnings[0].contains("another --name"), "{twice:?}");
+        assert!(twice.request.is_none() && twice.warnings[0].contains("a different --name"), "{twice:?}");
         assert_eq!(cluster.shown(), before);
         let other = settle(
             &Case { former_name: Some("shed"), board: "cellar", ..HALL },

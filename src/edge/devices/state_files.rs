@@ -68,7 +68,7 @@ impl StateFiles {
     /// Returns the newest state of each output under its current name, and the content of the durable file.
     pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> (SavedOutputs, SavedOutputs) {
         let durable = self.read_durable().unwrap_or_else(|error| {
-            log::warn!("{error}. Outputs start with the state that the cluster has");
+            log::warn!("{error}. Outputs start with the state stored in the cluster");
             SavedOutputs::new()
         });
         let live = self.read_live().filter(|live| live.member == self.member).unwrap_or_default();
@@ -129,7 +129,7 @@ impl StateFiles {
     fn write_live(&self, outputs: SavedOutputs, is_safe: bool) {
         let is_needed = !outputs.is_empty();
         let live = LiveFile { boot: self.boot.clone(), member: self.member.clone(), is_safe, outputs };
-        let line = serde_json::to_string(&live).expect("texts and numbers") + "\n";
+        let line = serde_json::to_string(&live).expect("strings and numbers always serialize") + "\n";
         // Truncating or renaming would make ext4 flush the file. Bytes after the first line are ignored.
         let file =
             OpenOptions::new().write(true).create(is_needed).truncate(false).mode(0o600).open(&self.live);

@@ -33,8 +33,11 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
             Err(error) => error,
         };
         if reminder.is_due(error.to_string(), started.elapsed()) {
-            let details = format!("remote commands and wires do not work: cannot read their keys: {error}");
-            let fix = "Solder keeps retrying. If the keys are too large, delete what does not belong below `devices/`";
+            let details = format!(
+                "remote commands and wires do not work, because Solder cannot read their keys: {error}"
+            );
+            let fix =
+                "Solder keeps retrying. If the keys are too large, delete unrelated keys under `devices/`";
             cluster.warn(DEVICES_NOT_RUNNING.with(details, fix));
         }
         Timer::after(backoff.next_pause()).await;

@@ -149,7 +149,7 @@ impl View {
                 self.0.wake.notified().await;
             }
             if let Err(error) = self.serve().await {
-                log::debug!("the devices of this cluster cannot be followed now: {error}");
+                log::debug!("cannot watch the cluster's devices: {error}");
                 Timer::after(RETRY_INTERVAL).await;
             }
         }
@@ -189,7 +189,7 @@ impl View {
             let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
             let reports = if message.is_none() { self.local_reports().await } else { BTreeMap::new() };
             let mut borrowed = registry.borrow_mut();
-            // Drop the cache and return if nobody is subscribed.
+            // Drop the cache and return if there are no subscribers.
             borrowed.take_if(|_| !self.has_subscribers());
             let Some(cached) = &mut *borrowed else { return Ok(()) };
             if let Some(message) = message {

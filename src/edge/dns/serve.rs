@@ -43,9 +43,12 @@ pub fn bind(address: SocketAddr) -> Result<DnsSockets, String> {
     };
     bound().map_err(|error| match error.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("DNS at {address}: another program uses this port: choose another with --dns")
+            format!(
+                "cannot serve DNS at {address}: another program uses this port. Choose a different port \
+                 with --dns"
+            )
         }
-        _ => format!("DNS at {address}: {error}"),
+        _ => format!("cannot serve DNS at {address}: {error}"),
     })
 }
 
@@ -115,7 +118,7 @@ async fn serve_tcp(server: &Rc<DnsServer>, listener: &Async<TcpListener>) {
         let executor = server.executor.clone();
         let serving = async move {
             if let Some(Err(error)) = within(CONNECTION_TIMEOUT, server.serve_connection(stream)).await {
-                log::debug!("a connection for DNS has ended: {error}");
+                log::debug!("a DNS connection ended: {error}");
             }
             drop(permit);
         };
@@ -144,7 +147,7 @@ impl DnsServer {
             Ok(query) => match self.lookup(&query.target, query.records_max(is_tcp) + 1).await {
                 Ok(records) => query.response(&records, is_tcp),
                 Err(error) => {
-                    log::debug!("DNS: {:?} could not be looked up: {error}", query.target);
+                    log::debug!("DNS: cannot look up {:?}: {error}", query.target);
                     query.server_failure()
                 }
             },

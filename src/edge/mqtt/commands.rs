@@ -38,18 +38,18 @@ impl CommandTasks {
         drop(self.tasks.remove(&device));
         if self.tasks.len() >= DEVICES_MAX {
             return log::warn!(
-                "a command by MQTT for {device} is ignored: {DEVICES_MAX} others are not finished"
+                "dropping an MQTT command for {device}: {DEVICES_MAX} other commands are still in progress"
             );
         }
         let (view, permits, name) = (self.view.clone(), self.permits.clone(), device.clone());
         let task = self.executor.spawn(async move {
             let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
-                return log::warn!("a command by MQTT for {name} was not carried out: others took too long");
+                return log::warn!("dropping an MQTT command for {name}: other commands took too long");
             };
             let client = CommandSender { name: CLIENT_NAME.to_owned(), is_local: false };
             let result = view.command(&name, &Command::Action(action), &client, IfOffline::Fail).await;
             if let Err(failure) = result {
-                log::warn!("a command by MQTT for {name} did not succeed: {failure}");
+                log::warn!("an MQTT command for {name} failed: {failure}");
             }
         });
         self.tasks.insert(device, task);

@@ -112,7 +112,7 @@ pub(super) fn components(
     devices.iter().flat_map(device_components).collect()
 }
 
-/// Builds one component: the fields that all platforms share, overridden by those of its own platform.
+/// Builds one component: the fields that all platforms share, overridden by the platform-specific fields.
 fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
     let device = &entity.device;
     let name = if spec.name.is_empty() { &device.name } else { &spec.name };

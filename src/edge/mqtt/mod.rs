@@ -89,9 +89,11 @@ pub async fn publish(view: View, broker: Broker, data_dir: PathBuf, executor: Rc
             (since, reminder, backoff) = fresh_retry_state();
         }
         let Err(error) = result else { continue };
-        let details = format!("devices are not published at {broker:?} now: {error}");
-        let condition = MQTT_NOT_RUNNING
-            .with(details, "check that the broker is running, and this board's `mqtt` setting");
+        let details = format!("cannot publish devices to {broker:?}: {error}");
+        let condition = MQTT_NOT_RUNNING.with(
+            details,
+            "check that the broker is running and that this board's `mqtt` setting is correct",
+        );
         if reminder.is_due(error, since.elapsed()) {
             log::warn!("{condition}");
         }

@@ -104,7 +104,8 @@ impl MqttPublisher {
         if !claim.try_acquire(&mut session, &topics).await? {
             let next = claim.with_next_prefix();
             log::warn!(
-                "another cluster publishes at {:?} below {}/, as the retained message {} says: this one uses {}/ from now on",
+                "another cluster publishes to {:?} under {}/, according to the retained message {}. This \
+                 cluster now uses {}/",
                 self.broker,
                 claim.prefix,
                 topics.owner(),
@@ -130,7 +131,7 @@ impl MqttPublisher {
         let (reply_cluster, reply_topics) = (cluster.clone(), topics.clone());
         let reply = Box::new(move || election::reply(&reply_cluster, &reply_topics));
         session.set_responder(Responder { topic: topics.publisher_query(), reply }).await?;
-        log::info!("devices are published at {:?}, below {}/", self.broker, claim.prefix);
+        log::info!("publishing devices to {:?} under {}/", self.broker, claim.prefix);
         let filters = [topics.owner(), topics.bridge(), topics.command_filter(), BIRTH_TOPIC.to_owned()];
         session.subscribe(&filters).await?;
         loop {
@@ -155,7 +156,7 @@ impl MqttPublisher {
         for _ in 0..attempts {
             let login = logins.get(self.login_index);
             let opening = BrokerSession::open(&self.broker, login, client, will);
-            match within(CONNECT_TIMEOUT, opening).await.ok_or("no answer in 10 s")? {
+            match within(CONNECT_TIMEOUT, opening).await.ok_or("no response within 10 s")? {
                 Err(error) if error == LOGIN_REFUSED => self.login_index = (self.login_index + 1) % attempts,
                 opened => return opened,
             }
@@ -247,7 +248,7 @@ impl MqttPublisher {
         let IncomingMessage { topic, payload, is_retained, not_before } = message;
         let topics = self.reconciler.topics();
         if *topic == topics.owner() && claim.is_other_owner(payload) {
-            return Err(format!("another cluster has begun to publish below {}/", claim.prefix));
+            return Err(format!("another cluster has started publishing under {}/", claim.prefix));
         }
         let is_publisher_lost = *topic == topics.bridge() && payload == OFFLINE.as_bytes();
         let has_home_assistant_started = topic == BIRTH_TOPIC && payload == ONLINE.as_bytes();
@@ -279,7 +280,7 @@ impl MqttPublisher {
                 );
             }
             Ok(action) => self.commands.spawn(device, action),
-            Err(error) => log::warn!("a command by MQTT for {device} is ignored: {error}"),
+            Err(error) => log::warn!("dropping an MQTT command for {device}: {error}"),
         }
     }
 }

@@ -248,7 +248,7 @@ impl Reconciler {
         let components = discovery::components(&self.ids, board, devices);
         let platforms = discovery::platforms(&components);
         let known = self.configs.get(topic).map(|known| known.components.clone()).unwrap_or_default();
-        // The components of the retained config that are gone, or that now have another platform.
+        // The components of the retained config that were removed, or that now have another platform.
         let changed: BTreeMap<String, String> =
             known.into_iter().filter(|(key, platform)| platforms.get(key) != Some(platform)).collect();
         let removed = self.removed.entry(board.to_owned()).or_default();

@@ -29,7 +29,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 /// before it. The publisher pings this often to know the age of commands.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) const LOGIN_REFUSED: &str = "the broker refuses the user and password in `mqtt`";
+pub(super) const LOGIN_REFUSED: &str = "the broker rejected the user and password in `mqtt`";
 
 /// The largest message that is read: the config of a board with 1000 devices.
 const MESSAGE_BYTES_MAX: u32 = 2 << 20;
@@ -331,7 +331,8 @@ impl BrokerSession {
             self.stream.flush().await
         };
         // A blocked write also blocks pings, so it needs its own timeout.
-        let written = within(KEEP_ALIVE, written).await.ok_or("the broker has taken no message for 30 s")?;
+        let written =
+            within(KEEP_ALIVE, written).await.ok_or("the broker has not accepted a message for 30 s")?;
         written.map_err(|error| transport::describe_error(&error))
     }
 
@@ -351,9 +352,9 @@ impl BrokerSession {
                 Event::RequestTimerCancel(kind) => self.set_timer(kind, None),
                 Event::NotifyPacketIdReleased(_) => {}
                 Event::NotifyError(error) => {
-                    return Err(format!("the broker breaks the protocol: {error:?}"));
+                    return Err(format!("the broker violated the protocol: {error:?}"));
                 }
-                Event::RequestClose => return Err("the broker does not answer any more".to_owned()),
+                Event::RequestClose => return Err("the broker stopped responding".to_owned()),
             }
         }
         Ok(())
@@ -374,12 +375,12 @@ impl BrokerSession {
                 ConnectReturnCode::BadUserNameOrPassword | ConnectReturnCode::NotAuthorized => {
                     return Err(LOGIN_REFUSED.to_owned());
                 }
-                code => return Err(format!("the broker refuses this board: {code:?}")),
+                code => return Err(format!("the broker rejected the connection: {code:?}")),
             },
             Packet::V3_1_1Suback(ack) if ack.return_codes().contains(&SubackReturnCode::Failure) => {
                 log::warn!(
-                    "the broker does not let the user in `mqtt` read all topics of Solder: commands may be lost, and devices that were \
-                     removed stay there. Allow solder/# and {CONFIG_FILTER}"
+                    "the broker does not let the user in `mqtt` read all of Solder's topics. Commands may \
+                     be lost, and removed devices stay on the broker. Allow solder/# and {CONFIG_FILTER}"
                 );
             }
             Packet::V3_1_1Pingresp(_) => {
@@ -400,7 +401,7 @@ impl BrokerSession {
 async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
     let (host, port) = (broker.host.clone(), broker.port);
     let resolved = smol::unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
-    let mut last = format!("there is no address for {}", broker.host);
+    let mut last = format!("cannot resolve {}", broker.host);
     for address in resolved.map_err(describe)? {
         match Async::<TcpStream>::connect(address).await {
             Ok(stream) => return Ok(stream),

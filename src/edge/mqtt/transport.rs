@@ -14,7 +14,7 @@ use super::{Broker, Tls};
 
 /// The message for a handshake that finds no common version or cipher.
 const TOO_OLD: &str =
-    "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE: update it, or change its settings";
+    "the broker supports neither TLS 1.3 nor TLS 1.2 with ECDHE. Update the broker, or change its settings";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -32,7 +32,7 @@ pub(super) async fn maybe_tls(socket: Async<TcpStream>, broker: &Broker) -> Resu
     // The file is read for each connection, so a new CA needs no restart.
     let config = smol::unblock(move || config(&tls)).await?;
     let name = ServerName::try_from(broker.host.clone()).map_err(|_| {
-        format!("{:?} cannot be in a certificate: write a host name or an address", broker.host)
+        format!("{:?} is not a valid name for a certificate. Use a host name or an IP address", broker.host)
     })?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, socket).await;
     Ok(Box::new(connected.map_err(|error| handshake_error(&error, broker))?))
@@ -42,7 +42,7 @@ fn config(tls: &Tls) -> Result<ClientConfig, String> {
     let trusted = match tls {
         Tls::Ca(file) => tls::read_certificates(file).map_err(|error| format!("mqtt-ca: {error}"))?,
         Tls::Off | Tls::SystemCas => tls::system_authorities()
-            .map_err(|error| format!("{error}, or name the certificate of the broker's CA in `mqtt-ca`"))?,
+            .map_err(|error| format!("{error}, or set `mqtt-ca` to the broker's CA certificate"))?,
     };
     Trust::Listed(trusted).config(None)
 }
@@ -52,8 +52,8 @@ pub(super) fn describe_error(error: &io::Error) -> String {
     match tls_error(error) {
         // In TLS 1.3, a broker rejects a client only after the client has finished the handshake.
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
-            "the broker wants a certificate of its clients, and Solder has none for brokers: let it accept a user and password \
-             (mosquitto: require_certificate false)"
+            "the broker requires a client certificate, which Solder does not support for MQTT. Configure \
+             the broker to accept a user and password (mosquitto: require_certificate false)"
                 .to_owned()
         }
         _ => error.to_string(),
@@ -65,7 +65,7 @@ fn handshake_error(error: &io::Error, broker: &Broker) -> String {
     match tls_error(error) {
         Some(Error::InvalidCertificate(error)) => certificate_error(error, broker),
         Some(Error::InvalidMessage(_)) => {
-            format!("port {} does not speak TLS: brokers usually have it at 8883", broker.port)
+            format!("port {} does not use TLS. Brokers usually serve TLS on port 8883", broker.port)
         }
         Some(
             Error::PeerIncompatible(_)
@@ -74,7 +74,8 @@ fn handshake_error(error: &io::Error, broker: &Broker) -> String {
         // Mosquitto closes the connection if the port does not use TLS.
         None if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
             format!(
-                "the broker has ended the TLS handshake: check whether port {} is for TLS; brokers usually have it at 8883",
+                "the broker closed the connection during the TLS handshake. Check that port {} uses TLS. \
+                 Brokers usually serve TLS on port 8883",
                 broker.port
             )
         }
@@ -92,10 +93,12 @@ fn certificate_error(error: &CertificateError, broker: &Broker) -> String {
         // `BadSignature` means that a trusted CA has the same name but a different key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => match &broker.tls {
             Tls::Ca(file) => format!(
-                "its certificate was signed by another CA than that in {}: put the certificate of the broker's CA there",
+                "the broker's certificate is not signed by the CA in {}. Put the broker's CA certificate in \
+                 that file",
                 file.display()
             ),
-            _ => "no CA that this system trusts has signed its certificate: name the certificate of the broker's CA in `mqtt-ca`"
+            _ => "the broker's certificate is not signed by a CA that this system trusts. Set `mqtt-ca` to \
+                 the broker's CA certificate"
                 .to_owned(),
         },
         CertificateError::NotValidForNameContext { presented, .. } => name_mismatch(presented, &broker.host),
@@ -104,12 +107,15 @@ fn certificate_error(error: &CertificateError, broker: &Broker) -> String {
         }
         // These webpki errors have no variant in `CertificateError`.
         other if has_variant(other, "UnsupportedCertVersion") => {
-            "its certificate has X.509 version 1, which names no host: make one with a subjectAltName (openssl x509 -extfile)".to_owned()
+            "the broker's certificate uses X.509 version 1, which names no host. Create a certificate with \
+             a subjectAltName (openssl x509 -extfile)"
+                .to_owned()
         }
         other if has_variant(other, "CaUsedAsEndEntity") => {
-            "nothing else has signed its certificate: copy this certificate to this board, and name the file in `mqtt-ca`".to_owned()
+            "the broker's certificate is self-signed. Copy it to this board, and set `mqtt-ca` to that file"
+                .to_owned()
         }
-        other => format!("its certificate is not accepted: {other}"),
+        other => format!("the broker's certificate is invalid: {other}"),
     }
 }
 
@@ -125,11 +131,15 @@ fn name_mismatch(presented: &[String], host: &str) -> String {
     };
     match presented {
         [] => format!(
-            "its certificate names no host: a Common Name does not count, so make a certificate with subjectAltName {host}"
+            "the broker's certificate names no host (the Common Name is ignored). Create a certificate with \
+             subjectAltName {host}"
         ),
         names => {
             let names = names.iter().map(unwrap_name).collect::<Vec<_>>().join(", ");
-            format!("its certificate is for {names}, not for {host}: write a name that it has into `mqtt`")
+            format!(
+                "the broker's certificate is for {names}, not for {host}. Use a name from the certificate \
+                 in `mqtt`"
+            )
         }
     }
 }
@@ -141,12 +151,13 @@ fn expired(now: UnixTime, end: UnixTime, is_clock_set: bool) -> String {
     let (now, end) = (day(now), day(end));
     if is_clock_set {
         format!(
-            "its certificate has expired on {end}, and the clock of this board says {now}: renew it, or set the clock if it is wrong"
+            "the broker's certificate expired on {end}, and this board's date is {now}. Renew the \
+             certificate, or set the clock if it is wrong"
         )
     } else {
         format!(
-            "its certificate has expired on {end}, before the release of this version of Solder: renew it. The clock of this board is \
-             not set, which does not matter here"
+            "the broker's certificate expired on {end}, before this version of Solder was released. Renew \
+             the certificate. This board's clock is not set, but that is not the cause"
         )
     }
 }
@@ -232,7 +243,7 @@ mod tests {
 
         assert_eq!(connect(&sign(&good), &key, ca.clone()), Ok(()));
         let refused = refusal(&sign(&good), &key, wrong);
-        assert!(refused.contains("signed by another CA than that in"), "{refused}");
+        assert!(refused.contains("is not signed by the CA in"), "{refused}");
         let refused = refusal(&sign(&good), &key, Tls::SystemCas);
         assert!(refused.contains("`mqtt-ca`"), "{refused}");
         let refused = refusal(&sign(&good), &key, Tls::Ca(dir.path().join("none")));
@@ -242,12 +253,12 @@ mod tests {
         let refused = refusal(&sign(&named), &key, ca.clone());
         assert!(refused.contains("is for broker.local, not for 127.0.0.1"), "{refused}");
         let refused = refusal(&sign(&CertificateParams::default()), &key, ca.clone());
-        assert!(refused.contains("make a certificate with subjectAltName 127.0.0.1"), "{refused}");
+        assert!(refused.contains("Create a certificate with subjectAltName 127.0.0.1"), "{refused}");
 
         let mut old = good.clone();
         old.not_after = date_time_ymd(2025, 3, 1);
         let refused = refusal(&sign(&old), &key, ca.clone());
-        assert!(refused.contains("has expired on 2025-03-01, and"), "{refused}");
+        assert!(refused.contains("expired on 2025-03-01, and"), "{refused}");
         // As if the clock of this board were behind.
         let mut new = good;
         new.not_before = date_time_ymd(2090, 1, 1);
@@ -277,15 +288,15 @@ mod tests {
                 .read(&mut [0; 1024])
                 .and_then(|_| socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
         });
-        assert!(refused.is_err_and(|error| error.contains("does not speak TLS")));
+        assert!(refused.is_err_and(|error| error.contains("does not use TLS")));
         let refused = serve(Tls::SystemCas, |mut socket| drop(socket.read(&mut [0; 1024])));
-        assert!(refused.is_err_and(|error| error.contains("has ended the TLS handshake")));
+        assert!(refused.is_err_and(|error| error.contains("during the TLS handshake")));
     }
 
     #[test]
     fn expiry_by_a_clock_that_is_not_set() {
         let (now, end) = (UnixTime::since_unix_epoch, std::time::Duration::from_secs);
         let text = expired(now(end(86_400)), now(end(0)), false);
-        assert!(text.contains("1970-01-01, before the release"), "{text}");
+        assert!(text.contains("1970-01-01, before this version"), "{text}");
     }
 }

@@ -54,7 +54,7 @@ pub async fn serve(
 ) {
     let listener = match Async::new(listener) {
         Ok(listener) => listener,
-        Err(error) => return log::error!("pigpio's protocol is not served any more: {error}"),
+        Err(error) => return log::error!("cannot serve the pigpio protocol: {error}"),
     };
     let server = Rc::new(PigpioServer::new(pins, settings.ignores_first_off));
     let _notifying = executor.spawn({
@@ -68,24 +68,24 @@ pub async fn serve(
             Ok(accepted) => accepted,
             // The client has already disconnected, or the process is out of file descriptors.
             Err(error) => {
-                log::debug!("a client of --pigpio was not accepted: {error}");
+                log::debug!("cannot accept a pigpio client: {error}");
                 async_io::Timer::after(std::time::Duration::from_millis(100)).await;
                 continue;
             }
         };
         let ip = from.ip().to_canonical();
         if !ip.is_loopback() && !settings.allow.contains(&ip) {
-            log::warn!("{ip} may not use --pigpio: --pigpio-allow {ip} lets it");
+            log::warn!("{ip} may not use --pigpio. To allow it, add --pigpio-allow {ip}");
             continue;
         }
         if Rc::strong_count(&connections) > CONNECTIONS_MAX {
-            log::warn!("--pigpio refuses {from}: it has {CONNECTIONS_MAX} clients already");
+            log::warn!("rejected the pigpio client {from}: {CONNECTIONS_MAX} clients are already connected");
             continue;
         }
         let (server, permit) = (server.clone(), connections.clone());
         let serving = async move {
             if let Err(error) = server.serve(stream).await {
-                log::debug!("the connection of {from} with --pigpio ended: {error}");
+                log::debug!("the pigpio connection from {from} ended: {error}");
             }
             drop(permit);
         };

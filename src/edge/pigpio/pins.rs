@@ -224,7 +224,7 @@ impl RemoteBoard {
         match self.cluster.txn(TxnRequest { success, ..TxnRequest::default() }).await {
             Ok(committed) => Ok(committed.revision),
             Err(error) => {
-                log::warn!("{device} cannot be switched: {error}");
+                log::warn!("cannot switch {device}: {error}");
                 Err(PinError::NotPermitted)
             }
         }
@@ -259,7 +259,7 @@ impl RemoteBoard {
         let watching = async {
             loop {
                 if let Err(error) = self.watch().await {
-                    log::debug!("the devices of {} cannot be followed now: {error}", self.board);
+                    log::debug!("cannot watch the devices of {}: {error}", self.board);
                 }
                 Timer::after(Duration::from_secs(1)).await;
             }

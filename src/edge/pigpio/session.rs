@@ -121,7 +121,7 @@ impl PigpioServer {
             }
             filled = 0;
             let Some(call) = PigpioRequest::parse(&head) else {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "that is not pigpio's protocol"));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid pigpio request"));
             };
             let mut extension = vec![0; call.extension_bytes as usize];
             stream.read_exact(&mut extension).await?;
@@ -301,7 +301,7 @@ impl PigpioServer {
         session.closed.remove(&line);
         let is_first = session.written.insert(line);
         if self.ignores_first_off && is_first && !is_on {
-            log::debug!("--pigpio-first-write keep: GPIO{line} stays as it is");
+            log::debug!("--pigpio-first-write keep: leaving GPIO{line} unchanged");
             return self.call_pin(PinCall::MakeOutput(line)).await;
         }
         self.call_pin(call).await

@@ -27,19 +27,20 @@ impl Program {
             word.starts_with(['"', '\'', '|', '>', '<', ';', '&', '`', '$']) || word.ends_with(';')
         };
         match argv.first() {
-            None => return Err("it names no program".to_owned()),
+            None => return Err("no program is specified".to_owned()),
             Some(first) if !first.starts_with('/') => {
                 let (problem, name) = match first.rsplit_once('/') {
-                    Some((_, name)) => ("is no whole path", name),
-                    None => ("has no folder", &**first),
+                    Some((_, name)) => ("is not an absolute path", name),
+                    None => ("has no directory", &**first),
                 };
-                return Err(format!("{first:?} {problem}: write for example /usr/local/bin/{name}"));
+                return Err(format!("{first:?} {problem}. Example: /usr/local/bin/{name}"));
             }
             _ => {}
         }
         if let Some(word) = argv.iter().find(is_shell_syntax) {
             return Err(format!(
-                "{word:?} is for a shell, which does not read this: put it into a script, and name the script here"
+                "{word:?} is shell syntax, but Solder does not use a shell. Put the command in a script, \
+                 and specify the script here"
             ));
         }
         Ok(Program { argv, time_limit })

@@ -39,7 +39,9 @@ pub(super) async fn run_with_env(
     last_arg: Option<&str>,
     variables: &[(&str, String)],
 ) -> Result<String, String> {
-    let Some((name, args)) = program.argv.split_first() else { return Err("it has no program".to_owned()) };
+    let Some((name, args)) = program.argv.split_first() else {
+        return Err("no program is specified".to_owned());
+    };
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
     // Use a separate process group, so that the program can be killed together with its descendants.
@@ -53,10 +55,10 @@ pub(super) async fn run_with_env(
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| format!("{name} cannot be started: {error}"))?;
+        .map_err(|error| format!("cannot start {name}: {error}"))?;
     let group = i32::try_from(leader.unwrap_or(child.id())).ok().and_then(Pid::from_raw);
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
-        return Err(format!("{name} has no output"));
+        return Err(format!("cannot capture the output of {name}"));
     };
     let ended = within(program.time_limit, async {
         let printed = zip(read_output(output), read_output(errors)).await;
@@ -66,20 +68,20 @@ pub(super) async fn run_with_env(
         if let Some(group) = group
             && let Err(error) = kill_process_group(group, Signal::KILL)
         {
-            log::warn!("{name} may still run: {error}");
+            log::warn!("{name} may still be running: {error}");
         }
-        return Err(format!("{name} was killed: its time limit is {:?}", program.time_limit));
+        return Err(format!("{name} was killed after its time limit of {:?}", program.time_limit));
     };
     // The program has exited normally, so let any background processes that it started keep running.
     if let Some(mut killer) = killer {
         drop(killer.0.kill());
     }
-    let status = status.map_err(|error| format!("{name} cannot be waited for: {error}"))?;
+    let status = status.map_err(|error| format!("cannot wait for {name}: {error}"))?;
     if status.success() {
         return output.map(|text| text.trim().to_owned()).map_err(|error| format!("{name}: {error}"));
     }
     let errors = errors.unwrap_or_default();
-    let reason = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("it gave no reason").trim();
+    let reason = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message").trim();
     Err(format!("{name} failed with {status}: {reason}"))
 }
 
@@ -113,7 +115,7 @@ mod tests {
         assert_eq!(failed, Err("/bin/sh failed with exit status: 3: no blinds".to_owned()));
         // Under an emulator it starts, and ends with status 127.
         let missing = ran(&["/bin/none"], Some("on"));
-        assert!(missing.as_ref().is_err_and(|error| error.starts_with("/bin/none ")), "{missing:?}");
+        assert!(missing.as_ref().is_err_and(|error| error.contains("/bin/none")), "{missing:?}");
         let long = ran(&["/bin/sh", "-c", "head -c 100000 /dev/zero | tr '\\0' x"], Some("on"));
         assert!(long.is_ok_and(|text| text.len() == 4096));
     }

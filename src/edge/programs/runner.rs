@@ -40,10 +40,10 @@ impl ProgramRunner {
         let request = format!("{name} {}\n", arg.unwrap_or_default());
         let response = within(program.time_limit + UNIT_GRACE_PERIOD, call_unit(socket, &request)).await;
         let response = response.ok_or(
-            "solder-command@.service has not answered in time: see `journalctl -u 'solder-command@*'`",
+            "solder-command@.service did not respond in time. See `journalctl -u 'solder-command@*'`",
         )?;
-        let fix = "try `systemctl enable --now solder-command.socket`";
-        let describe = |error: io::Error| format!("{} cannot be reached: {error}: {fix}", socket.display());
+        let fix = "Try `systemctl enable --now solder-command.socket`";
+        let describe = |error: io::Error| format!("cannot reach {}: {error}. {fix}", socket.display());
         decode_response(&response.map_err(describe)?)
     }
 }
@@ -66,10 +66,8 @@ fn decode_response(response: &str) -> Result<String, String> {
     match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
         ("ok", text) => Ok(text.to_owned()),
         ("failed", error) => Err(error.to_owned()),
-        _ => {
-            Err("solder-command@.service has ended without an answer: see `journalctl -u 'solder-command@*'`"
-                .to_owned())
-        }
+        _ => Err("solder-command@.service exited without a response. See `journalctl -u 'solder-command@*'`"
+            .to_owned()),
     }
 }
 

@@ -138,7 +138,7 @@ impl ServiceAgent {
     /// Adds the services that are saved in `services.toml`.
     fn load_saved(&mut self) {
         let saved = saved::read(&self.data_dir).unwrap_or_else(|error| {
-            let details = format!("{error}: services that were added by requests are missing");
+            let details = format!("{error}. Services that were added at runtime are missing");
             self.cluster.warn(SERVICES_MISSING.with(details, "add them again with `solder service add`"));
             ServiceDefinitions::new()
         });
@@ -151,7 +151,7 @@ impl ServiceAgent {
                     self.add(name.clone(), service);
                     self.saved.insert(name, pairs);
                 }
-                Err(invalid) => log::warn!("the service {name} is left out: {invalid}"),
+                Err(invalid) => log::warn!("skipping the service {name}: {invalid}"),
             }
         }
     }
@@ -230,7 +230,7 @@ impl ServiceAgent {
             local.running_check = Some(match service.check {
                 HealthCheck::Heartbeat if mem::take(&mut local.has_heartbeat) => Box::pin(async { Ok(()) }),
                 HealthCheck::Heartbeat => {
-                    Box::pin(async move { Err(format!("it has not said that it is well for {interval:?}")) })
+                    Box::pin(async move { Err(format!("no heartbeat for {interval:?}")) })
                 }
                 _ => Box::pin(check(name.clone(), service.clone(), self.primary_ip, self.runner.clone())),
             });
@@ -295,17 +295,17 @@ impl ServiceAgent {
             return self.register(name, pairs).await;
         }
         let now = self.now();
-        let missing = || ServiceError::NotFound(format!("{} serves no {name}", self.cluster.name()));
+        let missing = || ServiceError::NotFound(format!("{} has no service {name}", self.cluster.name()));
         let local = self.services.get_mut(&name).ok_or_else(missing)?;
         let previous = local.health.state.clone();
         let is_checked_by_board = local.service.check != HealthCheck::Heartbeat;
         match &request.action {
-            ServiceRequest::Add(_) => unreachable!("it was added above"),
+            ServiceRequest::Add(_) => unreachable!("Add is handled above"),
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary if local.service.is_trusted => {
-                return reject(format!("{name} is in this board's settings: remove it there"));
+                return reject(format!("{name} is defined in this board's config file. Remove it there"));
             }
             ServiceRequest::RemoveTemporary if !local.service.is_temporary => {
-                return reject(format!("{name} is not temporary: `solder service rm {name}` removes it"));
+                return reject(format!("{name} is not temporary. Remove it with `solder service rm {name}`"));
             }
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
                 self.services.remove(&name);
@@ -317,7 +317,8 @@ impl ServiceAgent {
             // The next check would override the reported state.
             ServiceRequest::Heartbeat | ServiceRequest::Fail(_) if is_checked_by_board => {
                 return reject(format!(
-                    "this board checks {name} itself: only a service with the check 'heartbeat' says how it is"
+                    "this board checks {name} itself. Only a service with the check 'heartbeat' can report \
+                     its own health"
                 ));
             }
             ServiceRequest::Heartbeat => {
@@ -326,7 +327,7 @@ impl ServiceAgent {
             }
             ServiceRequest::Fail(error) => {
                 local.has_heartbeat = false;
-                let error = if error.is_empty() { "it says that it fails" } else { error };
+                let error = if error.is_empty() { "the service reported a failure" } else { error };
                 local.health.fail(now, error.to_owned());
             }
         }
@@ -341,17 +342,18 @@ impl ServiceAgent {
             Service::parse(pairs, is_trusted).map_err(|error| ServiceError::Invalid(error.to_string()))?;
         match self.services.get(&name) {
             Some(existing) if existing.service.is_trusted => {
-                return reject(format!("{name} is in this board's settings: change it there"));
+                return reject(format!("{name} is defined in this board's config file. Change it there"));
             }
             Some(existing) if existing.service == service => return Ok(()),
             // A temporary service must not replace a permanent one, which would be lost when the command exits.
             Some(existing) if service.is_temporary && !existing.service.is_temporary => {
                 return reject(format!(
-                    "this board serves {name} already: use another name, or remove it with `solder service rm {name}`"
+                    "this board already has a service {name}. Use another name, or remove the service with \
+                     `solder service rm {name}`"
                 ));
             }
             None if self.services.len() >= SERVICES_MAX => {
-                return reject(format!("a board serves at most {SERVICES_MAX} services"));
+                return reject(format!("a board can have at most {SERVICES_MAX} services"));
             }
             _ => {}
         }

@@ -55,11 +55,11 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
                 continue;
             }
             if *name == dns_label(&cluster.name()) {
-                log::info!("{name}.local leads to this board in any case");
+                log::info!("{name}.local already resolves to this board");
             } else {
                 log::warn!(
-                    "{name}.local is not published for the service {name}: {owner} has this name already. Boards still find \
-                             the service as {name}.solder.internal"
+                    "cannot publish {name}.local for the service {name}: {owner} already has this name. \
+                     Boards can still find the service as {name}.solder.internal"
                 );
             }
         }

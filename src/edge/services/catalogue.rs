@@ -80,7 +80,7 @@ impl Catalogue {
             self.is_loaded.set(false);
             self.services.take();
             if let Err(error) = result {
-                log::warn!("the services are not held in memory now: {error}");
+                log::warn!("cannot cache the services in memory: {error}");
                 Timer::after(RELOAD_DELAY).await;
             }
         }
@@ -124,7 +124,7 @@ impl Catalogue {
                 listing.values_mut().flat_map(BTreeMap::values_mut).filter(|entry| entry.healthy).collect();
             self.probe(healthy.iter().map(|instance| &**instance)).await;
             for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
-                (instance.healthy, instance.error) = (false, "it does not respond to this board".to_owned());
+                (instance.healthy, instance.error) = (false, "unreachable from this board".to_owned());
             }
         }
         for (service, board, instance) in self.registered(prefix).await? {

@@ -42,7 +42,7 @@ pub(super) async fn check(
             let state = within(timeout, unit_state(unit)).await.ok_or_else(|| timed_out(timeout))??;
             match &*state {
                 "active" | "reloading" => Ok(()),
-                state => Err(format!("{unit} is {state}: see `systemctl status {unit}`")),
+                state => Err(format!("{unit} is {state}. See `systemctl status {unit}`")),
             }
         }
         HealthCheck::Program(program) => {
@@ -52,13 +52,13 @@ pub(super) async fn check(
 }
 
 fn timed_out(timeout: Duration) -> String {
-    format!("no answer in {timeout:?}")
+    format!("no response within {timeout:?}")
 }
 
 /// Tries the addresses in order until one accepts a TCP connection.
 async fn connect(addresses: &[SocketAddr], timeout: Duration) -> Result<(), String> {
     let connected = async {
-        let mut last_error = "the name has no address".to_owned();
+        let mut last_error = "the host name has no address".to_owned();
         for address in addresses {
             match Async::<TcpStream>::connect(*address).await {
                 Ok(_) => return Ok(()),
@@ -76,7 +76,10 @@ async fn check_port(own_ip: Option<IpAddr>, port: u16, timeout: Duration) -> Res
     let address = own_ip.map_or(loopback, |own_ip| SocketAddr::new(own_ip, port));
     let Err(error) = connect(&[address], timeout).await else { return Ok(()) };
     if address != loopback && connect(&[loopback], timeout).await.is_ok() {
-        Err(format!("it serves 127.0.0.1 only, not {address}: let it listen on all addresses"))
+        Err(format!(
+            "the service listens only on 127.0.0.1, not on {address}. Configure it to listen on all \
+             addresses"
+        ))
     } else {
         Err(format!("{address}: {error}"))
     }
@@ -92,8 +95,8 @@ fn may_reach(service: &Service, address: SocketAddr) -> bool {
 /// Returns the error for a check of another machine that `may_reach` forbids.
 fn remote_check_error(address: &dyn fmt::Display) -> String {
     format!(
-        "{address} is not on this board, and only the board's settings file can name a check of another machine: \
-         describe the service there, or give it the check 'off'"
+        "{address} is not on this board, and only the config file can define a check of another machine. \
+         Define the service there, or use the check 'off'"
     )
 }
 
@@ -112,7 +115,7 @@ async fn check_http(mut endpoint: Endpoint, path: &str, timeout: Duration) -> Re
     }
     match ask_status(&endpoint, path, timeout).await {
         Ok(200..400) => Ok(()),
-        Ok(status) => Err(format!("{endpoint}{path} answers with status {status}")),
+        Ok(status) => Err(format!("{endpoint}{path} returned status {status}")),
         Err(error) => Err(format!("{endpoint}{path}: {error}")),
     }
 }
@@ -138,8 +141,8 @@ async fn unit_state(unit: &str) -> Result<String, String> {
         Ok::<_, dbus::Error>(bus.call(get, property).await?.body().variant_text()?)
     };
     state.await.map_err(|error| match error {
-        dbus::Error::Connection(error) => format!("systemd cannot be asked about {unit}: {error}"),
-        dbus::Error::Remote { text, .. } => format!("systemd says nothing about {unit}: {text}"),
+        dbus::Error::Connection(error) => format!("cannot query systemd about {unit}: {error}"),
+        dbus::Error::Remote { text, .. } => format!("systemd returned an error for {unit}: {text}"),
     })
 }
 

@@ -104,14 +104,14 @@ mod tests {
         assert_eq!((&health.state, health.next_check_delay(10 * S)), (&HealthState::Healthy, S));
         health.record(3 * S, Ok(()));
         health.record(4 * S, bad());
-        assert_eq!(health.state, HealthState::Healthy, "one success begins anew");
+        assert_eq!(health.state, HealthState::Healthy, "one success resets the count");
         health.record(5 * S, bad());
         assert_eq!(
             (&health.state, health.next_check_delay(10 * S)),
             (&HealthState::Failing("refused".into()), 10 * S)
         );
         health.record(6 * S, Err("late".to_owned()));
-        assert_eq!(health.state, HealthState::Failing("refused".into()), "another reason is no news");
+        assert_eq!(health.state, HealthState::Failing("refused".into()), "the first error is kept");
         health.record(7 * S, Ok(()));
         assert_eq!(health.state, HealthState::Healthy);
     }

@@ -73,7 +73,7 @@ impl Instance {
     }
 
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("texts and numbers")
+        serde_json::to_vec(self).expect("strings and numbers always serialize")
     }
 
     /// The instance's primary socket address, which most machines can reach.

@@ -36,11 +36,11 @@ pub fn validate_name(text: &str) -> Result<String, String> {
     let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     let is_label = !name.is_empty() && !name.starts_with('-') && !name.ends_with('-');
     if !has_valid_chars || !is_label {
-        Err(format!("{name:?} cannot be a name: use letters, digits and '-', as in web or hot-water"))
+        Err(format!("{name:?} is not a valid name. Use letters, digits and '-', as in web or hot-water"))
     } else if name.len() > LABEL_BYTES_MAX {
-        Err(format!("{name:?} is too long: a name has at most {LABEL_BYTES_MAX} letters"))
+        Err(format!("{name:?} is too long. The maximum is {LABEL_BYTES_MAX} characters"))
     } else if RESERVED.contains(&&*name) {
-        Err(format!("{name:?} has another meaning in DNS: use another name"))
+        Err(format!("{name:?} is reserved in DNS. Use another name"))
     } else {
         Ok(name)
     }

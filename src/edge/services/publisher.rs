@@ -162,7 +162,7 @@ impl ServicePublisher {
                 self.is_verify_due |= self.renewals.is_multiple_of(RENEWALS_PER_VERIFY);
             }
             Completion::Leased(LeaseOutcome::Failed) if self.lease.id().is_none() => {
-                self.record_failure("the cluster grants no lease")
+                self.record_failure("the cluster did not grant a lease")
             }
             Completion::Leased(LeaseOutcome::Failed) => {}
             // The write used a previous lease, so its keys have expired.
@@ -206,7 +206,7 @@ impl ServicePublisher {
             let is_intact =
                 rows.first().is_some_and(|row| self.published.get(&service) == Some(&row.value.to_vec()));
             if !is_intact {
-                log::info!("the key of the service {service} was deleted or changed: it is written again");
+                log::info!("the key of the service {service} was deleted or changed. Writing it again");
                 self.published.remove(&service);
             }
         }

@@ -34,7 +34,7 @@ pub(super) fn read(data_dir: &Path) -> Result<ServiceDefinitions, String> {
     if contents.format == FORMAT {
         Ok(contents.services)
     } else {
-        Err(format!("{} is of a newer version of Solder", path.display()))
+        Err(format!("{} was written by a newer version of Solder", path.display()))
     }
 }
 

@@ -22,9 +22,9 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 const META_BYTES_MAX: usize = 200;
 
 const CHECK_EXAMPLES: &str =
-    "write for example http://localhost:8080/health, /health, tcp, unit:nginx.service, heartbeat or off";
+    "Examples: http://localhost:8080/health, /health, tcp, unit:nginx.service, heartbeat or off";
 
-const NO_PORT: &str = "the service has no port: give it one";
+const NO_PORT: &str = "the service has no port. Specify a port";
 
 /// All keys that a service can have.
 pub const KEYS: [&str; 12] = [
@@ -102,7 +102,7 @@ impl Service {
     pub fn parse(pairs: &BTreeMap<String, String>, is_trusted: bool) -> Result<Service, DefinitionError> {
         let pairs = Pairs(pairs);
         if let Some(unknown) = pairs.0.keys().find(|key| !KEYS.contains(&key.as_str())) {
-            let message = format!("there is no such key: there are {}", KEYS.join(", "));
+            let message = format!("unknown key. Valid keys are {}", KEYS.join(", "));
             return Err(DefinitionError { key: unknown.clone(), message });
         }
         let duration = |key: &str, min: Duration| pairs.get(key, |text| parse_duration(text, min));
@@ -114,14 +114,15 @@ impl Service {
             if is_trusted {
                 Program::parse(text, timeout)
             } else {
-                Err("only the settings of the board can name a program: see [service.NAME] there".to_owned())
+                Err("a check program can only be set in the board's config file, under [service.NAME]"
+                    .to_owned())
             }
         })?;
         let check = pairs.get("check", |text| HealthCheck::parse(text, port))?;
         // Without either key, a service with a TCP port gets a check of that port, and any other service gets none.
         let check = match (check, program) {
             (Some(_), Some(_)) => {
-                let message = "it has both a `check` and a `check-command`".to_owned();
+                let message = "`check` and `check-command` cannot be used together".to_owned();
                 return Err(DefinitionError { key: String::new(), message });
             }
             (None, Some(program)) => HealthCheck::Program(program),
@@ -187,7 +188,8 @@ impl HealthCheck {
         }
         if text.starts_with('/') && port == 0 {
             return Err(format!(
-                "{text:?} means a page, but {NO_PORT}. A program to run is a `check-command` in the settings file"
+                "{text:?} is an HTTP path, but {NO_PORT}. To run a program, set `check-command` in the \
+                 config file"
             ));
         }
         if text.starts_with('/') {
@@ -197,7 +199,7 @@ impl HealthCheck {
             let unit = if lower.starts_with("unit:") { &text["unit:".len()..] } else { text };
             return unit_name(unit).map(HealthCheck::Unit);
         }
-        let invalid = || format!("{text:?} is no check: {CHECK_EXAMPLES}");
+        let invalid = || format!("{text:?} is not a valid check. {CHECK_EXAMPLES}");
         if let Some(target) = lower.strip_prefix("tcp:") {
             return parse_tcp(target.trim_start_matches('/')).ok_or_else(invalid);
         }
@@ -221,7 +223,9 @@ impl HealthCheck {
         let end = rest.find(['/', '?']).unwrap_or(rest.len());
         let (authority, path) = rest.split_at(end);
         if path.chars().any(|c| c.is_control() || c.is_whitespace() || !c.is_ascii()) {
-            return Err(format!("{path:?} is no path of a URL: write blanks and other letters as in %20"));
+            return Err(format!(
+                "{path:?} is not a valid URL path. Percent-encode spaces and special characters, as in %20"
+            ));
         }
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
         let default_port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
@@ -253,7 +257,7 @@ fn unit_name(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     match text.is_empty() || !text.chars().all(is_plain) {
-        true => Err(format!("{text:?} is no unit of systemd: write for example unit:nginx.service")),
+        true => Err(format!("{text:?} is not a valid systemd unit. Example: unit:nginx.service")),
         false if text.contains('.') => Ok(text.to_owned()),
         false => Ok(format!("{text}.service")),
     }
@@ -266,7 +270,7 @@ fn parse_bool(text: &str) -> Result<bool, String> {
 fn parse_duration(text: &str, min: Duration) -> Result<Duration, String> {
     let duration = input::parse_duration(text, input::SECOND)?;
     if duration < min {
-        return Err(format!("{text:?} is too short, the least is {}", input::write_duration(min)));
+        return Err(format!("{text:?} is too short. The minimum is {}", input::write_duration(min)));
     }
     Ok(duration)
 }
@@ -274,9 +278,9 @@ fn parse_duration(text: &str, min: Duration) -> Result<Duration, String> {
 fn address(text: &str) -> Result<IpAddr, String> {
     let text = input::unquote(text);
     let address: IpAddr =
-        text.parse().map_err(|_| format!("{text:?} is no IP address such as 192.168.1.20"))?;
+        text.parse().map_err(|_| format!("{text:?} is not a valid IP address. Example: 192.168.1.20"))?;
     if address.is_loopback() || address.is_unspecified() {
-        Err(format!("other machines cannot reach {address}: leave it out, and this board's own is used"))
+        Err(format!("other machines cannot reach {address}. Omit the address to use this board's address"))
     } else {
         Ok(address)
     }
@@ -285,9 +289,9 @@ fn address(text: &str) -> Result<IpAddr, String> {
 /// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
 fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
     let pair = |pair: &str| match pair.split_once('=') {
-        None => Err(format!("{pair:?} is no pair: write for example path=/shop")),
+        None => Err(format!("{pair:?} is not a KEY=VALUE pair. Example: path=/shop")),
         Some((key, _)) if pair.len() > META_BYTES_MAX => {
-            Err(format!("{key:?} is too long: at most {META_BYTES_MAX} bytes"))
+            Err(format!("the pair {key:?} is too long. The maximum is {META_BYTES_MAX} bytes"))
         }
         Some((key, value)) => Ok((input::unquote(key).to_owned(), input::unquote(value).to_owned())),
     };
@@ -395,23 +399,23 @@ mod tests {
     #[test]
     fn what_is_wrong() {
         for (text, expected) in [
-            ("prot=80", "prot: there is no such key: there are port, udp"),
+            ("prot=80", "prot: unknown key. Valid keys are port, udp"),
             ("port=0", "port: 0 is too small"),
             ("address=127.0.0.1", "address: other machines cannot reach"),
-            ("tags=a b", "tags: \"a b\" cannot be a name"),
-            ("meta=x", "meta: \"x\" is no pair"),
-            ("check-command=x", "check-command: \"x\" has no folder"),
-            ("check-command=/bin/x;check=off", ": it has both"),
-            ("interval=0", "interval: \"0\" is too short, the least is 1s"),
-            ("interval=1ms", "interval: \"1ms\" is too short, the least is 1s"),
+            ("tags=a b", "tags: \"a b\" is not a valid name"),
+            ("meta=x", "meta: \"x\" is not a KEY=VALUE pair"),
+            ("check-command=x", "check-command: \"x\" has no directory"),
+            ("check-command=/bin/x;check=off", ": `check` and `check-command` cannot"),
+            ("interval=0", "interval: \"0\" is too short. The minimum is 1s"),
+            ("interval=1ms", "interval: \"1ms\" is too short. The minimum is 1s"),
             ("timeout=0", "timeout: \"0\" is too short"),
-            ("check=/usr/local/bin/check", "check: \"/usr/local/bin/check\" means a page, but"),
+            ("check=/usr/local/bin/check", "check: \"/usr/local/bin/check\" is an HTTP path, but"),
         ] {
             let error = read(text).expect_err(text);
             assert!(error.starts_with(expected), "{error}");
         }
         let by_request =
             Service::parse(&pairs("check-command=/bin/x"), false).expect_err("no program by request");
-        assert!(by_request.message.contains("only the settings of the board"), "{by_request:?}");
+        assert!(by_request.message.contains("only be set in the board's config file"), "{by_request:?}");
     }
 }

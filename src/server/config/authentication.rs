@@ -48,23 +48,25 @@ fn jwt(text: &str, host: &HostInfo) -> Result<Option<JwtKeys>, String> {
             "ttl" => keys.ttl = input::parse_duration(value, input::SECOND)?,
             _ => {
                 let known = "pub-key, priv-key, sign-method and ttl";
-                return Err(format!("unknown word {name:?}: there are {known}"));
+                return Err(format!("unknown option {name:?}. Valid options are {known}"));
             }
         }
     }
     if keys.method.starts_with("HS") {
         // The whole file is the secret, as in etcd.
-        let path = private.ok_or("priv-key is missing: it names a file with the secret")?;
+        let path = private.ok_or("priv-key is missing. Set it to the file that contains the secret")?;
         let secret = std::fs::read(&path);
         keys.private = Some(secret.map_err(|error| format!("cannot read {}: {error}", path.display()))?);
     } else {
         keys.private = private.map(|path| read_signing_key(&path)).transpose()?.map(|(_, der)| der);
         keys.public = match public.map(|path| read_signing_key(&path)).transpose()? {
             Some((SectionKind::PublicKey, der)) => {
-                Some(public_key(&der).ok_or("pub-key is no public key")?.to_vec())
+                Some(public_key(&der).ok_or("pub-key is not a public key")?.to_vec())
             }
             // A `pub-key` file that holds a private key is ignored if `priv-key` is set, and an error otherwise.
-            Some(_) if keys.private.is_none() => return Err("pub-key names a private key".into()),
+            Some(_) if keys.private.is_none() => {
+                return Err("pub-key is a private key, not a public key".into());
+            }
             _ => None,
         };
     }

@@ -26,10 +26,10 @@ pub(super) fn legacy_dir(reader: &mut SettingsReader<'_>, name: &str, data_dir: 
     let legacy = candidates.find(|path| has_data(path) && !has_data(data_dir))?;
     let (old, new) = (legacy.display(), data_dir.display());
     reader.warnings.push(format!(
-        "the data is in {old}, as an earlier version read this setting, and is used there: to move it to {new}, stop this board and \
-         rename the directory"
+        "using the data in {old}, because an older version resolved this setting to that directory. To move \
+         the data to {new}, stop Solder and rename the directory"
     ));
-    reader.record_derived("data-dir", old.to_string(), "where its data is");
+    reader.record_derived("data-dir", old.to_string(), "location of the existing data");
     Some(legacy)
 }
 

@@ -114,20 +114,20 @@ pub(super) fn pigpio(reader: &mut SettingsReader<'_>) -> Result<pigpio::PigpioSe
         let (address, board) =
             item.split_once('=').map_or((&*item, None), |(address, board)| (address, Some(board)));
         let invalid =
-            || reader.error("pigpio", format!("{item:?} is no address: write for example 127.0.0.1:8888"));
+            || reader.error("pigpio", format!("{item:?} is not a valid address. Example: 127.0.0.1:8888"));
         let address = parse_listen_address(address, PIGPIO_PORT).ok_or_else(invalid)?;
         let board = board.map(|board| input::unquote(board).to_owned());
         listen.push((address, board));
     }
     let mut allow: Vec<IpAddr> = Vec::new();
     for item in reader.list("pigpio-allow") {
-        let message = format!("{item:?} is no IP address such as 192.168.1.20");
+        let message = format!("{item:?} is not a valid IP address. Example: 192.168.1.20");
         allow.push(item.parse().map_err(|_| reader.error("pigpio-allow", message))?);
     }
     let exposed = listen.iter().map(|(address, _)| address).find(|address| !address.ip().is_loopback());
     if let Some(address) = exposed.filter(|_| allow.is_empty()) {
-        let fix = "name those that may use it with --pigpio-allow";
-        return Err(reader.error("pigpio", format!("{address} is open to other machines: {fix}")));
+        let fix = "List the allowed machines in --pigpio-allow";
+        return Err(reader.error("pigpio", format!("{address} is open to other machines. {fix}")));
     }
     // With `keep`, a connection's first write to a line cannot switch it off.
     let ignores_first_off = reader.choice("pigpio-first-write", &[("obey", false), ("keep", true)])?;
@@ -141,12 +141,12 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, St
     if text.is_empty() {
         return Ok(None);
     }
-    let invalid = |what: &str| reader.error("mqtt", format!("{what}: write for example mqtt://10.0.0.5"));
+    let invalid = |what: &str| reader.error("mqtt", format!("{what}. Example: mqtt://10.0.0.5"));
     let (scheme, rest) = text.split_once("://").unwrap_or(("mqtt", &text));
     let tls = match (&*scheme.to_ascii_lowercase(), ca) {
         ("mqtt", None) => Tls::Off,
         ("mqtt", Some(_)) => {
-            return Err(reader.error("mqtt-ca", "it is for TLS: let the URL in `mqtt` begin with mqtts://"));
+            return Err(reader.error("mqtt-ca", "this setting requires TLS. Use an mqtts:// URL in `mqtt`"));
         }
         ("mqtts", None) => Tls::SystemCas,
         ("mqtts", Some(file)) => Tls::Ca(file),
@@ -158,13 +158,13 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, St
     let (host, port) = match address.rsplit_once(':') {
         // A colon inside an IPv6 address does not start the port.
         Some((host, port)) if !port.ends_with(']') => {
-            (host, port.parse().map_err(|_| invalid("that is no port"))?)
+            (host, port.parse().map_err(|_| invalid("the port is invalid"))?)
         }
         _ => (address, if tls == Tls::Off { MQTT_PORT } else { MQTTS_PORT }),
     };
     let host = host.trim_matches(['[', ']']).to_owned();
     if host.is_empty() {
-        return Err(invalid("there is no host"));
+        return Err(invalid("the host is missing"));
     }
     let user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
     let broker = Broker { host, port, user, tls };
@@ -175,7 +175,8 @@ pub(super) fn mqtt(reader: &mut SettingsReader<'_>) -> Result<Option<Broker>, St
 
 /// Parses the simulated lines that are connected to each other: `simulated:GPIO22=GPIO27,GPIO5=GPIO6`.
 fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
-    let invalid = || format!("{text:?} is not known: write auto, off or for example simulated:GPIO22=GPIO27");
+    let invalid =
+        || format!("unknown value {text:?}. Use auto, off or a simulation such as simulated:GPIO22=GPIO27");
     let (kind, pairs) = text.split_once(':').ok_or_else(invalid)?;
     if !kind.trim().eq_ignore_ascii_case("simulated") {
         return Err(invalid());
@@ -217,7 +218,7 @@ fn unify_interlock_pauses(devices: &mut BTreeMap<String, DeviceConfig>) -> Vec<S
             Vec::from_iter(all.iter().filter(|other| other.group == *group).map(|other| other.pause));
         if pauses.len() == 1 {
             warnings.push(format!(
-                "device {name}: no other output has interlock = {group:?}, so it protects nothing"
+                "device {name}: no other output has interlock = {group:?}, so the interlock has no effect"
             ));
         }
         *pause = pauses.into_iter().max().unwrap_or_default();
@@ -234,7 +235,7 @@ fn round_up_levels(name: &str, device: &mut DeviceConfig) -> Vec<String> {
     let partial = levels.filter(|(_, level)| **level != Level::from(level.is_on()));
     let switched = |(key, level): (&str, &mut Level)| {
         let given = std::mem::replace(level, Level::ON);
-        format!("device {name}: {key}: its line can only be on or off, so {given} is on")
+        format!("device {name}: {key}: the line can only be on or off, so {given} is treated as on")
     };
     partial.map(switched).collect()
 }
@@ -248,7 +249,8 @@ fn warn_without_unit(reader: &mut SettingsReader<'_>) {
             && input::unquote(text).parse().is_ok_and(|seconds: f64| seconds >= 1.0)
         {
             reader.warnings.push(format!(
-                "line {line}: device {}: {key} = {text} is {text} seconds: for milliseconds write \"{text}ms\"",
+                "line {line}: device {}: {key} = {text} means {text} seconds. For milliseconds, write \
+                 \"{text}ms\"",
                 section.name
             ));
         }
@@ -266,8 +268,9 @@ fn shared_line_warnings(devices: &BTreeMap<String, DeviceConfig>) -> Vec<String>
         }
         let (line, other) = (&device.line, *first.entry(&device.line).or_insert(name));
         if other != name {
-            warnings
-                .push(format!("devices {other} and {name} have the same line, {line}: only one can work"));
+            warnings.push(format!(
+                "devices {other} and {name} have the same line, {line}. Only one of them can work"
+            ));
         }
     }
     warnings
@@ -298,12 +301,12 @@ impl Section<'_> {
     fn device(&self) -> Result<DeviceConfig, String> {
         let mut kinds = KINDS.iter().filter(|(kind, ..)| self.entry(kind).is_some());
         let Some(&(kind, groups, parse)) = kinds.next() else {
-            return Err(self.error("it has no line: write for example line = \"GPIO17\""));
+            return Err(self.error("`line` is missing. Example: line = \"GPIO17\""));
         };
         // The key of a second kind is an error, unless the first kind allows it, as `pwm` and `counter` allow `line`.
         let allowed = [&[kind][..], &groups.concat(), &["class"]].concat();
         if let Some((other, ..)) = kinds.find(|(other, ..)| !allowed.contains(other)) {
-            return Err(self.error(format_args!("it has both a `{kind}` and a `{other}`")));
+            return Err(self.error(format_args!("`{kind}` and `{other}` cannot be used together")));
         }
         for entry in &self.entries {
             if !allowed.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
@@ -363,7 +366,7 @@ impl Section<'_> {
 
     fn pwm(&self) -> Result<Pwm, String> {
         let channel = |text: &str| {
-            let invalid = || format!("{text:?} is no channel: write CHIP:CHANNEL, for example pwmchip0:0");
+            let invalid = || format!("{text:?} is not a valid channel. Use CHIP:CHANNEL, such as pwmchip0:0");
             let (chip, number) = input::unquote(text).rsplit_once(':').ok_or_else(invalid)?;
             Ok((chip.to_owned(), number.parse().map_err(|_| invalid())?))
         };
@@ -373,14 +376,16 @@ impl Section<'_> {
             (Some(shortest), Some(longest)) if shortest < longest => Some((shortest, longest)),
             _ => {
                 let example = "shortest-pulse = \"1ms\", longest-pulse = \"2ms\"";
-                return Err(self.error(format_args!("a servo needs both: for example {example}")));
+                return Err(self.error(format_args!(
+                    "a servo needs a shortest pulse and a greater longest pulse. Example: {example}"
+                )));
             }
         };
         // Servos need a period of 20 ms. LEDs and fans work well with 1 ms.
         let default_period = Duration::from_millis(if servo_range.is_some() { 20 } else { 1 });
         let period = self.duration("period")?.unwrap_or(default_period);
         match servo_range {
-            _ if period.is_zero() => Err(self.error("a period has some length")),
+            _ if period.is_zero() => Err(self.error("`period` must be greater than zero")),
             Some((_, longest)) if longest > period => {
                 Err(self.error("the longest pulse is longer than the period"))
             }
@@ -391,7 +396,7 @@ impl Section<'_> {
     fn program(&self, key: &str) -> Result<Program, String> {
         let time_limit = self.duration("time-limit")?.unwrap_or(PROGRAM_TIME_LIMIT);
         if time_limit.is_zero() {
-            return Err(self.error("a time limit has some length"));
+            return Err(self.error("`time-limit` must be greater than zero"));
         }
         let program = self.get(key, |text| Program::parse(text, time_limit))?;
         Ok(program.unwrap_or(Program { argv: Vec::new(), time_limit }))
@@ -436,10 +441,12 @@ impl Section<'_> {
         }
         let (device, interval) = (self.line()?, self.duration("interval")?.unwrap_or(DEFAULT_INTERVAL));
         if device.line.is_empty() || device.is_output() {
-            return Err(self.error("a counter needs an input line: write for example line = \"GPIO17\""));
+            return Err(self.error("a counter needs an input line. Example: line = \"GPIO17\""));
         }
         if interval < DEFAULT_INTERVAL {
-            return Err(self.error("a counter's `interval` is at least a minute, to protect the SD card"));
+            return Err(
+                self.error("a counter's `interval` must be at least a minute, to protect the SD card")
+            );
         }
         let counter = CounterSpec {
             unit: self.get("unit", |text| Ok(text.to_owned()))?.unwrap_or_default(),
@@ -455,10 +462,11 @@ impl Section<'_> {
         let has = |keys: &[&'static str]| keys.iter().copied().find(|key| self.entry(key).is_some());
         let given = self.keyword("direction", &[("input", false), ("output", true)])?;
         match (given, has(&INPUT_KEYS), has(&OUTPUT_KEYS).or_else(|| has(&RULE_KEYS))) {
-            (Some(false), _, Some(key)) => Err(self.error(format_args!("an input has no `{key}`"))),
-            (Some(true), Some(key), _) => Err(self.error(format_args!("an output has no `{key}`"))),
-            (None, Some(input), Some(output)) => Err(self
-                .error(format_args!("`{input}` is for inputs, and `{output}` for outputs: leave one out"))),
+            (Some(false), _, Some(key)) => Err(self.error(format_args!("an input cannot have `{key}`"))),
+            (Some(true), Some(key), _) => Err(self.error(format_args!("an output cannot have `{key}`"))),
+            (None, Some(input), Some(output)) => Err(self.error(format_args!(
+                "`{input}` is for inputs, but `{output}` is for outputs. Remove one of them"
+            ))),
             (given, _, output) => Ok(given.unwrap_or(output.is_some())),
         }
     }
@@ -471,13 +479,13 @@ impl Section<'_> {
         })?;
         let failsafe = failsafe.flatten();
         if after.is_some() && failsafe.is_none() {
-            let message = "`failsafe-after` needs a `failsafe`: write for example failsafe = \"off\"";
+            let message = "`failsafe-after` requires `failsafe`. Example: failsafe = \"off\"";
             return Err(self.error(message));
         }
         let pause = self.duration("interlock-pause")?;
         let group = self.get("interlock", |text| Ok(input::unquote(text).to_lowercase()))?;
         if pause.is_some() && group.is_none() {
-            return Err(self.error("`interlock-pause` needs an `interlock`, the name that its outputs share"));
+            return Err(self.error("`interlock-pause` requires `interlock`, the name of a group of outputs"));
         }
         let rules = OutputRules {
             initial: self.get("initial", level)?.unwrap_or(Level::OFF),

@@ -37,7 +37,7 @@ pub fn with_setting(file: &[u8], key: &str, value: &str) -> Result<String, Strin
     }
     let line = index.map_or(lines.len(), |index| index + 1);
     Err(format!(
-        "line {line}: `{key}` cannot be changed here without changing other settings: write it as one line"
+        "line {line}: cannot change `{key}` without changing other settings. Write it on a single line"
     ))
 }
 
@@ -73,7 +73,7 @@ mod tests {
     fn a_file_that_would_mean_something_else_is_refused() {
         let error =
             with_setting(b"a = 1\ndiscovery = '''\nold'''\n", "discovery", "u").expect_err("two lines");
-        assert!(error.starts_with("line 2: `discovery` cannot be changed here"), "{error}");
+        assert!(error.starts_with("line 2: cannot change `discovery`"), "{error}");
         assert!(
             with_setting(b"a = 1\na = 2", "discovery", "u").is_err_and(|error| error.starts_with("line 2: "))
         );

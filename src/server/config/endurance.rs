@@ -22,7 +22,9 @@ fn parse_size(text: &str) -> Result<i64, String> {
     let size = if has_tbw_suffix { &text[..text.len() - 1] } else { text };
     match input::parse_size(size)? {
         bytes @ (0 | BYTES_MIN..) => Ok(bytes),
-        _ => Err(format!("{text:?} is too little for a card: write what its maker states, for example 30TB")),
+        _ => {
+            Err(format!("{text:?} is too small for an SD card. Use the manufacturer's rating, such as 30TB"))
+        }
     }
 }
 

@@ -96,7 +96,7 @@ impl Section<'_> {
 pub(super) fn unknown_key_hint<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> String {
     match (suggestion(key, known), Key::find(key)) {
         (similar, Some(key)) if similar.is_empty() => format!(
-            ": it is a setting of the board, and what stands below a [..] belongs to that: move the line above the first [..] ({})",
+            ". `{}` is a board setting and cannot be inside a table. Move the line above the first [table]",
             key.name
         ),
         (similar, _) => similar,
@@ -114,7 +114,7 @@ pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
     let mut lines = BTreeMap::new();
     for FileEntry { table, key, line, .. } in &entries {
         if let Some(first) = lines.insert((table, key.to_ascii_lowercase()), line) {
-            return Err(format!("line {line}: `{key}` is set in line {first} already"));
+            return Err(format!("line {line}: `{key}` is already set on line {first}"));
         }
     }
     Ok(entries)
@@ -171,12 +171,12 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
     let table = DeTable::parse(file).map_err(|error| {
         let offset = error.span().map_or(0, |span| span.start);
         let problem = match error.message() {
-            "duplicate key" => "this key is set above already".to_owned(),
+            "duplicate key" => "this key is already set above".to_owned(),
             message => {
                 let is_table =
                     file.lines().nth(line(offset) - 1).is_some_and(|line| line.trim().starts_with('['));
                 let example = if is_table { "[service.web]" } else { "name = \"kitchen\"" };
-                format!("{}: write for example {example}", message.replace('\n', ", "))
+                format!("{}. Example: {example}", message.replace('\n', ", "))
             }
         };
         format!("line {}: {problem}", line(offset))
@@ -189,7 +189,8 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
                     let DeValue::Table(table) = value.get_ref() else {
                         let (line, name, word) = (line(name.span().start), name.get_ref(), kind.prefix());
                         return Err(format!(
-                            "line {line}: {name} stands alone: write [{word}.{name}], and its settings below"
+                            "line {line}: {name} must be a table. Write [{word}.{name}], with its settings \
+                             below"
                         ));
                     };
                     let table_name = || Some(TableName { kind, name: name.get_ref().to_string() });
@@ -236,9 +237,9 @@ fn text(value: &DeValue<'_>) -> Result<String, String> {
             Ok(items.iter().map(|item| item_text(item.get_ref())).collect::<Result<Vec<_>, _>>()?.join(","))
         }
         DeValue::Table(_) => {
-            Err("settings are in no table: leave out the line or the braces that begin it".into())
+            Err("settings cannot be inside a table. Remove the table header or the braces".into())
         }
-        other => Err(format!("a {} is no value here", other.type_str())),
+        other => Err(format!("a {} is not allowed here", other.type_str())),
     }
 }
 
@@ -257,7 +258,7 @@ fn pairs_text(pairs: &DeTable<'_>) -> Result<String, String> {
 fn item_text(value: &DeValue<'_>) -> Result<String, String> {
     match value {
         DeValue::String(text) if !text.contains(',') => Ok(text.to_string()),
-        _ => Err("a list is of strings without commas".into()),
+        _ => Err("a list can only contain strings without commas".into()),
     }
 }
 
@@ -287,54 +288,48 @@ mod tests {
             ("a = 0x10\nb = 4_096\nc = -1", "1:a=16 2:b=4096 3:c=-1"),
             ("a = ['x', \"y\"]", "1:a=x,y"),
             ("a = []", "1:a="),
-            ("a = ['x,y']", "line 1: a: a list is of strings without commas"),
-            ("a = [1]", "line 1: a: a list is of strings without commas"),
+            ("a = ['x,y']", "line 1: a: a list can only contain strings without commas"),
+            ("a = [1]", "line 1: a: a list can only contain strings without commas"),
             ("\na = 1.5", "2:a=1.5"),
-            ("a = 10:30:00", "line 1: a: a datetime is no value here"),
+            ("a = 10:30:00", "line 1: a: a datetime is not allowed here"),
             ("a = 99999999999999999999", "line 1: a: 99999999999999999999 is too large"),
             (
                 "[a]\nb = 1",
-                "line 1: a: settings are in no table: leave out the line or the braces that begin it",
+                "line 1: a: settings cannot be inside a table. Remove the table header or the braces",
             ),
             (
                 "a.b = 1",
-                "line 1: a: settings are in no table: leave out the line or the braces that begin it",
+                "line 1: a: settings cannot be inside a table. Remove the table header or the braces",
             ),
             ("a = x\n[devices.lamp]\nline = GPIO17\na = 1", "1:a=x 3:lamp.line=GPIO17 4:lamp.a=1"),
             ("[Services.web]\nport = 80\n[device.web]\nport = 80", "2:web.port=80 4:web.port=80"),
             (
                 "[devices]\nlamp = 1",
-                "line 2: lamp stands alone: write [devices.lamp], and its settings below",
+                "line 2: lamp must be a table. Write [devices.lamp], with its settings below",
             ),
-            ("[devices.lamp]\na = 1\nA = 2", "line 3: `A` is set in line 2 already"),
+            ("[devices.lamp]\na = 1\nA = 2", "line 3: `A` is already set on line 2"),
             ("a = 1\n[service.web]\n[service.x]\nport = 1", "1:a=1 2:web.= 4:x.port=1"),
             ("[service.x]\nmeta = {b = '/c', a = 2}", "2:x.meta=a=2,b=/c"),
             ("[service.x]\nport = 1\n[service.x.meta]\na = 'b'", "2:x.port=1 3:x.meta=a=b"),
             ("[service.x]\nmeta = {a = 'b,c'}", "line 2: meta: a has a comma in its value"),
             (
                 "[devices.x]\na = {b = 1}",
-                "line 2: a: settings are in no table: leave out the line or the braces that begin it",
+                "line 2: a: settings cannot be inside a table. Remove the table header or the braces",
             ),
-            (
-                "[service web]\nport = 1",
-                "line 1: unclosed table, expected `]`: write for example [service.web]",
-            ),
+            ("[service web]\nport = 1", "line 1: unclosed table, expected `]`. Example: [service.web]"),
             ("[devices.küche] # links\nline = 'x'", "2:küche.line=x"),
             ("[devices.hot water]\nline = 'x'", "2:hot water.line=x"),
             (
                 "name: 'x'\ndata-dir:\nclient-transport-security:\n  # A file.\n  cert-file: /a\npeer-transport-security:\n  cert-file: /b\ncors: [\n  x,\n  'y' ]\nwal-dir:",
                 "1:name=x 5:cert-file=/a 7:peer-cert-file=/b 8:cors=x,y",
             ),
-            ("a = 1\na = 2", "line 2: this key is set above already"),
-            ("\n\na", "line 3: key with no value, expected `=`: write for example name = \"kitchen\""),
-            ("a = 1\nA = 2", "line 2: `A` is set in line 1 already"),
+            ("a = 1\na = 2", "line 2: this key is already set above"),
+            ("\n\na", "line 3: key with no value, expected `=`. Example: name = \"kitchen\""),
+            ("a = 1\nA = 2", "line 2: `A` is already set on line 1"),
             ("a = door # x\nb = http://h/x#y\n", "1:a=door 2:b=http://h/x#y"),
             ("a = ~/x\nb = [“x”, 'y']\nc = “it's # ”", "1:a=~/x 2:b=x,y 3:c=it's # "),
             ("```toml\na = 10min\n```", "2:a=10min"),
-            (
-                "a = x\nb = 'y",
-                "line 2: invalid literal string, expected `'`: write for example name = \"kitchen\"",
-            ),
+            ("a = x\nb = 'y", "line 2: invalid literal string, expected `'`. Example: name = \"kitchen\""),
             ("a = /x\t# y\nb = x; // y\nc = 'x',\nd: x\n e = x ; y", "1:a=/x 2:b=x 3:c=x 4:d=x 5:e=x"),
             ("a = x\nb = 'x ; y'\nc = [\n  “x”,\n  'y',\n]\n", "1:a=x 2:b=x ; y 3:c=x,y"),
         ] {

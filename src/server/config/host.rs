@@ -27,7 +27,7 @@ pub struct HostInfo {
 impl HostInfo {
     pub fn detect() -> Result<HostInfo, String> {
         let current_dir =
-            env::current_dir().map_err(|error| format!("cannot tell the current directory: {error}"))?;
+            env::current_dir().map_err(|error| format!("cannot determine the current directory: {error}"))?;
         Ok(HostInfo {
             environment: environment()?,
             current_dir,

@@ -40,11 +40,11 @@ pub(super) struct KeySpec {
 }
 
 const NO_TLS: &str = "Solder does not support this TLS setting. Remove it only if you do not rely on it";
-const NO_TUNING: &str = "Solder's store is not bbolt";
+const NO_TUNING: &str = "Solder does not use bbolt";
 const NO_GRPC: &str = "Solder's gRPC server has no such setting";
-const NO_V2: &str = "there is no v2 store";
-const NO_PROXY: &str = "there is no v2 proxy";
-const NOT_FILES: &str = "the log goes to standard error, one line an event";
+const NO_V2: &str = "Solder has no v2 store";
+const NO_PROXY: &str = "Solder has no v2 proxy";
+const NOT_FILES: &str = "Solder logs to standard error, one line per event";
 
 const fn key(name: &'static str, handling: Handling) -> Key {
     Key { name, alias: None, switch: false, handling }
@@ -235,10 +235,10 @@ pub(super) const KEYS: &[Key] = table! {
     }
     {
         // Not implemented yet, or contrary to Solder's guarantees.
-        rejected(&["false"], "Solder never answers before a write is on stable storage: leave it out") => switch "unsafe-no-fsync";
-        rejected(&[""], "the log is in the data directory: mount or link another disk at its wal/ instead") => "wal-dir";
-        rejected(&[""], "clients all speak HTTP here: name the addresses in --listen-client-urls") => "listen-client-http-urls";
-        rejected(&[""], "boards find each other by --discovery, or are named in --initial-cluster: leave it out") =>
+        rejected(&["false"], "Solder always syncs a write to disk before acknowledging it. Remove this setting") => switch "unsafe-no-fsync";
+        rejected(&[""], "the WAL is always in the data directory. To use another disk, mount or link it at wal/ in that directory") => "wal-dir";
+        rejected(&[""], "every client URL serves HTTP. List the addresses in --listen-client-urls instead") => "listen-client-http-urls";
+        rejected(&[""], "Solder finds members with --discovery or --initial-cluster. Remove this setting") =>
             "discovery-srv" "discovery-srv-name" "discovery-token" "discovery-endpoints" "discovery-proxy";
         rejected(&[""], NO_TLS) => "client-cert-file" "client-key-file" "client-crl-file" "client-cert-allowed-hostname";
         rejected(&["false"], NO_TLS) => switch "auto-tls";
@@ -250,58 +250,58 @@ pub(super) const KEYS: &[Key] = table! {
         rejected(&["", "off"], NO_PROXY) => "proxy";
         rejected(&["false"], NO_V2) => switch "enable-v2";
         rejected(&[""], NO_V2) => "experimental-enable-v2v3";
-        rejected(&["false"], "Solder leaves the page cache to the kernel: leave it out") =>
+        rejected(&["false"], "Solder lets the kernel manage the page cache. Remove this setting") =>
             switch "experimental-memory-mlock" switch "memory-mlock";
         // Settings of etcd that Solder does not need.
-        Ignored("there are no snapshot files between log and database") => "snapshot-count";
-        Ignored("the log in memory is bounded in bytes") => "experimental-snapshot-catchup-entries" "snapshot-catchup-entries";
-        Ignored("there are no snapshot files") => "max-snapshots";
-        Ignored("the log's files are reused") => "max-wals";
+        Ignored("Solder flushes the WAL directly to the database, without snapshot files") => "snapshot-count";
+        Ignored("Solder limits the in-memory Raft log by size in bytes") => "experimental-snapshot-catchup-entries" "snapshot-catchup-entries";
+        Ignored("Solder keeps no snapshot files") => "max-snapshots";
+        Ignored("Solder reuses its WAL files") => "max-wals";
         Ignored(NO_TUNING) => "backend-bbolt-freelist-type" "experimental-backend-bbolt-freelist-type";
-        Ignored("see flush-interval") => "backend-batch-interval";
-        Ignored("see flush-pages-max") => "backend-batch-limit";
-        Ignored("a board alone does not wait for an election") => switch "initial-election-tick-advance";
-        Ignored("it is always on") => switch "pre-vote";
+        Ignored("use --flush-interval instead") => "backend-batch-interval";
+        Ignored("use --flush-pages-max instead") => "backend-batch-limit";
+        Ignored("a single board never waits for an election") => switch "initial-election-tick-advance";
+        Ignored("pre-vote is always on") => switch "pre-vote";
         Ignored(NO_GRPC) => "max-concurrent-streams";
         Ignored("the HTTP/JSON API is always on") => switch "enable-grpc-gateway";
         Ignored(NO_GRPC) => "grpc-keepalive-min-time" "grpc-keepalive-interval" "grpc-keepalive-timeout";
-        Ignored("an address belongs to one server") => switch "socket-reuse-port";
-        Ignored("it is always on") => switch "socket-reuse-address";
-        Ignored("broken connections are noticed in 5 s") => "raft-read-timeout" "raft-write-timeout";
-        Ignored("there is no v2 proxy: a board that finds a cluster full joins it all the same") => "discovery-fallback";
+        Ignored("Solder never shares a port with another server") => switch "socket-reuse-port";
+        Ignored("address reuse is always on") => switch "socket-reuse-address";
+        Ignored("Solder detects broken connections within 5 s") => "raft-read-timeout" "raft-write-timeout";
+        Ignored("Solder has no v2 proxy. A board joins the cluster even if it is full") => "discovery-fallback";
         Ignored("--discovery needs no other settings") =>
             "discovery-dial-timeout" "discovery-request-timeout" "discovery-keepalive-time" "discovery-keepalive-timeout"
             switch "discovery-insecure-transport";
         Ignored(NO_V2) => "v2-deprecation";
         Ignored("Solder sets the validity of its certificates") => "self-signed-cert-validity";
-        Ignored("Solder is not a Go program") => switch "enable-pprof";
-        Ignored("there is one level of detail") => "metrics";
+        Ignored("Solder is not a Go program, so it has no pprof") => switch "enable-pprof";
+        Ignored("metrics have only one level of detail") => "metrics";
         Ignored(NOT_FILES) => "logger" "log-outputs";
-        Ignored("see log-level") => "log-package-levels" switch "debug";
+        Ignored("use --log-level instead") => "log-package-levels" switch "debug";
         Ignored(NOT_FILES) => switch "enable-log-rotation" "log-rotation-config-json";
         Ignored(NO_PROXY) =>
             "proxy-failure-wait" "proxy-refresh-interval" "proxy-dial-timeout" "proxy-write-timeout" "proxy-read-timeout";
-        Ignored("there is no tracing") =>
+        Ignored("Solder does not support tracing") =>
             switch "experimental-enable-distributed-tracing" "experimental-distributed-tracing-address"
             "experimental-distributed-tracing-service-name" "experimental-distributed-tracing-instance-id"
             "experimental-distributed-tracing-sampling-rate" switch "enable-distributed-tracing" "distributed-tracing-address"
             "distributed-tracing-service-name" "distributed-tracing-instance-id" "distributed-tracing-sampling-rate";
-        Ignored("log and records are always checked") => switch "experimental-initial-corrupt-check";
-        Ignored("hashes are compared at every compaction") =>
+        Ignored("Solder always checks the WAL and the records for corruption") => switch "experimental-initial-corrupt-check";
+        Ignored("Solder compares hashes at every compaction") =>
             "experimental-corrupt-check-time" "corrupt-check-time" switch "experimental-compact-hash-check-enabled"
             "experimental-compact-hash-check-time" "compact-hash-check-time";
         Ignored("long leases are always checkpointed") =>
             switch "experimental-enable-lease-checkpoint" switch "experimental-enable-lease-checkpoint-persist";
-        Ignored("see flush-pages-max") => "experimental-compaction-batch-limit" "compaction-batch-limit";
-        Ignored("compaction shares the flushes") => "experimental-compaction-sleep-interval" "compaction-sleep-interval";
-        Ignored("host names in clients' certificates are not checked") =>
+        Ignored("use --flush-pages-max instead") => "experimental-compaction-batch-limit" "compaction-batch-limit";
+        Ignored("compaction runs as part of the regular flushes") => "experimental-compaction-sleep-interval" "compaction-sleep-interval";
+        Ignored("Solder does not check host names in client certificates") =>
             switch "experimental-peer-skip-client-san-verification" switch "peer-skip-client-san-verification";
-        Ignored("there is no downgrade") => "experimental-downgrade-check-time" "downgrade-check-time";
-        Ignored("see warning-unary-request-duration") => "experimental-warning-apply-duration" "warning-apply-duration";
+        Ignored("Solder does not support etcd's downgrade procedure") => "experimental-downgrade-check-time" "downgrade-check-time";
+        Ignored("use --warning-unary-request-duration instead") => "experimental-warning-apply-duration" "warning-apply-duration";
         Ignored(NO_TUNING) => switch "experimental-txn-mode-write-with-shared-buffer";
-        Ignored("see 'solder defrag'") =>
+        Ignored("use `solder defrag` instead") =>
             "experimental-bootstrap-defrag-threshold-megabytes" "bootstrap-defrag-threshold-megabytes";
         Ignored(NO_GRPC) => switch "experimental-stop-grpc-service-on-defrag";
-        Ignored("there are none") => "feature-gates";
+        Ignored("Solder has no feature gates") => "feature-gates";
     }
 };

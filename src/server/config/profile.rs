@@ -41,7 +41,7 @@ impl Profile {
     pub fn built_in(name: &str) -> Option<Profile> {
         let (name, file) = BUILT_IN.iter().find(|(built_in, _)| *built_in == name)?;
         let profile = Profile::parse(name, file.as_bytes());
-        Some(profile.unwrap_or_else(|error| panic!("the profile {name} of this binary: {error}")))
+        Some(profile.unwrap_or_else(|error| panic!("the built-in profile {name} is invalid: {error}")))
     }
 
     /// The profile for the value of `--board`; `None` for `none`.
@@ -56,7 +56,8 @@ impl Profile {
                 let hint = suggestion(name, Profile::names().chain(["auto", "none"]));
                 let names = Vec::from_iter(Profile::names()).join(", ");
                 format!(
-                    "there is no board {name:?}{hint} (known: {names}, auto, none, or the path of a file)"
+                    "unknown board profile {name:?}{hint} (valid values: {names}, auto, none, or the path \
+                     of a file)"
                 )
             }),
         }
@@ -74,7 +75,7 @@ impl Profile {
         for entry in file::parse_entries(file)? {
             match entry.key.as_str() {
                 _ if entry.table.is_some() => {
-                    return Err(format!("line {}: a profile cannot name devices or services", entry.line));
+                    return Err(format!("line {}: a profile cannot define devices or services", entry.line));
                 }
                 "description" => profile.description = entry.text,
                 "models" => profile.models = entry.text.split(',').map(str::to_string).collect(),
@@ -115,7 +116,7 @@ fn profile_key(entry: &FileEntry) -> Result<&'static Key, String> {
     let line = entry.line;
     match Key::find(&entry.key) {
         Some(key) if key.spec().is_some_and(|spec| spec.in_profiles) => Ok(key),
-        Some(_) => Err(format!("line {line}: `{}` is not for a board profile", entry.key)),
+        Some(_) => Err(format!("line {line}: `{}` is not allowed in a board profile", entry.key)),
         None => {
             let names = KEYS.iter().filter(|key| key.spec().is_some_and(|spec| spec.in_profiles));
             let suggestion = suggestion(&entry.key, names.map(|key| key.name));
@@ -171,8 +172,8 @@ mod tests {
     #[test]
     fn what_a_profile_may_not_say() {
         for (file, expected) in [
-            ("name = 'x'", "line 1: `name` is not for a board profile"),
-            ("snapshot-count = 1", "line 1: `snapshot-count` is not for a board profile"),
+            ("name = 'x'", "line 1: `name` is not allowed in a board profile"),
+            ("snapshot-count = 1", "line 1: `snapshot-count` is not allowed in a board profile"),
             ("\nflush-page-max = 1", "line 2: unknown key `flush-page-max`: did you mean `flush-pages-max`?"),
         ] {
             assert_eq!(Profile::parse("x", file.as_bytes()).expect_err(file), expected);

@@ -105,8 +105,8 @@ impl RawSettings {
         let error = |message: String| format!("{}: {message}", path.display());
         let file = fs::read(&path).map_err(|cause| {
             let advice =
-                if cause.kind() == ErrorKind::PermissionDenied { ": run this with sudo" } else { "" };
-            error(format!("cannot read the configuration file: {cause}{advice}"))
+                if cause.kind() == ErrorKind::PermissionDenied { ". Run this command with sudo" } else { "" };
+            error(format!("cannot read the config file: {cause}{advice}"))
         })?;
         let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
             file::parse_entries(&file).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
@@ -115,7 +115,7 @@ impl RawSettings {
             let unknown = || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
             let key = Key::find(&name).ok_or_else(|| error(unknown()))?;
             if key.name == "config-file" {
-                return Err(error(format!("line {line}: a configuration file cannot name another one")));
+                return Err(error(format!("line {line}: `config-file` cannot be set in a config file")));
             }
             let source = ValueSource::File { path: path.clone(), line };
             self.values.insert(key.name, RawValue::new(&text, source));
@@ -139,7 +139,7 @@ impl RawSettings {
 
     /// The value of this key, or its default.
     pub(super) fn value(&self, name: &str) -> RawValue {
-        let key = Key::find(name).unwrap_or_else(|| panic!("no key is called {name}"));
+        let key = Key::find(name).unwrap_or_else(|| panic!("unknown key {name}"));
         let default = || self.role.default_value(key.name).or(key.spec().map(|spec| spec.default));
         let explicit = self.values.get(key.name).cloned();
         explicit.unwrap_or_else(|| RawValue::new(default().unwrap_or_default(), ValueSource::Default))
@@ -186,7 +186,7 @@ fn variable_warnings(host: &HostInfo) -> Vec<String> {
     });
     let for_etcd = unknown().filter_map(|name| {
         let ours = format!("SOLDER_{}", name.strip_prefix("ETCD_")?);
-        known.contains(&ours).then(|| format!("{name} is not read: the variable is called {ours} here"))
+        known.contains(&ours).then(|| format!("{name} is ignored. Use {ours} instead"))
     });
     misspelled.chain(for_etcd).collect()
 }

@@ -97,7 +97,7 @@ impl SettingsReader<'_> {
         self.read(key, |text| {
             let time = input::parse_duration(text, input::MILLISECOND)?;
             if time.subsec_nanos() % 1_000_000 != 0 {
-                return Err(format!("{text:?} is no whole number of milliseconds"));
+                return Err(format!("{text:?} is not a whole number of milliseconds"));
             }
             check_range(i64::try_from(time.as_millis()).unwrap_or(i64::MAX), 1..=max)
         })
@@ -112,7 +112,7 @@ impl SettingsReader<'_> {
         let duration = self.parse(key, |text| input::parse_duration(text, input::SECOND))?;
         if duration < min {
             let (duration, min) = (write_duration(duration), write_duration(min));
-            return Err(self.error(key, format!("{duration} is too short, the least is {min}")));
+            return Err(self.error(key, format!("{duration} is too short. The minimum is {min}")));
         }
         self.record(key, write_duration(duration));
         Ok(duration)
@@ -149,7 +149,7 @@ impl SettingsReader<'_> {
         for text in self.list(key) {
             let url = Url::parse_listen(&text).map_err(|error| self.error(key, error))?;
             if urls.contains(&url) {
-                return Err(self.error(key, format!("{url} is named twice")));
+                return Err(self.error(key, format!("{url} is listed twice")));
             }
             urls.push(url);
         }
@@ -168,14 +168,14 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
 
 pub(super) fn invalid_choice<T>(text: &str, choices: &[(&str, T)]) -> String {
     let choices: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-    format!("{text:?} is none of {}", choices.join(", "))
+    format!("{text:?} is not one of {}", choices.join(", "))
 }
 
 fn check_range(number: i64, range: RangeInclusive<i64>) -> Result<i64, String> {
     let (min, max) = range.into_inner();
     match number {
-        _ if number < min => Err(format!("{number} is too small, the least is {min}")),
-        _ if number > max => Err(format!("{number} is too large, the most is {max}")),
+        _ if number < min => Err(format!("{number} is too small. The minimum is {min}")),
+        _ if number > max => Err(format!("{number} is too large. The maximum is {max}")),
         _ => Ok(number),
     }
 }

@@ -40,14 +40,17 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
     reject_unsupported(reader)?;
     if let Some(device) = raw.sections(TableKind::Device).first().filter(|_| !cfg!(feature = "gpio")) {
         let path = device.path.display();
-        return Err(format!("{path}: this build of Solder has no devices: leave them out"));
+        return Err(format!(
+            "{path}: this build of Solder does not support devices. Remove them from the file"
+        ));
     }
 
     let (name, is_default_name) = name(reader)?;
     let discovery = discovery(reader)?;
     if discovery.is_some() && reader.is_explicit("initial-cluster") {
         return Err(
-            "both --discovery and --initial-cluster: multiple discovery or bootstrap flags are set, choose one".into()
+            "multiple discovery or bootstrap flags are set. Choose either --discovery or --initial-cluster"
+                .into(),
         );
     }
     let data_dir = data_dir(reader, &name)?;
@@ -56,7 +59,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
     let listen_client = addresses(reader, "listen-client-urls", &client_urls)?;
     let (client_tls, tls_policy) = client_tls(reader)?;
     if listen_client.is_empty() {
-        return Err(reader.error("listen-client-urls", "no URL: clients could not be served"));
+        return Err(reader.error("listen-client-urls", "at least one URL is required to serve clients"));
     }
     let https_only = client_urls.iter().zip(&listen_client).filter(|(url, _)| url.is_tls);
     let https_only = https_only.map(|(_, address)| *address).collect();
@@ -64,9 +67,11 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
     let (advertise_peer_urls, initial_cluster) = members(reader, &name)?;
     let peer_tls = peer_tls(reader)?;
     if discovery.is_some() && peer_tls.is_some() {
-        return Err("with --discovery this board makes its own keys: leave out --peer-cert-file, --peer-key-file and \
-             --peer-trusted-ca-file"
-            .into());
+        return Err(
+            "with --discovery, this board generates its own keys. Remove --peer-cert-file, --peer-key-file \
+             and --peer-trusted-ca-file"
+                .into(),
+        );
     }
     // With a join URL the board generates its own keys, so it needs no certificate files.
     if discovery.is_none() && peer_tls.is_none() {
@@ -74,7 +79,8 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
             url_strings(&listen_peer).into_iter().chain(initial_cluster.values().flatten().cloned());
         if let Some(url) = all.find(|url| url.starts_with("https:")) {
             return Err(format!(
-                "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file: TLS peers authenticate each other"
+                "{url} needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, because TLS \
+                 peers authenticate each other"
             ));
         }
     }
@@ -178,7 +184,7 @@ fn name(reader: &mut SettingsReader<'_>) -> Result<(String, bool), String> {
         let host = reader.host.hostname.split('.').next().unwrap_or_default();
         let is_usable = !host.is_empty() && validate_name(host).is_ok();
         let (name, origin) = if is_usable && !reader.is_explicit("initial-cluster") {
-            (host, "the host's name")
+            (host, "host name")
         } else {
             (DEFAULT_NAME, "default")
         };
@@ -194,7 +200,7 @@ fn name(reader: &mut SettingsReader<'_>) -> Result<(String, bool), String> {
 /// Rejects characters that would break --initial-cluster or the data directory's name, which both contain the name.
 fn validate_name(name: &str) -> Result<String, String> {
     match name.chars().find(|c| ",=/".contains(*c) || c.is_control()) {
-        Some(c) => Err(format!("{name:?} has a {c:?} in it")),
+        Some(c) => Err(format!("{name:?} must not contain {c:?}")),
         None => Ok(name.to_owned()),
     }
 }
@@ -217,7 +223,7 @@ fn discovery_file(reader: &SettingsReader<'_>, name: &str) -> Result<Option<Stri
     let path = reader.path("discovery", name)?;
     if !path.is_file() {
         let shown = name.split('#').next().unwrap_or_default();
-        let message = format!("{shown:?} is no URL, and there is no such file");
+        let message = format!("{shown:?} is neither a URL nor an existing file");
         return if name.contains("://") { Ok(None) } else { Err(error(message)) };
     }
     let text =
@@ -257,7 +263,7 @@ fn autopilot(reader: &mut SettingsReader<'_>) -> Result<(AutopilotOptions, usize
     let replace_after =
         reader.duration("replace-after", Duration::from_secs(limits::REPLACE_AFTER_S_MIN.into()))?;
     if replace_after > Duration::from_secs(limits::REPLACE_AFTER_S_MAX.into()) {
-        return Err(reader.error("replace-after", "more than 30 days"));
+        return Err(reader.error("replace-after", "the maximum is 30 days"));
     }
     let default = AutopilotOptions::default();
     let is_explicit = reader.is_explicit(LEARNERS);
@@ -314,7 +320,8 @@ fn listen_metrics(reader: &mut SettingsReader<'_>) -> Result<Vec<SocketAddr>, St
     const KEY: &str = "listen-metrics-urls";
     let urls = reader.urls(KEY)?;
     if let Some(url) = urls.iter().find(|url| url.is_tls) {
-        return Err(reader.error(KEY, format!("these addresses serve plain HTTP alone: use http: {url}")));
+        return Err(reader
+            .error(KEY, format!("{url} uses TLS, but metrics URLs only support plain HTTP. Use http://")));
     }
     addresses(reader, KEY, &urls)
 }
@@ -363,10 +370,10 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
     const KEY: &str = "initial-advertise-peer-urls";
     let urls = reader.urls(KEY)?;
     if urls.is_empty() {
-        return Err(reader.error(KEY, "no URL"));
+        return Err(reader.error(KEY, "at least one URL is required"));
     }
     if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
-        let message = format!("{url} is not an address at which other members can connect");
+        let message = format!("other members cannot connect to {url}. Use a specific address");
         return Err(reader.error(KEY, message));
     }
     let cluster = initial_cluster(reader)?;
@@ -378,13 +385,14 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
     let Some(listed) = cluster.get(name) else {
         let names = Vec::from_iter(cluster.keys().map(String::as_str)).join(", ");
         let message = format!(
-            "couldn't find local name {name:?} in the initial cluster configuration: --name is to be one of {names}"
+            "couldn't find local name {name:?} in the initial cluster configuration. --name must be one of \
+             {names}"
         );
         return Err(reader.error("initial-cluster", message));
     };
     let is_same = urls.iter().collect::<BTreeSet<_>>() == listed.iter().collect();
     if !is_same && reader.is_explicit(KEY) {
-        let message = "its URLs are not those of --initial-advertise-peer-urls";
+        let message = "this member's URLs do not match --initial-advertise-peer-urls";
         return Err(reader.error("initial-cluster", message));
     }
     let own = url_strings(if is_same { &urls } else { listed });
@@ -408,7 +416,7 @@ fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<BTreeMap<String, V
         }
         let url = Url::parse_listen(&url).map_err(|error| reader.error(KEY, error))?;
         if cluster.values().flatten().any(|other| *other == url) {
-            return Err(reader.error(KEY, format!("{url} is named twice")));
+            return Err(reader.error(KEY, format!("{url} is listed twice")));
         }
         cluster.entry(name.into()).or_default().push(url);
     }
@@ -426,7 +434,7 @@ fn peer_tls(reader: &mut SettingsReader<'_>) -> Result<Option<TlsFiles>, String>
             return Ok(None);
         }
         let all = KEYS.map(|key| format!("--{key}")).join(", ");
-        return Err(format!("--{} is missing: {all} belong together", KEYS[first_missing]));
+        return Err(format!("--{} is missing. Set all of {all}", KEYS[first_missing]));
     }
     let path = |index: usize| reader.path(KEYS[index], &texts[index]);
     Ok(Some(TlsFiles { cert: path(0)?, key: path(1)?, trusted_ca: path(2)? }))
@@ -437,23 +445,23 @@ fn client_tls(reader: &mut SettingsReader<'_>) -> Result<(Option<ClientTls>, Cli
     let requested = reader.parse_bool("client-cert-auth")?;
     let (cert, key) = (reader.optional_path("cert-file")?, reader.optional_path("key-file")?);
     let trusted_ca = reader.optional_path("trusted-ca-file")?;
-    let missing = |message: &str| Err(format!("--{message} is missing"));
+    let missing = |message: &str| Err(format!("--{message}"));
     let requires_tls13 = reader.parse("tls-min-version", |text| match &*text.to_ascii_uppercase() {
         "" | "TLS1.2" | "1.2" => Ok(false),
         "TLS1.3" | "1.3" => Ok(true),
-        _ => Err(format!("{text:?} is not supported: write TLS1.2 or TLS1.3")),
+        _ => Err(format!("{text:?} is not supported. Use TLS1.2 or TLS1.3")),
     })?;
     reader.record("tls-min-version", if requires_tls13 { "TLS1.3" } else { "TLS1.2" });
     if cert.is_none() && trusted_ca.is_some() {
         reader.warnings.push("--trusted-ca-file is ignored without --cert-file and --key-file".to_owned());
     }
     let files = match (cert, key) {
-        (None, None) if requested => missing("cert-file, which --client-cert-auth needs,"),
+        (None, None) if requested => missing("cert-file is missing. --client-cert-auth requires it"),
         (None, None) => Ok(None),
-        (None, Some(_)) => missing("cert-file, to which --key-file belongs,"),
-        (Some(_), None) => missing("key-file, which belongs to --cert-file,"),
+        (None, Some(_)) => missing("cert-file is missing. --key-file requires it"),
+        (Some(_), None) => missing("key-file is missing. --cert-file requires it"),
         (Some(_), Some(_)) if requested && trusted_ca.is_none() => {
-            missing("trusted-ca-file, whose clients --client-cert-auth admits,")
+            missing("trusted-ca-file is missing. --client-cert-auth requires it")
         }
         (Some(cert), Some(key)) => Ok(Some(ClientTls { cert, key, trusted_ca })),
     };
@@ -479,7 +487,7 @@ fn resources(reader: &mut SettingsReader<'_>) -> Result<ResourceLimits, String> 
     let segment = reader
         .bytes("wal-segment-bytes", i64::from(wal::Options::SEGMENT_BYTES_MIN)..=i64::from(64_u32 << 20))?;
     if segment % 4096 != 0 {
-        return Err(reader.error("wal-segment-bytes", format!("{segment} is no multiple of 4096")));
+        return Err(reader.error("wal-segment-bytes", format!("{segment} is not a multiple of 4096")));
     }
     Ok(ResourceLimits {
         pending_bytes_max: pending as u64,
@@ -499,7 +507,8 @@ fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, String> {
     let max = map_bytes_max(word_bits);
     let requested = reader.bytes(KEY, 32 << 20..=i64::MAX)? as u64;
     if reader.is_explicit(KEY) {
-        let too_large = || format!("{requested} is too large, this board's words can take {max}");
+        let too_large =
+            || format!("{requested} is too large for this board's address space. The maximum is {max}");
         return if requested <= max { Ok(requested) } else { Err(reader.error(KEY, too_large())) };
     }
     let mut bytes = requested;
@@ -511,7 +520,7 @@ fn map_bytes(reader: &mut SettingsReader<'_>) -> Result<u64, String> {
         }
     }
     if bytes > max {
-        reader.record_derived(KEY, max as i64, format!("most that {word_bits}-bit words can take"));
+        reader.record_derived(KEY, max as i64, format!("maximum on {word_bits}-bit systems"));
     }
     Ok(bytes.min(max))
 }
@@ -526,7 +535,7 @@ fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Re
     let half = map_bytes / 2;
     let Ok(requested) = u64::try_from(requested) else { return Ok(None) };
     if requested > 0 && reader.is_explicit(KEY) {
-        let too_large = || format!("{requested} is more than half of the database's map: the most is {half}");
+        let too_large = || format!("{requested} is more than half of db-map-bytes. The maximum is {half}");
         return if requested <= half { Ok(Some(requested)) } else { Err(reader.error(KEY, too_large())) };
     }
     // An explicit 0 selects etcd's default and overrides the profile.
@@ -537,7 +546,7 @@ fn quota(reader: &mut SettingsReader<'_>, map_bytes: u64, data_dir: &Path) -> Re
         _ if Some(bytes) == profile => reader.source(KEY).to_string(),
         QUOTA_DEFAULT_BYTES if profile.is_none() => "default".into(),
         _ if bytes == half => "half of db-map-bytes".into(),
-        _ => "half of the disk that is free".into(),
+        _ => "half of the free disk space".into(),
     };
     reader.record_derived(KEY, bytes as i64, origin);
     Ok(Some(bytes))
@@ -551,7 +560,7 @@ fn auto_compaction(reader: &mut SettingsReader<'_>) -> Result<Option<AutoCompact
     }
     if !is_periodic {
         let count = reader.parse(KEY, |text| input::parse_integer(text, 0..=i64::MAX));
-        let count = count.map_err(|error| format!("{error}: give a number of revisions"))?;
+        let count = count.map_err(|error| format!("{error}. Specify a number of revisions"))?;
         return Ok(Some(count).filter(|count| *count > 0).map(AutoCompaction::Revisions));
     }
     // As in etcd, a number without a unit is in hours.
@@ -569,7 +578,7 @@ fn cors_origins(reader: &mut SettingsReader<'_>) -> Result<Vec<String>, String> 
         let normalized = origin.trim_end_matches('/').to_ascii_lowercase();
         let host = normalized.strip_prefix("http://").or_else(|| normalized.strip_prefix("https://"));
         if origin != "*" && host.is_none_or(|host| host.is_empty() || host.contains('/')) {
-            let message = format!("{origin:?} is not an origin like http://host:port, nor *");
+            let message = format!("{origin:?} is not a valid origin. Use the form http://host:port, or *");
             return Err(reader.error("cors", message));
         }
     }
@@ -587,7 +596,10 @@ fn warn_about_patterns(reader: &mut SettingsReader<'_>) {
         let location = reader.source(key).error_prefix(key);
         let patterns = reader.list(key).into_iter().filter(is_pattern);
         reader.warnings.extend(patterns.map(|entry| {
-            format!("{location}: {entry:?} stands for no host: patterns are not known here: write each name, or * for all")
+            format!(
+                "{location}: {entry:?} matches no host, because patterns are not supported. List each name, \
+                 or use * for all"
+            )
         }));
     }
 }

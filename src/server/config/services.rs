@@ -28,14 +28,18 @@ pub(super) fn settings(reader: &mut SettingsReader<'_>, by_url: bool) -> Result<
     let dns = match &configured[..] {
         [] if dns_by_default => {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, DNS_PORT));
-            reader.record_derived("dns", Vec::<String>::new(), format!("default, which is {address} here"));
+            reader.record_derived("dns", Vec::<String>::new(), format!("default: {address} on this board"));
             vec![address]
         }
         [off] if input::parse_bool(off) == Some(false) => Vec::new(),
         addresses => {
             let read = |text: &String| {
-                let invalid =
-                    || format!("{text:?} is no address: write for example 127.0.0.1:{DNS_PORT}, or off");
+                let invalid = || {
+                    format!(
+                        "{text:?} is not a valid address. Use an address such as 127.0.0.1:{DNS_PORT}, or \
+                         off"
+                    )
+                };
                 parse_listen_address(text, DNS_PORT).ok_or_else(|| reader.error("dns", invalid()))
             };
             addresses.iter().map(read).collect::<Result<_, _>>()?
@@ -71,10 +75,10 @@ fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, St
         let settings = || section.entries.iter().filter(|entry| !entry.key.is_empty());
         if let Some(unknown) = settings().find(|entry| !KEYS.contains(&&*entry.key.to_ascii_lowercase())) {
             let hint = match unknown_key_hint(&unknown.key, KEYS.into_iter()) {
-                hint if hint.is_empty() => format!(": there are {}", KEYS.join(", ")),
+                hint if hint.is_empty() => format!(". Valid keys are {}", KEYS.join(", ")),
                 hint => hint,
             };
-            return Err(invalid(&unknown.key, format!("there is no such key{hint}")));
+            return Err(invalid(&unknown.key, format!("unknown key{hint}")));
         }
         let pairs = settings().map(|entry| (entry.key.to_ascii_lowercase(), entry.text.clone())).collect();
         // Only a service from the config file may run a program or check another machine.
@@ -83,7 +87,7 @@ fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, St
             Service::parse(&pairs, is_trusted).map_err(|found| invalid(&found.key, found.message))?;
         // `[service.web]` and `[service.Web]` name the same service.
         if all.insert(name.clone(), service).is_some() {
-            return Err(invalid("", format!("another table describes {name} already")));
+            return Err(invalid("", format!("another table already defines {name}")));
         }
     }
     Ok(all)

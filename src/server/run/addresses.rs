@@ -14,8 +14,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn warning(missing: &[SocketAddr]) -> Condition {
     let all: Vec<String> = missing.iter().map(ToString::to_string).collect();
-    let details = format!("not served yet: {}: this board has no such address now", all.join(", "));
-    ADDRESS_MISSING.with(details, "see `ip address`; it is served there as soon as it has")
+    let details =
+        format!("not serving at {} yet, because this board does not have the address", all.join(", "));
+    ADDRESS_MISSING
+        .with(details, "check `ip address`. Solder starts serving as soon as the board has the address")
 }
 
 /// Reports the missing addresses as a condition, and logs each one when it appears. Returns when none is missing.
@@ -26,7 +28,7 @@ pub(super) async fn watch(member: Member, mut missing: Vec<SocketAddr>) {
         let (appeared, remaining): (Vec<_>, Vec<_>) =
             missing.into_iter().partition(|address| is_own_address(address.ip()));
         for address in appeared {
-            log::info!("this board has the address of {address} now, and serves there");
+            log::info!("{address} is now available, and Solder is serving there");
         }
         missing = remaining;
     }

@@ -43,8 +43,8 @@ pub(super) fn start_mode(
     }
     let others = other_boards(settings)?;
     if others.is_empty() && settings.joins_existing {
-        let reason = "cannot fetch cluster info from peer urls: --initial-cluster names no other member: give it as `solder member \
-                   add` has printed it";
+        let reason = "cannot fetch cluster info from peer urls: --initial-cluster lists no other member. \
+             Use the value that `solder member add` printed";
         return Err(reason.to_owned().into());
     }
     if !others.is_empty() {
@@ -81,7 +81,7 @@ impl PeerPoller {
         for response in self.poll_all().await {
             match response {
                 Ok(list) => member::check_founding(options, &list).map_err(ServeError::unknown_member)?,
-                Err(error) => log::debug!("no other member answered before the first start: {error}"),
+                Err(error) => log::debug!("a member did not respond before the first start: {error}"),
             }
         }
         Ok(())
@@ -104,9 +104,7 @@ impl PeerPoller {
                 // board, and `None` means that the responding member has no list yet.
                 match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
                     Ok(Ok(Some(start_mode))) => return Ok(start_mode),
-                    Ok(Ok(None)) => {
-                        errors.push("a member has not received the list of members itself".to_owned())
-                    }
+                    Ok(Ok(None)) => errors.push("a member has not received the member list yet".to_owned()),
                     Ok(Err(reason)) => rejection = Some(reason),
                     Err(error) => errors.push(error),
                 }
@@ -118,8 +116,9 @@ impl PeerPoller {
                     return Err(ServeError::unknown_member(reason));
                 }
             } else if started_at.elapsed() >= JOIN_TIMEOUT {
-                let advice = "is one of the members running, and are their URLs in --initial-cluster right?";
-                return Err(format!("cannot fetch cluster info from peer urls: {errors}: {advice}").into());
+                let advice =
+                    "Check that a member is running, and that the URLs in --initial-cluster are correct";
+                return Err(format!("cannot fetch cluster info from peer urls: {errors}. {advice}").into());
             } else if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
                 logged_at = Some(Instant::now());
                 log::warn!("waiting for a member of the cluster to send the list of members: {errors}");

@@ -43,8 +43,8 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
         None => {
             dir_lock.clear().map_err(|error| error.to_string())?;
             log::warn!(
-                "{dir} had the store of a board alone that no client had written to: it is removed, and this board joins the cluster \
-                 of --discovery"
+                "deleted the single-board store in {dir}, because no client had written to it. Joining the \
+                 cluster given by --discovery"
             );
             return Ok(DataDecision::Join);
         }
@@ -53,13 +53,17 @@ pub(super) fn decide(settings: &Settings, url: &JoinUrl, dir_lock: &DataDir) -> 
         Some(StoreUse::OtherMembers) if url.ca_fingerprint().is_none() && token.is_empty() && has_joined => {
             return Ok(DataDecision::Serve);
         }
-        Some(StoreUse::OtherMembers) => "which has, or had, other members".to_owned(),
-        Some(StoreUse::Standalone(what)) => format!("of this board alone: {what}"),
+        Some(StoreUse::OtherMembers) => "which has or had other members".to_owned(),
+        Some(StoreUse::Standalone(what)) => format!("whose only member is this board ({what})"),
     };
     Ok(DataDecision::IgnoreUrl(DISCOVERY_IGNORED.with(
-        format!("--discovery is ignored: {dir} has the data of another cluster, {reason}. This board serves that data, and is no member of the cluster of the URL"),
-        "to keep this data, remove the `discovery` setting. To discard it and join: `sudo solder join --fresh`, or where Solder does not run \
-         as a service, start it with another --data-dir. For others to join this board: `solder invite` here",
+        format!(
+            "--discovery is ignored: {dir} has the data of another cluster, {reason}. This board serves \
+             that data and has not joined the URL's cluster"
+        ),
+        "to keep this data, remove the `discovery` setting. To discard it and join, run `sudo solder join \
+         --fresh`. If Solder does not run as a service, start it with another --data-dir instead. To let \
+         other boards join this board, run `solder invite` here",
     )))
 }
 

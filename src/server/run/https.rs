@@ -80,7 +80,7 @@ fn load_config(
 /// Returns the SHA-256 of the certificate that clients pin: the last in the chain, which is the CA's if it is included.
 pub(super) fn certificate_pin(files: &ClientTls) -> Result<[u8; 32], String> {
     let chain = tls::read_certificates(&files.cert)?;
-    Ok(tls::sha256(chain.last().expect("a file has at least one")))
+    Ok(tls::sha256(chain.last().expect("a certificate file has at least one certificate")))
 }
 
 fn install(slot: &CertificateSlot, config: Option<Arc<ServerConfig>>) {
@@ -130,7 +130,7 @@ async fn manage_listeners<T>(member: &Member, server: &HttpServer<Api>, settings
         };
         or(until_unused(member), poll).await;
         std::mem::take(&mut opened).into_values().for_each(|address| server.close(address));
-        log::info!("no client has an access any more: https is closed");
+        log::info!("stopped serving HTTPS, because no client has an access token any more");
     }
 }
 
@@ -166,7 +166,7 @@ fn sync_listeners(
         let needs_tls = true;
         match Listener::bind(SocketAddr::new(address, port), needs_tls) {
             Ok(listener) => {
-                log::info!("serving clients that have an access at https://{}", listener.address());
+                log::info!("serving clients that have an access token at https://{}", listener.address());
                 opened.insert(address, listener.address());
                 server.open(listener);
             }

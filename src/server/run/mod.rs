@@ -135,7 +135,7 @@ fn startup_warnings(settings: &Settings, start: &Bootstrap) -> Vec<Condition> {
     let starts_alone = *start == Bootstrap::Alone && !settings.discovery_only;
     let forced = settings.force_new_cluster_source.as_ref().map(|source| {
         let details =
-            format!("force-new-cluster is still set ({source}). It has acted once, and is ignored now");
+            format!("force-new-cluster is still set ({source}). It was applied once and is now ignored");
         conditions::FORCE_NEW_CLUSTER_SET
             .with(details, "remove the setting, then run `sudo systemctl restart solder`")
     });
@@ -149,8 +149,11 @@ fn plain_http_warning(settings: &Settings) -> Option<Condition> {
         |address: &&SocketAddr| !address.ip().is_loopback() && !settings.https_only.contains(address);
     let address = settings.listen_client.iter().find(is_open).filter(|_| !settings.discovery_only)?;
     Some(conditions::HTTP_OPEN.with(
-        format!("every machine that reaches http://{address} can read and change everything, without a password"),
-        "leave that address out of --listen-client-urls, and give each machine an access: `solder access new NAME`",
+        format!(
+            "any machine that can reach http://{address} can read and change all data without a password"
+        ),
+        "remove that address from --listen-client-urls, and create an access token for each machine with \
+         `solder access new NAME`",
     ))
 }
 
@@ -202,7 +205,7 @@ impl Listeners {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         // The addresses that this board has now come first.
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
-        let problem = "cannot announce this server to commands on this board, which need --endpoints now";
+        let problem = "cannot announce this server's address, so commands on this board need --endpoints";
         local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
     }
 
@@ -247,7 +250,7 @@ impl Listeners {
         let announcement = executor.spawn(report_ready(member.clone(), settings, urls, started_at));
         signals::wait_for_termination().await;
         notify::stopping();
-        log::info!("stopping: answering what is under way");
+        log::info!("stopping: finishing requests in progress");
         drop((watchdog, announcement, https, wear, alerts));
         devices.stop().await;
         stop.trigger();
@@ -313,9 +316,14 @@ async fn warn_of_nearby_cluster(member: &Member, port: u16) {
     let others: Vec<String> = found.iter().filter(is_other).map(ToString::to_string).collect();
     if !others.is_empty() {
         member.health().warn(conditions::OTHER_CLUSTER_NEARBY.with(
-            format!("this board begins alone; members of a cluster are in this network, at {}", others.join(", ")),
-            "to join them, start this board with --discovery and the URL mdns:///join/.. that `solder invite` prints there. As long as no \
-             client has written to it, it gives up its own store for that",
+            format!(
+                "this board started as a single-board cluster, but another cluster has members on this \
+                 network at {}",
+                others.join(", ")
+            ),
+            "to join that cluster, run `solder invite` on a member, and start this board with --discovery \
+             and the printed mdns:///join/... URL. This board then discards its own store, provided that no \
+             client has written to it",
         ));
     }
 }
@@ -325,18 +333,18 @@ async fn report_ready(member: Member, settings: Settings, urls: Vec<String>, sta
     until_ready(&member).await;
     let audience = if settings.discovery_only { "discovery" } else { "clients" };
     let ready = if urls.is_empty() {
-        format!("{audience} are served once this board has one of its addresses")
+        format!("waiting for a listen address to become available before serving {audience}")
     } else {
         format!("serving {audience} at {}", urls.join(", "))
     };
     let (dir, took_ms) = (settings.data_dir.display(), started_at.elapsed().as_millis());
-    log::info!("{ready}; data in {dir}; {took_ms} ms after the start");
+    log::info!("{ready}; data in {dir}; started in {took_ms} ms");
     // As in etcd, a store that was never written has revision 1.
     let is_empty = member.membership().is_alone() && member.header().revision <= Revision(1);
     if is_empty && settings.discovery.is_none() && !settings.discovery_only {
         log::info!(
-            "the store is empty, and this board is a cluster of its own. If it belongs to a cluster, start it with --discovery and a URL \
-             that `solder invite` prints on another member"
+            "the store is empty, and this board is a single-board cluster. To join an existing cluster, run \
+             `solder invite` on a member, and start this board with --discovery and the printed URL"
         );
     }
     notify::ready(&ready);

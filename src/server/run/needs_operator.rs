@@ -59,7 +59,7 @@ impl ServeError {
             .args(env::args_os().skip(1))
             .env(REASON_VARIABLE, format!("{} {}", pause.as_secs(), self.message))
             .exec();
-        log::debug!("cannot begin anew: {error}");
+        log::debug!("cannot restart the process: {error}");
         self.message
     }
 }
@@ -90,7 +90,7 @@ pub(super) fn report_and_wait(settings: &Settings, pause: Duration, message: &st
     waiting.set_reason(message);
     notify::needs_operator(message);
     let minutes = pause.as_secs() / 60;
-    log::error!("{message}; the next try is in {minutes} min, or at `systemctl restart solder`");
+    log::error!("{message}. Solder retries in {minutes} min. To retry now, run `systemctl restart solder`");
     waiting.serve_during(within(pause, future::or(signals::wait_for_termination(), ping_watchdog())));
     notify::stopping();
     Ok(())

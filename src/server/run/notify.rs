@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-/// The prefix of the status of a board that is waiting for its operator.
+/// The status prefix of a board that is waiting for its operator. Released versions match this text.
 pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 
 /// Is there a service manager?
@@ -59,6 +59,6 @@ pub fn ping_watchdog() {
 
 fn send(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        log::warn!("cannot tell the service manager: {error}");
+        log::warn!("cannot notify the service manager: {error}");
     }
 }

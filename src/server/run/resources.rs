@@ -20,7 +20,7 @@ pub(super) fn tune_allocator() {
     for (name, bytes) in [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 512 << 10)] {
         // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
         if unsafe { libc::mallopt(name, bytes) } == 0 {
-            log::debug!("the allocator does not take its setting {name}");
+            log::debug!("the allocator rejected the setting {name}");
         }
     }
     return_free_pages();
@@ -44,6 +44,6 @@ pub(super) fn raise_open_file_limit(connections_max: usize) {
         log::warn!("cannot raise the limit of open files from {current} to {raised}: {error}");
     } else if raised < needed {
         let connections = raised.saturating_sub(EXTRA_DESCRIPTORS);
-        log::warn!("{raised} open files are allowed: at most about {connections} connections");
+        log::warn!("the limit of {raised} open files allows only about {connections} connections");
     }
 }

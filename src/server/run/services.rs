@@ -17,7 +17,7 @@ pub(super) fn bind_dns(settings: &Settings) -> Result<Vec<DnsSockets>, String> {
         match dns::bind(*address) {
             Ok(dns) => bound.push(dns),
             Err(error) if settings.services.dns_is_optional => {
-                log::info!("{error}; this board answers no DNS")
+                log::info!("{error}. DNS is disabled on this board")
             }
             Err(error) => return Err(error),
         }

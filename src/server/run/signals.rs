@@ -9,7 +9,9 @@ pub(super) async fn wait_for_termination() {
     let signal = match Signals::new([Signal::Term, Signal::Int]) {
         Ok(mut signals) => signals.next().await,
         Err(error) => {
-            log::warn!("cannot listen to signals: {error}; SIGTERM ends the process without a clean stop");
+            log::warn!(
+                "cannot listen for signals: {error}. SIGTERM will end the process without a clean shutdown"
+            );
             std::future::pending().await
         }
     };

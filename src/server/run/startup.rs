@@ -131,7 +131,7 @@ fn prepare_dynamic(
     Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
 }
 
-/// Blocks until the cluster admits this board or makes it the founder. Meanwhile, clients are told why it waits.
+/// Blocks until the cluster admits this board or makes it the founder. Tells clients why it is waiting.
 fn join_by_url(
     (settings, waiting): (&Settings, &WaitingServer<'_>),
     url: &JoinUrl,
@@ -142,8 +142,8 @@ fn join_by_url(
 ) -> Result<JoinOutcome, String> {
     if url.token_is_secret {
         log::warn!(
-            "the URL of --discovery has no secret after a #, so anyone who has seen it on the network can join this cluster; \
-             `solder discovery new` makes a URL with a secret"
+            "the --discovery URL has no secret after a #, so anyone who has seen it on the network can join \
+             this cluster. Create a URL with a secret using `solder discovery new`"
         );
     }
     // With --replace, the old member keeps its name until it is replaced. Until then, this board adds a suffix.
@@ -151,7 +151,8 @@ fn join_by_url(
         Some(name) if settings.is_default_name || settings.name == *name => (name, true),
         Some(name) => {
             return Err(format!(
-                "both --name={} and --replace={name}: a board that takes the place of another gets its name, so leave out --name",
+                "--name={} conflicts with --replace={name}. A replacement board inherits the old board's \
+                 name, so remove --name",
                 settings.name
             ));
         }

@@ -10,20 +10,23 @@ pub(super) fn warning(dir: &Path) -> Option<Condition> {
     let file = dir.join("LOCK");
     let (problem, fix) = match (detect_volatile(&file), detect_unsuitable(&file)) {
         (Some(VolatileStorage::Memory), _) => (
-            "is in memory: this board's data is gone when it restarts",
-            "put it on a card or disk with --data-dir",
+            "is in memory, so this board loses its data when it restarts",
+            "use --data-dir to store the data on an SD card or disk",
         ),
         (Some(VolatileStorage::Overlay), _) => (
-            "lies on an overlay that keeps changes in memory: when this board restarts, its data is as it was when the overlay was switched on",
-            "switch it off (`sudo raspi-config`, Performance Options, Overlay File System), or move the data to a writable disk with --data-dir",
+            "is on an overlay that keeps changes in memory. When this board restarts, it loses all changes \
+             made since the overlay was enabled",
+            "disable the overlay (`sudo raspi-config`, Performance Options, Overlay File System), or move \
+             the data to a writable disk with --data-dir",
         ),
         (None, Some(UnsuitableFs::Fat)) => (
-            "is on FAT or exFAT: a power cut can damage the whole file system, and every user of this board can read the data",
-            "put it on ext4 with --data-dir",
+            "is on FAT or exFAT. A power cut can damage the whole file system, and every user of this board \
+             can read the data",
+            "use --data-dir to store the data on ext4",
         ),
         (None, Some(UnsuitableFs::Network)) => (
-            "is on a network file system: this board stands still whenever that does not answer",
-            "put it on a card or disk of this board with --data-dir",
+            "is on a network file system. Solder stalls whenever that file system does not respond",
+            "use --data-dir to store the data on a local SD card or disk",
         ),
         (None, None) => return None,
     };

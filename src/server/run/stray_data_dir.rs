@@ -30,7 +30,7 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
     }
     let hints = others.iter().take(REPORTED_MAX).map(|(path, name)| {
         let path = path.display();
-        format!("{path} has the data of member {name}: to serve it, start with --data-dir={path}")
+        format!("to serve the data of member {name} in {path}, start with --data-dir={path}")
     });
     let details = format!("the store in {} was empty when this board started", dir.display());
     Some(OTHER_DATA_DIR.with(details, hints.collect::<Vec<_>>().join("; ")))

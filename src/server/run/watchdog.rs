@@ -15,7 +15,7 @@ pub(super) async fn run(member: Member) {
         let liveness = member.health().liveness();
         match liveness.engine.max(liveness.log).max(liveness.store) {
             age if age <= stall_limit(interval) => notify::ping_watchdog(),
-            age => log::warn!("a thread has shown no sign of life for {} s: {liveness:?}", age.as_secs()),
+            age => log::warn!("a thread has been unresponsive for {} s: {liveness:?}", age.as_secs()),
         }
     }
 }

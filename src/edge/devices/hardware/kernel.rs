@@ -47,7 +47,7 @@ pub(super) fn line_address(line: &str) -> Result<String, String> {
 
 /// Opens all chips, and reads their names and the names of their lines.
 fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
-    let paths = chips().map_err(|error| format!("the GPIO chips of this board cannot be listed: {error}"))?;
+    let paths = chips().map_err(|error| format!("cannot list this board's GPIO chips: {error}"))?;
     let Some(first) = paths.first() else { return Err("this machine has no GPIO chip".into()) };
     let read = |path: &PathBuf| {
         // Skip a chip that has just been removed.
@@ -59,8 +59,8 @@ fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
         Some((OpenChip { chip, infos }, line_names::ChipNames { names, lines }))
     };
     let all: (Vec<OpenChip>, Vec<line_names::ChipNames>) = paths.iter().filter_map(read).unzip();
-    let advice = "the user that runs solder has to be in the group 'gpio'";
-    if all.0.is_empty() { Err(format!("{} cannot be opened: {advice}", first.display())) } else { Ok(all) }
+    let advice = "The user that runs Solder must be in the group 'gpio'";
+    if all.0.is_empty() { Err(format!("cannot open {}. {advice}", first.display())) } else { Ok(all) }
 }
 
 /// Returns the name of the chip's parent device, such as the address of an I2C expander. Empty if it is unknown.
@@ -75,7 +75,7 @@ fn request_line(name: &str, device: &DeviceConfig, level: Level) -> Result<Async
     let (mut all, names) = open_chips()?;
     let ((index, offset), warning) = line_names::find(&names, &device.line)?;
     if let Some(warning) = warning {
-        log::warn!("the device {name}: {warning}");
+        log::warn!("device {name}: {warning}");
     }
     let chip = all.swap_remove(index).chip;
     let mut consumer_name = format!("solder {name}");
@@ -106,9 +106,9 @@ fn request_line(name: &str, device: &DeviceConfig, level: Level) -> Result<Async
     }
     let request = builder.request().map_err(|error| match chip.line_info(offset) {
         Ok(info) if info.used => format!("{} is in use by {:?}", device.line, info.consumer),
-        _ => format!("{} cannot be used: {}", device.line, io_error(error)),
+        _ => format!("cannot use {}: {}", device.line, io_error(error)),
     })?;
-    Async::new(request).map_err(|error| format!("{} cannot be watched: {error}", device.line))
+    Async::new(request).map_err(|error| format!("cannot watch {}: {error}", device.line))
 }
 
 pub(super) fn output(name: &str, device: &DeviceConfig, level: Level) -> Result<KernelOutput, String> {
@@ -139,7 +139,7 @@ impl OutputLine for KernelOutput {
     /// the process for that. On those, the removal is noticed at the next wakeup for another reason.
     fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         let event = std::task::ready!(poll_event(&self.0, context));
-        Poll::Ready(event.err().unwrap_or_else(|| io::Error::other("it has become an input")))
+        Poll::Ready(event.err().unwrap_or_else(|| io::Error::other("the output has become an input")))
     }
 }
 

@@ -66,7 +66,10 @@ pub(super) fn find(chips: &[ChipNames], line: &str) -> Result<(LinePosition, Opt
     let warning = (all.len() > 1).then(|| {
         let addresses: Vec<String> = all.iter().map(|position| address(chips, *position)).collect();
         let (count, choices) = (addresses.len(), addresses.join(" or "));
-        format!("there are {count} lines {line:?}: {} is used. Write which one: {choices}", addresses[0])
+        format!(
+            "{count} lines are named {line:?}, and Solder uses {}. To choose a line, specify {choices}",
+            addresses[0]
+        )
     });
     Ok((all[0], warning))
 }
@@ -78,7 +81,9 @@ fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
         let all = (0..chips.len()).filter(|chip| chips[*chip].names.iter().any(|name| name == chip_name));
         let all: Vec<LinePosition> = all.map(|chip| (chip, offset)).collect();
         return match &all[..] {
-            [] => Err(format!("there is no GPIO chip {chip_name:?}: `solder gpio list` shows all lines")),
+            [] => {
+                Err(format!("there is no GPIO chip {chip_name:?}. Run `solder gpio list` to see all lines"))
+            }
             [(chip, _)] if !chips[*chip].has_offset(offset) => {
                 Err(format!("{chip_name} has no line {offset}"))
             }
@@ -87,7 +92,7 @@ fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
     }
     if is_nameless(line) {
         return Err(format!(
-            "{line:?} is no name: `solder gpio list` shows what lines without a name are called"
+            "{line:?} is not a line name. Run `solder gpio list` to see how to refer to unnamed lines"
         ));
     }
     let lines_on =
@@ -95,7 +100,7 @@ fn all(chips: &[ChipNames], line: &str) -> Result<Vec<LinePosition>, String> {
     let all: Vec<LinePosition> = (0..chips.len()).flat_map(lines_on).collect();
     let header: Vec<_> = all.iter().copied().filter(|(chip, _)| chips[*chip].is_header()).collect();
     match (&all[..], &header[..]) {
-        ([], _) => Err(format!("there is no line {line:?}: `solder gpio list` shows all")),
+        ([], _) => Err(format!("there is no line {line:?}. Run `solder gpio list` to see all lines")),
         // An expander may repeat the names of the header.
         (_, [position]) => Ok(vec![*position]),
         _ => Ok(all),
@@ -145,8 +150,8 @@ mod tests {
             assert_eq!(find(&board, line), Ok((place, None)), "{line}");
         }
         for (line, expected) in [
-            ("-", "\"-\" is no name"),
-            ("", "\"\" is no name"),
+            ("-", "\"-\" is not a line name"),
+            ("", "\"\" is not a line name"),
             ("GPIO9", "there is no line \"GPIO9\""),
             ("relay:1", "there is no GPIO chip \"relay\""),
             ("pinctrl-rp1:6", "pinctrl-rp1 has no line 6"),
@@ -155,7 +160,7 @@ mod tests {
         }
         for line in ["RELAY1", "pcf8574:1"] {
             let warning = format!(
-                "there are 2 lines {line:?}: 1-0020:1 is used. Write which one: 1-0020:1 or 1-0021:1"
+                "2 lines are named {line:?}, and Solder uses 1-0020:1. To choose a line, specify 1-0020:1 or 1-0021:1"
             );
             assert_eq!(find(&board, line), Ok(((2, 1), Some(warning))));
         }

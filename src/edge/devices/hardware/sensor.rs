@@ -47,13 +47,15 @@ const POWER_ON_MARGIN: f64 = 10_000.0;
 /// Units are short. A longer text after the number is more likely an error message.
 const UNIT_CHARS_MAX: usize = 8;
 
-const ERROR_MISSING: &str = "is not there: check that the sensor is connected, or that its program runs";
-const ERROR_EMPTY: &str = "is empty: its program should write another file, and rename that to this name";
+const ERROR_MISSING: &str =
+    "does not exist. Check that the sensor is connected, or that its program is running";
+const ERROR_EMPTY: &str =
+    "is empty. The program that updates it should write a temporary file, then rename that file";
 const ERROR_CHECKSUM: &str =
-    "has a wrong checksum: check the cable and the pull-up resistor of the 1-Wire bus";
-const ERROR_GROUNDED: &str = "has only zeros: the data line of the 1-Wire bus is connected to ground";
+    "has a wrong checksum. Check the cable and the pull-up resistor of the 1-Wire bus";
+const ERROR_GROUNDED: &str = "has only zeros. The data line of the 1-Wire bus is shorted to ground";
 const ERROR_POWER_LOSS: &str =
-    "says 85 °C, as a 1-Wire thermometer does that has just lost its power: check its supply";
+    "reports 85 °C, which a 1-Wire thermometer does after losing power. Check its power supply";
 
 /// A device whose state is a number that is read periodically.
 #[derive(Clone, Debug, PartialEq)]
@@ -88,7 +90,7 @@ impl SensorConfig {
     /// Applies the scale and the offset, and rejects an implausible result.
     pub(in crate::devices) fn convert(&self, number: f64) -> Result<f64, String> {
         let value = number * self.scale + self.offset;
-        let implausible = || format!("its value {value:.3} is outside `min` and `max`. Check the sensor");
+        let implausible = || format!("the value {value:.3} is outside `min` and `max`. Check the sensor");
         self.plausible.contains(&value).then_some(value).ok_or_else(implausible)
     }
 
@@ -123,10 +125,10 @@ impl SensorSource {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
             SensorSource::File(file) => smol::unblock(move || read_scaled(&file, previous)).await,
             SensorSource::Program(program) => match &*runner.run(name, program, None).await? {
-                "" => Err("its program has printed nothing".to_owned()),
+                "" => Err("the sensor's program printed nothing".to_owned()),
                 text => parse_number(text)
                     .map(|number| (number, number))
-                    .map_err(|error| format!("its program has printed {error}")),
+                    .map_err(|error| format!("the sensor's program printed {error}")),
             },
         }
     }
@@ -168,7 +170,7 @@ fn parse(file: &Path, text: &str, previous: Option<f64>) -> Result<f64, String> 
         Some((bytes, _)) if is_zero(bytes) => return Err(ERROR_GROUNDED.to_owned()),
         _ => text.rsplit_once("t=").map_or(text, |(_, number)| number),
     };
-    let number = parse_number(number).map_err(|error| format!("has {error}"))?;
+    let number = parse_number(number).map_err(|error| format!("contains {error}"))?;
     let is_sudden = number == POWER_ON_VALUE
         && previous.is_none_or(|previous| (number - previous).abs() > POWER_ON_MARGIN);
     if is_sudden && (one_wire.is_some() || is_thermometer(file)) {
@@ -237,17 +239,17 @@ fn parse_number(text: &str) -> Result<f64, String> {
     let is_unit = |char: char| !char.is_whitespace() && !char.is_ascii_digit();
     // `0xff` must not be read as 0 with the unit `xff`.
     if !unit.chars().all(is_unit) || unit.chars().count() > UNIT_CHARS_MAX || unit.starts_with(['x', 'X']) {
-        return Err(invalid("is no number"));
+        return Err(invalid("is not a number"));
     }
     if let Some((integer, fraction)) = digits.split_once(',')
         && fraction.len() == 3
         && fraction.bytes().all(|byte| byte.is_ascii_digit())
         && !matches!(integer.trim_start_matches(['+', '-']), "" | "0")
     {
-        return Err(invalid("may be a thousand times as much: write it with a decimal point"));
+        return Err(invalid("has an ambiguous comma. Use a decimal point, and no thousands separator"));
     }
     let digits = if digits.contains('.') { digits.to_owned() } else { digits.replace(',', ".") };
-    finite(&digits).ok_or_else(|| invalid("is no number"))
+    finite(&digits).ok_or_else(|| invalid("is not a number"))
 }
 
 #[cfg(test)]
@@ -260,8 +262,8 @@ mod tests {
 
     fn file(dir: &TempDir, name: &str, text: impl AsRef<[u8]>) -> PathBuf {
         let path = dir.path().join(name);
-        fs::create_dir_all(path.parent().expect("it has one")).expect("room");
-        fs::write(&path, text).expect("room");
+        fs::create_dir_all(path.parent().expect("it has one")).expect("free space");
+        fs::write(&path, text).expect("free space");
         path
     }
 
@@ -275,7 +277,7 @@ mod tests {
         let dir = TempDir::new().expect("a temporary directory");
         let answer = "50 05 4b 46 7f ff 0c 10 1c : crc=1c YES\n50 05 4b 46 7f ff 0c 10 1c t=85000\n";
         let device = "devices/w1_bus_master1/28-0316a2790dd1";
-        symlink(dir.path().join(device), dir.path().join("boiler")).expect("room");
+        symlink(dir.path().join(device), dir.path().join("boiler")).expect("free space");
         for (name, text) in [
             ("copy", answer),
             (&*format!("{device}/temperature"), "85000\n"),
@@ -284,7 +286,7 @@ mod tests {
         ] {
             let file = file(&dir, name, text);
             for previous in [None, Some(21_500.0), Some(74_999.0)] {
-                refused(read_number(&file, previous), &file, "lost its power");
+                refused(read_number(&file, previous), &file, "losing power");
             }
             // After a similar reading, as on a boiler, 85 °C is a real temperature.
             for previous in [75_000.0, 85_000.0, 95_000.0] {
@@ -292,7 +294,7 @@ mod tests {
             }
         }
         let link = dir.path().join("boiler/temperature");
-        refused(read_number(&link, None), &link, "lost its power");
+        refused(read_number(&link, None), &link, "losing power");
         // A processor may have 85 °C at any time, and so may a thermocouple on the same bus.
         for name in ["class/thermal/thermal_zone0/temp", "26-0316a2790dd1/x", "28-12/x", "2026-12-28/x"] {
             assert_eq!(read_number(&file(&dir, name, "85000\n"), None), Ok(85_000.0), "{name}");
@@ -309,21 +311,21 @@ mod tests {
         assert_eq!(read_number(&good, None), Ok(21_500.0));
         let zeros = "00 00 00 00 00 00 00 00 00";
         let shorted = file(&dir, "w1_slave", format!("{zeros} : crc=00 YES\n{zeros} t=0\n"));
-        refused(read_number(&shorted, None), &shorted, "connected to ground");
+        refused(read_number(&shorted, None), &shorted, "shorted to ground");
     }
 
     #[test]
     fn files_without_a_number() {
         let dir = TempDir::new().expect("a temporary directory");
         let none = dir.path().join("none");
-        refused(read_number(&none, None), &none, "is not there");
+        refused(read_number(&none, None), &none, "does not exist");
         refused(read_number(dir.path(), None), dir.path(), "cannot be read: ");
         for text in ["", "\n", "\u{feff}"] {
             let empty = file(&dir, "level", text);
             refused(read_number(&empty, None), &empty, "is empty");
         }
         let text = file(&dir, "level", "sensor timeout\n");
-        refused(read_number(&text, None), &text, "has \"sensor timeout\", which is no number");
+        refused(read_number(&text, None), &text, "contains \"sensor timeout\", which is not a number");
     }
 
     #[test]
@@ -368,10 +370,13 @@ mod tests {
             "5 seconds without an answer",
             "3 unanswered",
         ] {
-            assert!(parse_number(text).is_err_and(|error| error.ends_with("which is no number")), "{text}");
+            assert!(
+                parse_number(text).is_err_and(|error| error.ends_with("which is not a number")),
+                "{text}"
+            );
         }
         for text in ["1,250", "-21,562 l"] {
-            assert!(parse_number(text).is_err_and(|error| error.contains("a thousand times")), "{text}");
+            assert!(parse_number(text).is_err_and(|error| error.contains("ambiguous comma")), "{text}");
         }
     }
 
@@ -387,7 +392,7 @@ mod tests {
             ))
         };
         assert_eq!(run("echo 21,5 °C"), Ok((21.5, 21.5)));
-        assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is no")));
+        assert!(run("echo nan").is_err_and(|error| error.contains("printed \"nan\", which is not")));
         assert!(run("true").is_err_and(|error| error.contains("printed nothing")));
     }
 }

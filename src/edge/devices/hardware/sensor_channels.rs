@@ -68,7 +68,7 @@ pub(super) fn find(sys: &Path, name: &str) -> Result<SensorChannel, String> {
         all.iter().filter(|channel| channel.names.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
     let problem = match (found.next(), found.next()) {
         (Some(channel), None) => return Ok(channel.clone()),
-        (None, _) => "is not there: check its wiring and its dtoverlay line",
+        (None, _) => "was not found. Check its wiring and its dtoverlay line",
         _ => "matches several sensors",
     };
     let known = if all.is_empty() { "no sensors".to_owned() } else { names(&all).join(", ") };
@@ -258,7 +258,7 @@ mod tests {
             );
         }
         let error = value(&sys, "bme280/temp").expect_err("no such channel");
-        assert!(error.contains("is not there") && error.contains("bme280/temperature"), "{error}");
+        assert!(error.contains("was not found") && error.contains("bme280/temperature"), "{error}");
         assert_eq!([unit_of_sensor("data/level"), unit_of_sensor("level")], [None, None]);
     }
 

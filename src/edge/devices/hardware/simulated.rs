@@ -16,7 +16,7 @@ const LINES: usize = 28;
 fn line_offset(line: &str) -> Result<usize, String> {
     let found =
         (0..LINES).find(|number| line == format!("GPIO{number}") || line == format!("{LABEL}:{number}"));
-    found.ok_or_else(|| format!("there is no line {line:?}: the simulated ones are GPIO0 to GPIO27"))
+    found.ok_or_else(|| format!("there is no line {line:?}. The simulated lines are GPIO0 to GPIO27"))
 }
 
 pub(super) fn line_address(device: &DeviceConfig) -> Result<String, String> {
@@ -141,7 +141,7 @@ impl SimulatedChip {
         level: Level,
     ) -> Result<SimulatedLine, String> {
         let mut opened = self.request(name, device)?;
-        opened.set(level).expect("a line in memory");
+        opened.set(level).expect("setting a simulated line cannot fail");
         Ok(opened)
     }
 

@@ -35,7 +35,7 @@ impl Led {
 pub(super) fn led(sys: &Path, name: &str) -> Result<PathBuf, String> {
     let all = sys.join("class/leds");
     let folder = Some(all.join(name)).filter(|folder| !name.is_empty() && folder.is_dir());
-    folder.ok_or_else(|| format!("there is no LED {name:?}: this board has {}", names(&all)))
+    folder.ok_or_else(|| format!("there is no LED {name:?}. This board has {}", names(&all)))
 }
 
 impl OutputLine for Led {
@@ -130,13 +130,14 @@ fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
         path.ends_with(name) || device.ends_with(name)
     };
     let found = chips.into_iter().find(is_match);
-    found.ok_or_else(|| format!("there is no PWM chip {name:?}: this board has {}", names(&all)))
+    found.ok_or_else(|| format!("there is no PWM chip {name:?}. This board has {}", names(&all)))
 }
 
 /// Checks that the chip has this channel. It uses the channel count, because sysfs shows only exported channels.
 pub(super) fn check_channel(sys: &Path, pwm: &Pwm) -> Result<(), String> {
     let channels = read_number(&chip(sys, &pwm.chip)?.join("npwm"))?;
-    let missing = || format!("{} has no channel {}: it has {channels}, from 0 on", pwm.chip, pwm.channel);
+    let missing =
+        || format!("{} has no channel {}. It has {channels}, numbered from 0", pwm.chip, pwm.channel);
     (pwm.channel < channels).then_some(()).ok_or_else(missing)
 }
 
@@ -147,11 +148,11 @@ fn names(folder: &Path) -> String {
 
 fn read_number(path: &Path) -> Result<u32, String> {
     let text = read(path)?;
-    text.trim().parse().map_err(|_| format!("{} has no number: {text:?}", path.display()))
+    text.trim().parse().map_err(|_| format!("{} does not contain a number: {text:?}", path.display()))
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
+    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
@@ -159,9 +160,9 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 }
 
 fn write_error(path: &Path, error: &io::Error) -> String {
-    let advice = ": the user that runs solder needs write access, which the package's udev rules give";
+    let advice = ". The user that runs Solder needs write access, which the package's udev rules grant";
     let advice = if error.kind() == io::ErrorKind::PermissionDenied { advice } else { "" };
-    format!("{} cannot be written: {error}{advice}", path.display())
+    format!("cannot write {}: {error}{advice}", path.display())
 }
 
 #[cfg(test)]
@@ -173,8 +174,8 @@ mod tests {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         for (name, text) in files {
             let path = dir.path().join(name);
-            fs::create_dir_all(path.parent().expect("it has one")).expect("room");
-            fs::write(path, text).expect("room");
+            fs::create_dir_all(path.parent().expect("it has one")).expect("free space");
+            fs::write(path, text).expect("free space");
         }
         dir
     }
@@ -189,11 +190,11 @@ mod tests {
         let mut act = Led::open(dir.path(), "ACT", Level::OFF).expect("it is there");
         assert_eq!((is("trigger"), is("brightness")), ("none".into(), "0".into()));
         for (millionths, brightness) in [(1_000_000, "255"), (500_000, "128"), (1, "1")] {
-            act.set(Level::from_millionths(millionths)).expect("room");
+            act.set(Level::from_millionths(millionths)).expect("free space");
             assert_eq!(is("brightness"), brightness);
         }
         let error = Led::open(dir.path(), "PWR", Level::OFF).map(drop).expect_err("another name");
-        assert!(error.contains("this board has ACT"), "{error}");
+        assert!(error.contains("This board has ACT"), "{error}");
     }
 
     #[test]
@@ -209,7 +210,7 @@ mod tests {
             (is("period"), is("duty_cycle"), is("enable")),
             ("20000000".into(), "0".into(), "1".into())
         );
-        lamp.set(Level::from_millionths(250_000)).expect("room");
+        lamp.set(Level::from_millionths(250_000)).expect("free space");
         assert_eq!(is("duty_cycle"), "5000000");
         // A program has set another frequency.
         let faster = Pwm { period: ms(4), ..pwm.clone() };
@@ -223,17 +224,17 @@ mod tests {
         )
         .expect("there");
         assert_eq!(is("duty_cycle"), "2000000");
-        servo.set(Level::from_millionths(500_000)).expect("room");
+        servo.set(Level::from_millionths(500_000)).expect("free space");
         assert_eq!(is("duty_cycle"), "1500000");
-        servo.set(Level::OFF).expect("room");
+        servo.set(Level::OFF).expect("free space");
         assert_eq!(is("duty_cycle"), "0");
         let mut inverted = PwmChannel::open(dir.path(), &pwm, true, Level::OFF).expect("there");
         assert_eq!(is("duty_cycle"), "20000000");
-        inverted.set(Level::from_millionths(250_000)).expect("room");
+        inverted.set(Level::from_millionths(250_000)).expect("free space");
         assert_eq!(is("duty_cycle"), "15000000");
         let missing =
             PwmChannel::open(dir.path(), &Pwm { chip: "pwmchip1".into(), ..pwm }, false, Level::OFF);
-        assert!(missing.map(drop).is_err_and(|error| error.contains("this board has pwmchip0")));
+        assert!(missing.map(drop).is_err_and(|error| error.contains("This board has pwmchip0")));
     }
 
     #[test]
@@ -251,12 +252,12 @@ mod tests {
         };
         assert_eq!(check_channel(dir.path(), &pwm("pwmchip0", 1)), Ok(()));
         let missing = check_channel(dir.path(), &pwm("pwmchip0", 2));
-        assert_eq!(missing, Err("pwmchip0 has no channel 2: it has 2, from 0 on".to_owned()));
+        assert_eq!(missing, Err("pwmchip0 has no channel 2. It has 2, numbered from 0".to_owned()));
         assert!(
             check_channel(dir.path(), &pwm("pwmchip1", 0)).is_err_and(|error| error.contains("has pwmchip0"))
         );
         assert!(led(dir.path(), "ACT").is_ok());
-        assert!(led(dir.path(), "").is_err_and(|error| error.contains("this board has ACT")));
+        assert!(led(dir.path(), "").is_err_and(|error| error.contains("This board has ACT")));
         let file = |name: &str| fs::read_to_string(dir.path().join("class").join(name)).expect("it is there");
         assert_eq!(
             (file("pwm/pwmchip0/export"), file("leds/ACT/trigger")),

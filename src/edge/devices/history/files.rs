@@ -61,7 +61,7 @@ fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
 fn prune(folder: &Path) -> io::Result<()> {
     let mut days = days(folder)?;
     while days.len() > DAYS_MAX || days.len() > 1 && days.values().sum::<u64>() > BYTES_MAX {
-        fs::remove_file(folder.join(days.pop_first().expect("there are several").0))?;
+        fs::remove_file(folder.join(days.pop_first().expect("more than one day is left").0))?;
     }
     Ok(())
 }

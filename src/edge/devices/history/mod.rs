@@ -100,7 +100,7 @@ impl HistoryRecorder {
         let points = self.0.buffer.borrow_mut().take(zero_s);
         let dir = self.0.dir.clone();
         if let Err(error) = smol::unblock(move || files::append(&dir, &points)).await {
-            log::warn!("the past of this board's devices is not kept: {}: {error}", self.0.dir.display());
+            log::warn!("cannot save the device history in {}: {error}", self.0.dir.display());
         }
     }
 
@@ -124,7 +124,7 @@ impl Drop for RecorderState {
         let Some(zero_s) = unix_time_of_zero(self.started.elapsed()) else { return };
         let points = self.buffer.borrow_mut().take(zero_s);
         if let Err(error) = files::append(&self.dir, &points) {
-            log::warn!("the last hour of this board's devices is not kept: {error}");
+            log::warn!("cannot save the last hour of the device history: {error}");
         }
     }
 }
@@ -140,7 +140,7 @@ pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> 
 /// Moves the history of renamed devices to their new names. This function blocks.
 pub(super) fn rename(dir: &Path, names: &BTreeMap<String, String>) {
     if let Err(error) = files::rename(&dir.join(HISTORY_DIR), names) {
-        log::warn!("the past of renamed devices stays under their old names: {error}");
+        log::warn!("cannot move the history of renamed devices to their new names: {error}");
     }
 }
 
