@@ -84,7 +84,7 @@ pub(crate) async fn run(args: PutArgs, session: &Session) -> CliResult {
 
 /// Gives an oversized value a clear error. The server may close the connection before it reports the size limit.
 fn explain_too_large(error: CliError, bytes: usize) -> CliError {
-    let symptoms = ["whether the request took effect", "received message larger than max"];
+    let symptoms = ["may or may not have taken effect", "received message larger than max"];
     let message = error.message.as_deref().unwrap_or_default();
     let is_match = symptoms.iter().any(|symptom| message.contains(symptom));
     if is_match && bytes > COMMAND_BYTES_MAX {

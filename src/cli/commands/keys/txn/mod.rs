@@ -143,7 +143,7 @@ mod tests {
         assert!(
             parse(b"\nput k K\xfcche\n\n\n")
                 .expect_err("cp1252")
-                .contains("line 2: what follows \"put k K\" is not UTF-8")
+                .contains("line 2: invalid UTF-8 after \"put k K\"")
         );
     }
 

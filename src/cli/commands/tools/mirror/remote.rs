@@ -31,7 +31,7 @@ pub(super) struct RemoteArgs {
 
 /// Parts of error texts, and the advice for each.
 pub(super) const ADVICE: [(&str, &str); 6] = [
-    ("of another CA", ". Use an access token URL, or pass the CA with --remote-cacert"),
+    ("from another CA", ". Use an access token URL, or pass the CA with --remote-cacert"),
     ("CertificateRequired", ". Pass --remote-cert and --remote-key"),
     ("user name is empty", ". Log in to that cluster with --remote-user NAME:PASSWORD"),
     ("permission denied", ". The access token or --remote-user needs permission for the keys under --prefix"),
@@ -50,7 +50,7 @@ pub(super) const ADVICE: [(&str, &str); 6] = [
 /// one of these ways.
 pub(super) const FIRST_CONTACT_ADVICE: [(&str, &str); 4] = [
     ("does not speak HTTP/1.1", GRPC_ONLY),
-    ("the server closed it", GRPC_ONLY),
+    ("the server closed the connection", GRPC_ONLY),
     ("reset by peer", GRPC_ONLY),
     ("NoApplicationProtocol", GRPC_ONLY),
 ];
