@@ -310,6 +310,15 @@ impl Server {
         number(format!("/proc/{}/io", self.id()).as_ref(), "write_bytes:")
     }
 
+    /// The exact number of bytes written to the WAL. `written_bytes` depends on the page cache, because the kernel adds
+    /// a whole folio of up to 2 MB for one block.
+    pub fn wal_bytes(&self) -> u64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).expect("it runs");
+        let mut threads = threads.map(|thread| thread.expect("a thread").path());
+        let wal = threads.find(|thread| fs::read(thread.join("comm")).is_ok_and(|name| name == b"wal\n"));
+        number(&wal.expect("a WAL thread").join("io"), "wchar:")
+    }
+
     fn log(&self) -> PathBuf {
         self.home.join("server.log")
     }

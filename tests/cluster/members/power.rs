@@ -1,8 +1,7 @@
 //! All members lose their power, and only one comes back.
 
-use std::{fs, net::TcpStream, thread, time::Duration};
+use std::{fs, net::TcpStream};
 
-use rustix::fs::sync;
 use serde_json::{Value, json};
 
 use super::{PATIENCE, get, until};
@@ -78,28 +77,24 @@ fn the_progress_of_a_start_is_reported() {
     assert!(!ready().contains("starting"), "{}", ready());
 }
 
-/// What each member writes for single puts, in bytes as the kernel counts them.
+/// The mean number of bytes that a member writes to its WAL for a few single puts.
 fn cost_of_puts(size: usize) -> u64 {
-    const PUTS: u64 = 8;
+    const PUTS: u64 = 20;
     let cluster = Cluster::of(size);
     let leader = cluster.leader();
-    // What the start has left to write.
-    thread::sleep(Duration::from_secs(2));
-    sync();
-    let written =
-        |cluster: &Cluster| (0..size).map(|place| cluster.server(place).written_bytes()).sum::<u64>();
-    let before = written(&cluster);
-    for number in 1..=PUTS {
+    let replicate = |number: u64| {
         put(&cluster, leader, number);
         until("all have it", || (0..size).all(|place| shown(&cluster, place).0 == number as i64));
-        // What a member writes afterwards without a sync would reach the card some seconds later.
-        thread::sleep(Duration::from_millis(50));
-        sync();
-    }
-    (written(&cluster) - before) / size as u64
+    };
+    let written = || (0..size).map(|place| cluster.server(place).wal_bytes()).sum::<u64>();
+    // Once the first put is applied, the entries of the startup are written too.
+    replicate(1);
+    let before = written();
+    (2..=PUTS).for_each(replicate);
+    (written() - before) / size as u64
 }
 
-/// What is committed can be noted with the next put.
+/// The commit index is written with the next put, so that it needs no write of its own.
 #[test]
 fn a_put_costs_a_card_no_more_with_other_members() {
     if skip_on_etcd() {
