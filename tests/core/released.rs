@@ -194,9 +194,6 @@ fn a_database_with_another_word_size_is_refused() {
     let options = LmdbOptions { map_bytes: 1 << 20, headroom_bytes: 0, ..LmdbOptions::default() };
     let Err(error) = Lmdb::open(copy.path(), &options) else { panic!("{} was opened", theirs.display()) };
     let error = error.to_string();
-    assert!(
-        error.contains("is no database of this kind of board: it was made with another word size"),
-        "{error}"
-    );
+    assert!(error.contains("another word size"), "{error}");
     assert!(fs::read(&path).expect("it is there") == before, "what is refused is not touched");
 }

@@ -501,7 +501,7 @@ fn a_snapshot_of_etcd_is_recognized() {
     page[16..20].copy_from_slice(&0xed0c_daed_u32.to_le_bytes());
     let scene = Scene::new(&page);
     let error = scene.restore(&options(9)).expect_err("another format").to_string();
-    assert!(error.contains("is a snapshot of etcd") && error.contains("etcdutl snapshot restore"), "{error}");
+    assert!(error.contains("an etcd snapshot") && error.contains("etcdutl snapshot restore"), "{error}");
     assert!(scene.nothing_is_left());
 }
 
@@ -517,7 +517,7 @@ fn a_damaged_snapshot_leaves_no_directory() {
     }
     let scene = Scene::new(&whole[..whole.len() - 1]);
     let error = scene.restore(&options(9)).expect_err("cut").to_string();
-    assert!(error.contains("no whole snapshot") && error.contains("save it again"), "{error}");
+    assert!(error.contains("not a valid snapshot") && error.contains("Save the snapshot again"), "{error}");
     assert!(scene.nothing_is_left());
     // The same if the caller's part of the restore fails.
     let scene = Scene::new(&whole);
@@ -761,7 +761,7 @@ fn a_directory_that_cannot_be_saved_is_not_changed() {
     drop(board);
     let nowhere = left.scene.dir.path().join("nowhere");
     let error = save_offline(&nowhere, &out, SnapshotScope::Full).expect_err("there is nothing").to_string();
-    assert!(error.contains("is it a data directory?") && !nowhere.exists(), "{error}");
+    assert!(error.contains("no store found") && !nowhere.exists(), "{error}");
     assert!(!out.exists());
 
     let mut board = Board::lmdb(&data.join("db"));
@@ -799,7 +799,7 @@ fn a_newer_format_is_recognized() {
     let mut bytes = file_of(&told().store);
     bytes[8] = 2;
     let error = verify(&Scene::new(&bytes).file, false).expect_err("it is newer").to_string();
-    assert!(error.contains("install the newer build"), "{error}");
+    assert!(error.contains("Upgrade Solder"), "{error}");
 }
 
 /// More than fits into one piece, block or transaction.

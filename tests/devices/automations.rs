@@ -46,7 +46,7 @@ fn mistakes_are_rejected_with_an_example() {
         ("schedule hall/lamp --from 18:00", "--to"),
         ("schedule hall/lamp --from dusk --to 23:00", "sunset-30m"),
         ("schedule hall/lamp --from sunset --to 23:00", "location = "),
-        ("schedule hall/button --from 18:00 --to 23:00", "is no output"),
+        ("schedule hall/button --from 18:00 --to 23:00", "not an output"),
         ("schedule hall/lamp --resume", "has no schedule"),
     ] {
         let error = board.try_run(&format!("solder gpio {arguments}")).expect_err(arguments);

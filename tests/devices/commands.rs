@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use serde_json::Value;
+
 use crate::{
     cluster::members::commands::{ok, run_at},
     support::{
@@ -115,9 +117,14 @@ fn after_a_withdrawn_command_a_board_starts_with_the_one_before() {
     assert!(status == 1 && error.contains("withdrawn"), "{error}");
     // A command that waits, and is cancelled.
     assert_eq!(set(&cluster, &["off", "--when-back"]).0, 0);
+    let is_pending = || {
+        let (_, list, error) = run_at(&cluster, 1..3, &["gpio", "list", "-w", "json"]);
+        let list: Value = serde_json::from_str(&list).expect(&error);
+        list["devices"]["m0/GPIO6"]["wanted"]["waits"] == true
+    };
+    until("the command is pending", is_pending);
     assert_eq!(run_at(&cluster, 1..3, &["gpio", "cancel", "m0/GPIO6"]).0, 0);
-    let (_, list, _) = run_at(&cluster, 1..3, &["gpio", "list"]);
-    assert!(!list.contains("waits"), "{list}");
+    assert!(!is_pending(), "the canceled command is still pending");
     cluster.start(0);
     let get = || run_at(&cluster, 0..1, &["gpio", "get", "m0/GPIO6"]).1;
     until("it is on, as before", || get() == "on\n");

@@ -17,7 +17,13 @@ use solder_base::tls::{self, Clock};
 use super::commands::{is, lists, value};
 use crate::{
     cluster::members::commands::{ok, run_at},
-    support::{certificates::certify, cluster::Cluster, http::PATIENCE, server::skip_on_etcd, wait::until},
+    support::{
+        certificates::certify,
+        cluster::Cluster,
+        http::{Connection, PATIENCE},
+        server::skip_on_etcd,
+        wait::until,
+    },
 };
 
 const CONNECT: u8 = 1;
@@ -282,7 +288,7 @@ fn the_broker_is_corrected_and_its_commands_are_obeyed() {
     assert_eq!(state.clients.iter().filter(hears_commands).count(), 1);
     drop(state);
     cluster.kill(0);
-    cluster.wait_for_log(2, "devices are published at");
+    cluster.wait_for_log(2, "publishing devices to");
     broker.keeps("solder/bridge", "online");
     ok(&cluster, &["gpio", "set", "m1/GPIO6", "off"]);
     broker.keeps("solder/m1/GPIO6", "off");
@@ -325,15 +331,19 @@ fn a_lock_obeys_no_other_machine_while_its_board_is_cut_off() {
     broker.keeps("solder/m0/lock", "on");
     cluster.kill(1);
     cluster.kill(2);
-    let set = |level: &str| run_at(&cluster, 0..1, &["gpio", "set", "m0/lock", level]);
     // A client on the board itself.
-    until("the board is cut off", || set("off").1.contains("cut off"));
+    until("the board has no quorum", || {
+        let mut connection = Connection::open(cluster.address(0)).expect("a connection");
+        let answer = connection.send("PUT", "/devices/m0/lock", &[], b"off");
+        serde_json::from_str::<Value>(answer.text())
+            .is_ok_and(|done| done["shared"] == false && done["quorum"] == false)
+    });
     broker.keeps("solder/m0/lock", "off");
     broker.publish("solder/m0/lock/set", "on", false);
     until("the command is refused", || cluster.server(0).log_text().contains("`when-cut-off`"));
     assert_eq!(broker.text("solder/m0/lock"), "off");
-    let (status, output, errors) = set("on");
-    assert_eq!(status, 0, "{output}{errors}");
+    let (status, output, errors) = run_at(&cluster, 0..1, &["gpio", "set", "m0/lock", "on"]);
+    assert!(status == 0 && output.contains("cut off"), "{status}: {output}{errors}");
     broker.keeps("solder/m0/lock", "on");
 }
 

@@ -148,7 +148,7 @@ fn is_timeout_advice(failure: &str) -> bool {
         .lines()
         .skip(1)
         .map(str::trim)
-        .all(|line| line.starts_with("notes: expected null, got [\"round trips take"))
+        .all(|line| line.starts_with("notes: expected null, got [\"the timeouts are too short"))
         && failure.lines().count() > 1
 }
 

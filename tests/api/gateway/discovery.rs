@@ -126,8 +126,8 @@ fn sizes() {
     }
     for bad in ["0", "10", "-1", "x", "3.0", "%2B3", "99999999999999999999"] {
         let (answer, _) = made(&format!("?size={bad}"));
-        let told = (answer.status, answer.text());
-        assert_eq!(told, (400, "size is not a whole number from 1 to 9\n"), "{bad}");
+        assert_eq!(answer.status, 400, "{bad}");
+        assert!(answer.text().contains("from 1 to 9"), "{bad}: {}", answer.text());
     }
     let (misspelt, _) = made("?sise=5");
     assert_eq!(misspelt.status, 400, "{}", misspelt.text());
@@ -167,8 +167,8 @@ fn invalid_requests_are_refused() {
         ("PUT", format!("{token}/a%20b"), "value=a%3Dhttp://b:1", (400, 209), "letters"),
         ("PUT", token.clone(), "value=a%3Dhttp://b:1", (403, 107), "cannot be changed"),
         ("PUT", format!("{token}/_config/size"), "value=5", (403, 107), "cannot be changed"),
-        ("DELETE", format!("{token}/1"), "", (403, 107), "never removed"),
-        ("DELETE", token.clone(), "", (403, 107), "never removed"),
+        ("DELETE", format!("{token}/1"), "", (403, 107), "cannot be removed"),
+        ("DELETE", token.clone(), "", (403, 107), "cannot be removed"),
         ("POST", token.clone(), "", (405, 107), "GET and PUT"),
         ("GET", format!("{token}?wait=yes"), "", (400, 209), "\"wait\""),
         ("GET", format!("{token}?wait=true&waitIndex=-1"), "", (400, 203), "\"waitIndex\""),
@@ -196,7 +196,7 @@ fn a_token_has_a_limited_number_of_members() {
     }
     let (status, code, cause) = refusal(&put(&server, &token, "19"));
     assert_eq!((status, code), (403, 107), "{cause}");
-    assert_eq!(cause, "18 members have registered for a cluster of 2: make a new token");
+    assert!(["18 members", "cluster of 2", "new token"].iter().all(|fact| cause.contains(fact)), "{cause}");
     assert_eq!(index(&get(&server, &token)), "19");
 }
 
@@ -336,9 +336,9 @@ fn the_number_of_tokens_is_limited() {
     assert_eq!(put(&server, &first, "1").status, 201);
     token(&server, 3);
     let refused = get(&server, "/new");
-    let text =
-        "there are 2 discovery tokens, and no more are allowed: each expires 7 days after it was made\n";
-    assert_eq!((refused.status, refused.text()), (503, text));
+    let text = refused.text();
+    assert_eq!(refused.status, 503, "{text}");
+    assert!(text.contains("2 discovery tokens") && text.contains("7 days"), "{text}");
     let (_, leases) = server.post("/v3/lease/leases", "{}");
     assert_eq!(leases["leases"].as_array().unwrap().len(), 2, "nothing is left of what was refused");
     let id = &leases["leases"][0]["ID"];

@@ -524,6 +524,6 @@ fn http2_is_for_grpc_only() {
         let response = response.await.unwrap();
         assert_eq!(response.status(), 415);
         let text = response.into_body().data().await.unwrap().unwrap();
-        assert!(str::from_utf8(&text).unwrap().contains("use HTTP/1.1"));
+        assert!(str::from_utf8(&text).unwrap().contains("--http1.1"));
     });
 }

@@ -123,7 +123,7 @@ fn nothing_is_overwritten_unseen() {
     let change = |revision: &Value, value: &str| {
         page.post("/page/change", &json!({"key": digits("lamp"), "revision": revision, "value": value}))
     };
-    assert!(change(&json!(0), "new").1.contains("there is such a key already"));
+    assert!(change(&json!(0), "new").1.contains("already exists"));
     server.send("PUT", "/kv/lamp", &[], b"dim");
     let (status, text) = change(&seen["revision"], "off");
     assert!(status == 400 && text.contains("changed by another client"), "{status} {text}");
@@ -152,7 +152,7 @@ fn an_edited_value_keeps_its_lease() {
     assert!(
         before["lease"]
             .as_str()
-            .is_some_and(|lease| lease.contains("ends in 9 min") || lease.contains("ends in 10")),
+            .is_some_and(|lease| lease.contains("in 9 min") || lease.contains("in 10 min")),
         "{before}"
     );
     let body = json!({"key": digits("a"), "revision": before["revision"], "value": "2"});
@@ -254,7 +254,7 @@ fn a_phone_exchanges_its_code_once() {
         assert!(cookie.contains(attribute), "{cookie}");
     }
     let (status, again) = ask("", "POST", "/page/login", &login);
-    assert!(status == 401 && again.contains("was used already"), "{again}");
+    assert!(status == 401 && again.contains("already used"), "{again}");
     let cookie = format!("Cookie: {}\r\n", cookie.split(';').next().expect("a pair"));
     assert_eq!(ask(&cookie, "GET", "/page/board", "").0, 200);
     // It is for the page alone, and has the limits of its access.
@@ -264,7 +264,7 @@ fn a_phone_exchanges_its_code_once() {
     let change = json!({"key": digits("a"), "revision": 0, "value": "1"}).to_string();
     let (status, denied) =
         ask(&format!("{cookie}Solder-Token: {token}\r\n"), "POST", "/page/change", &change);
-    assert!(status == 403 && denied.contains("the access phone can only read"), "{denied}");
+    assert!(status == 403 && denied.contains("phone can only read"), "{denied}");
     // The lease of the code does not stay behind.
     assert_eq!(server.post("/v3/lease/leases", "{}").1["leases"], Value::Null);
     assert_eq!(server.post("/v3/cluster/access/revoke", r#"{"name":"phone"}"#).0, 200);

@@ -569,7 +569,7 @@ fn a_refused_access_leaves_no_lease() {
     let leases = || server.post("/v3/lease/leases", "{}").1["leases"].as_array().map(Vec::len);
     assert_eq!((new().0, leases()), (200, None));
     let (status, refused) = new();
-    assert!(status == 400 && refused.to_string().contains("choose another name"), "{status} {refused}");
+    assert!(status == 400 && refused.to_string().contains("already exists"), "{status} {refused}");
     assert_eq!(leases(), None);
 }
 

@@ -95,8 +95,8 @@ fn refusals_are_one_line_of_text() {
     let cases = [
         ("GET", "/kv/", 400, "etcdserver: key is not provided\n"),
         ("PUT", "/kv/", 400, "etcdserver: key is not provided\n"),
-        ("GET", "/kv/%zz", 400, "the path has a % without two hex digits\n"),
-        ("PUT", "/kv/a?tll=1s", 400, "unknown parameter \"tll\": there are ttl\n"),
+        ("GET", "/kv/%zz", 400, "the path contains a % that is not followed by two hex digits\n"),
+        ("PUT", "/kv/a?tll=1s", 400, "unknown parameter \"tll\". Allowed parameters: ttl\n"),
         (
             "PUT",
             "/kv/a?ttl=soon",
@@ -104,7 +104,7 @@ fn refusals_are_one_line_of_text() {
             "ttl: \"soon\" is not a duration: write for example 500ms, 10s, 1h30m or 2 days\n",
         ),
         ("GET", "/kv/a", 404, "key not found\n"),
-        ("POST", "/kv/a", 405, "POST stores nothing here: use PUT, with curl: curl -X PUT -d VALUE URL\n"),
+        ("POST", "/kv/a", 405, "POST does not store a key. Use PUT, for example: curl -X PUT -d VALUE URL\n"),
     ];
     for (method, path, status, text) in cases {
         let answer = client.send(method, path, &[], b"");

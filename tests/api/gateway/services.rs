@@ -34,7 +34,7 @@ fn a_service_is_checked_and_published() {
         r#"{{"port": {port}, "check": "127.0.0.7:{port}", "tags": ["v2"], "interval": "1s", "failures": 1}}"#
     );
     let added = server.send("PUT", "/services/Web", &[], described.as_bytes());
-    assert!(added.status == 200 && added.text().starts_with("web is served here, at "), "{}", added.text());
+    assert!(added.status == 200 && added.text().starts_with("web is registered on "), "{}", added.text());
     let found = instance(&server, "web", |found| found["healthy"] == true);
     assert_eq!((&found["port"], &found["tags"][0]), (&port.into(), &"v2".into()));
     // Any client of etcd finds the same.
@@ -84,7 +84,7 @@ fn a_temporary_service_replaces_no_other() {
     assert_eq!(server.send("PUT", "/services/web", &[], b"port=4711&check=off").status, 200);
     let temporary = server.send("PUT", "/services/web", &[], b"port=4712&check=heartbeat&temporary=true");
     assert!(
-        temporary.status == 400 && temporary.text().contains("serves web already"),
+        temporary.status == 400 && temporary.text().contains("already has a service web"),
         "{}",
         temporary.text()
     );
@@ -97,24 +97,24 @@ fn a_temporary_service_replaces_no_other() {
 fn wrong_requests_say_what_is_wrong() {
     let server = Server::start();
     for (method, path, body, status, text) in [
-        ("PUT", "/services/a_b", "", 400, "use letters, digits and '-'"),
-        ("PUT", "/services/web", "prot=80", 400, "there is no such key"),
+        ("PUT", "/services/a_b", "", 400, "letters, digits and '-'"),
+        ("PUT", "/services/web", "prot=80", 400, "unknown key"),
         ("PUT", "/services/web", "port=x", 400, "is not a whole number"),
-        ("PUT", "/services/web", "check-command=/bin/true", 400, "only the settings of the board"),
-        ("PUT", "/services/web", "{", 400, "no JSON object"),
-        ("PUT", "/services/web", "port: 80", 400, "write for example port=8080"),
+        ("PUT", "/services/web", "check-command=/bin/true", 400, "config file"),
+        ("PUT", "/services/web", "{", 400, "not a JSON object"),
+        ("PUT", "/services/web", "port: 80", 400, "port=8080"),
         ("PUT", "/services/web?port=80", "port=81", 400, "port is given twice"),
         ("PUT", "/services/web/fail?reason=x", "", 400, "unknown parameter"),
-        ("DELETE", "/services/web", "", 404, "serves no web"),
-        ("PUT", "/services/web/pass", "", 404, "serves no web"),
+        ("DELETE", "/services/web", "", 404, "no service web"),
+        ("PUT", "/services/web/pass", "", 404, "no service web"),
         ("GET", "/services/web", "", 404, "no board serves web"),
         ("GET", "/services/web/pass", "", 405, ""),
         ("PUT", "/services/web/other", "", 404, "not found"),
         ("PUT", "/self", "", 405, ""),
         ("GET", "/self/settings/none", "", 404, "has no settings/none"),
-        ("GET", "/self?wait=x", "", 400, "is no revision"),
-        ("GET", "/self?wait=-5", "", 400, "is no revision"),
-        ("GET", "/self?wait=9223372036854775807", "", 400, "is no revision"),
+        ("GET", "/self?wait=x", "", 400, "must be a revision"),
+        ("GET", "/self?wait=-5", "", 400, "must be a revision"),
+        ("GET", "/self?wait=9223372036854775807", "", 400, "must be a revision"),
     ] {
         let answer = server.send(method, path, &[], body.as_bytes());
         assert_eq!(answer.status, status, "{method} {path} {body}: {}", answer.text());

@@ -129,7 +129,7 @@ fn a_call_without_a_lease_leaves_none_when_it_fails() {
     let client = waiting_at(&server, "/v3/lock/lock", r#"{"name":"ZG9vcg=="}"#);
     assert_eq!((keys(&server).len(), leases()), (2, 2));
     drop(client);
-    until("its lease has ended", || leases() == 1 && keys(&server) == ["door/1"]);
+    until("lease ended", || leases() == 1 && keys(&server) == ["door/1"]);
 }
 
 /// The client may ask another member with the same lease, and has its place in the queue then.
@@ -157,7 +157,7 @@ fn a_candidate_whose_lease_ends_never_leads() {
     revoke(&server, 2);
     let answer = client.receive();
     assert_eq!(told(&answer), (500, json!("election: not leader")));
-    assert!(answer.text().contains("its lease has ended"), "{}", answer.text());
+    assert!(answer.text().contains("lease ended"), "{}", answer.text());
 }
 
 /// Also a change of value by a candidate that does not lead is no news.

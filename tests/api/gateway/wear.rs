@@ -44,8 +44,13 @@ fn a_card_that_wears_out_early() {
     let sentence =
         "written to the card: 60 GB a day (mean of 3 days); a new card lasts about 16 months at this rate";
     assert_eq!(status["wear"]["text"], sentence);
-    let notes = status["notes"].to_string();
-    assert!(notes.contains("the card wears out early: a new one lasts about 16 months"), "{notes}");
+    let (_, reported) = server.post("/v3/maintenance/conditions", "{}");
+    let mut conditions = reported["conditions"].as_array().into_iter().flatten();
+    let warning = conditions.find(|condition| condition["code"] == "card-wear");
+    let details = warning.and_then(|warning| warning["details"].as_str());
+    let details = details.unwrap_or_else(|| panic!("no card-wear condition: {reported}"));
+    assert!(details.contains("16 months"), "{details}");
+    assert!(status["notes"].to_string().contains(details), "{status}");
 
     assert_eq!(metric(&server, "solder_disk_written_bytes_total"), Some(180_000_000_005.0));
     let metered = metric(&server, "solder_disk_written_bytes_per_day").expect("a rate");
@@ -75,5 +80,5 @@ fn a_server_that_has_just_started() {
     let status = status(&server);
     assert_eq!((&status["wear"], &status["notes"]), (&json!(null), &json!(null)), "{status}");
     let page = server.send("GET", "/page/board", &[], b"");
-    assert!(page.text().contains("5.0 MB since its start"), "{}", page.text());
+    assert!(page.text().contains("5.0 MB since"), "{}", page.text());
 }

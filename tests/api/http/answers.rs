@@ -231,7 +231,7 @@ fn errors_about_ports_have_advice() {
     let error = |address| Listener::bind(address, false).err().expect("it cannot be bound");
     let in_use = error(listener.address());
     assert!(in_use.starts_with(&format!("cannot listen on {}: ", listener.address())), "{in_use}");
-    assert!(in_use.contains("another program listens there") && in_use.lines().count() == 1, "{in_use}");
+    assert!(in_use.contains("another program") && in_use.lines().count() == 1, "{in_use}");
     assert!(
         error(([192, 0, 2, 1], 0).into()).contains("no such address"),
         "an address that this host does not have"

@@ -7,8 +7,8 @@ use super::server::*;
 /// Lines of a head, with LF for CR LF, and the reason for the refusal.
 const REFUSED: &[(&str, &str)] = &[
     // Lengths.
-    ("Content-Length: 5\nTransfer-Encoding: chunked", "both Content-Length and Transfer-Encoding are there"),
-    ("Transfer-Encoding: chunked\nContent-Length: 5", "both Content-Length and Transfer-Encoding are there"),
+    ("Content-Length: 5\nTransfer-Encoding: chunked", "both Content-Length and Transfer-Encoding"),
+    ("Transfer-Encoding: chunked\nContent-Length: 5", "both Content-Length and Transfer-Encoding"),
     ("Content-Length: 5\nContent-Length: 5", "there are two Content-Length headers"),
     ("Content-Length: 5\ncontent-length: 6", "there are two Content-Length headers"),
     ("Content-Length: 5, 5", "the Content-Length is not a number"),
@@ -70,7 +70,7 @@ const REFUSED_WHOLE: &[(&str, &str)] = &[
     ("GET / HTTP/1.1\r\nHost: a@b\r\n\r\n", "the Host header is malformed"),
     ("GET / HTTP/1.1\r\nHost: a,b\r\n\r\n", "the Host header is malformed"),
     ("GET / HTTP/1.1\r\nHost: a/b\r\n\r\n", "the Host header is malformed"),
-    ("GET / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n", "HTTP/1.0 knows no Transfer-Encoding"),
+    ("GET / HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n", "does not support Transfer-Encoding"),
     ("GET / HTTP/1.1\nHost: localhost\n\n", "a line does not end with CR LF"),
     ("GET / HTTP/1.1\r\nHost: localhost\r\nX: y\n\r\n", "a line does not end with CR LF"),
     ("GET / HTTP/1.1\r\nHost: localhost\r\n\n", "a line does not end with CR LF"),
@@ -78,32 +78,23 @@ const REFUSED_WHOLE: &[(&str, &str)] = &[
     ("GET / HTTP/1.1\rHost: localhost\r\n\r\n", "a line does not end with CR LF"),
     ("GET / HTTP/1.1\r\nHost: localhost\r\n\rX", "a line does not end with CR LF"),
     ("GET  / HTTP/1.1\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
-    ("GET /a b HTTP/1.1\r\nHost: localhost\r\n\r\n", "this is HTTP/1.1"),
+    ("GET /a b HTTP/1.1\r\nHost: localhost\r\n\r\n", "only HTTP/1.1"),
     ("GET\t/ HTTP/1.1\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
     (" GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
     ("G\0T / HTTP/1.1\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
     ("GET /\0 HTTP/1.1\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
     ("GET /\r HTTP/1.1\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
-    ("GET a HTTP/1.1\r\nHost: localhost\r\n\r\n", "the target is not a path"),
-    ("GET * HTTP/1.1\r\nHost: localhost\r\n\r\n", "the target is not a path"),
-    ("CONNECT localhost:1 HTTP/1.1\r\nHost: localhost\r\n\r\n", "the target is not a path"),
-    ("GET ftp://localhost/ HTTP/1.1\r\nHost: localhost\r\n\r\n", "the target is not a path"),
-    (
-        "GET http://other/ HTTP/1.1\r\nHost: localhost\r\n\r\n",
-        "the target names another host than the Host header",
-    ),
-    (
-        "GET http:///a HTTP/1.1\r\nHost: localhost\r\n\r\n",
-        "the target names another host than the Host header",
-    ),
-    ("GET / HTTP/3.0\r\nHost: localhost\r\n\r\n", "this is HTTP/1.1"),
-    ("GET / HTTP/1.2\r\nHost: localhost\r\n\r\n", "this is HTTP/1.1"),
-    ("GET / http/1.1\r\nHost: localhost\r\n\r\n", "this is HTTP/1.1"),
+    ("GET a HTTP/1.1\r\nHost: localhost\r\n\r\n", "not a path"),
+    ("GET * HTTP/1.1\r\nHost: localhost\r\n\r\n", "not a path"),
+    ("CONNECT localhost:1 HTTP/1.1\r\nHost: localhost\r\n\r\n", "not a path"),
+    ("GET ftp://localhost/ HTTP/1.1\r\nHost: localhost\r\n\r\n", "not a path"),
+    ("GET http://other/ HTTP/1.1\r\nHost: localhost\r\n\r\n", "different hosts"),
+    ("GET http:///a HTTP/1.1\r\nHost: localhost\r\n\r\n", "different hosts"),
+    ("GET / HTTP/3.0\r\nHost: localhost\r\n\r\n", "only HTTP/1.1"),
+    ("GET / HTTP/1.2\r\nHost: localhost\r\n\r\n", "only HTTP/1.1"),
+    ("GET / http/1.1\r\nHost: localhost\r\n\r\n", "only HTTP/1.1"),
     ("GET /\r\nHost: localhost\r\n\r\n", "the request line is malformed"),
-    (
-        "GET / HTTP/1.1\r\nHost: localhost\r\nExpect: 200-ok\r\n\r\n",
-        "nothing but 100-continue can be expected",
-    ),
+    ("GET / HTTP/1.1\r\nHost: localhost\r\nExpect: 200-ok\r\n\r\n", "only 100-continue"),
     ("\u{16}\u{3}\u{1}\u{2}", "the request line is malformed"),
 ];
 
@@ -145,7 +136,7 @@ fn a_request_behind_the_preface_of_http2_is_not_served() {
     client.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     client.write(HIDDEN.as_bytes());
     let answer = client.rest();
-    let reason = if cfg!(feature = "grpc") { "" } else { "gRPC clients such as etcdctl are not served" };
+    let reason = if cfg!(feature = "grpc") { "" } else { "gRPC clients" };
     assert!(!answer.contains("hidden") && answer.contains(reason), "{answer}");
 }
 
@@ -184,7 +175,7 @@ fn ambiguous_chunks_are_refused() {
     for body in bodies {
         let request =
             format!("POST /echo HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n{body}");
-        assert_refused(&server, &request, "the chunks of the body are malformed");
+        assert_refused(&server, &request, "body is malformed");
         // A handler that does not read the body makes no difference.
         let mut client = server.connect();
         client.write(request.replace("/echo", "/ignore").as_bytes());

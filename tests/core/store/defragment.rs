@@ -264,7 +264,7 @@ fn a_copy_that_does_not_fit_is_removed() {
     std::os::unix::fs::symlink("/dev/full", board.copy()).expect("room");
     let error = board.defragment().expect_err("nothing can be written");
     assert!(
-        matches!(error, StoreError::Full { .. }) && error.to_string().contains("free some space"),
+        matches!(error, StoreError::Full { .. }) && error.to_string().contains("Free some space"),
         "{error}"
     );
     assert!(fs::symlink_metadata(board.copy()).is_err(), "what was written of it is removed");
@@ -311,7 +311,7 @@ fn a_full_disk_is_reported_before_the_copy() {
     let error = board.defragment().expect_err("nothing is free");
     assert!(matches!(error, StoreError::Full { .. }), "{error}");
     let told = error.to_string();
-    assert!(told.contains("bytes of free disk") && told.contains("are free: free some space"), "{told}");
+    assert!(told.contains("bytes of disk space") && told.contains("are free. Free some space"), "{told}");
     let needed: u64 = told
         .split(" needs ")
         .nth(1)

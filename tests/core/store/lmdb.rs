@@ -215,7 +215,7 @@ fn space_is_reserved_ahead() {
 fn in_use(dir: &Path) -> bool {
     match Lmdb::open(dir, &ROOMY) {
         Ok(_) => false,
-        Err(error @ StoreError::InUse { .. }) => error.to_string().contains("stop the other solder"),
+        Err(error @ StoreError::InUse { .. }) => error.to_string().contains("Stop the other solder"),
         Err(error) => panic!("{error}"),
     }
 }
@@ -268,9 +268,9 @@ fn a_database_of_an_incompatible_board_is_refused() {
         let body = postcard::to_stdvec(&(format, page_bytes, word_bits)).expect("three numbers");
         open_with_layout(&sealed("layout", &body)).to_string()
     };
-    assert!(layout(1, 1 << 15, usize::BITS).contains("pages of 32768 bytes"));
-    assert!(layout(1, 4096, 16).contains("words of 16 bits"));
-    assert!(layout(3, 4096, usize::BITS).contains("install the newer build"));
+    assert!(layout(1, 1 << 15, usize::BITS).contains("32768-byte pages"));
+    assert!(layout(1, 4096, 16).contains("16-bit words"));
+    assert!(layout(3, 4096, usize::BITS).contains("Upgrade Solder"));
     assert!(matches!(open_with_layout(b"damaged"), StoreError::Corrupt { .. }));
 
     // With another word size, LMDB's magic number is at another place.

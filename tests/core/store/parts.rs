@@ -218,7 +218,7 @@ fn a_log_without_the_half_applied_entry_is_refused() {
     assert!(matches!(board.store.apply(&entry(1)), Ok(ApplyStatus::Paused)));
     let error = board.store.apply(&entry(2)).expect_err("another entry");
     assert!(
-        error.to_string().contains("entry 4@1 is half done in the database, the log goes on with 4@2"),
+        error.to_string().contains("entry 4@1 is partly applied, but the WAL continues with 4@2"),
         "{error}"
     );
 }

@@ -137,7 +137,7 @@ fn an_entry_that_cannot_be_read_stops_the_store() {
     let mut board = Board::new();
     let payload = Payload::Command { id: ProposalId::default(), data: b"\x09".into() };
     let error = board.store.apply_fully(&Entry { id: EntryId::new(1, 1), payload }).expect_err("no command");
-    assert!(error.to_string().contains("install the newer build"), "{error}");
+    assert!(error.to_string().contains("Upgrade Solder"), "{error}");
     assert!(board.store.start_flush(Index(u64::MAX)).is_none(), "half an entry is never flushed");
 }
 

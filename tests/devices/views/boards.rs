@@ -158,7 +158,7 @@ pub(crate) fn answer(command: Child) -> Answer {
 
 /// What an error tells of the command.
 fn refusal(text: String) -> Answer {
-    let is_final = ["was not given", "was withdrawn"].iter().any(|end| text.contains(end));
+    let is_final = ["was not sent", "was withdrawn"].iter().any(|end| text.contains(end));
     if is_final { Answer::Refused(text) } else { Answer::Unknown(text) }
 }
 

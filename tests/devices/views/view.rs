@@ -200,7 +200,7 @@ fn of_columns(text: &str) -> Table {
         let (name, state) = (words.next()?, words.next()?);
         let is_free = name.contains("/GPIO") && ["input", "output"].contains(&state);
         let says = match row {
-            _ if row.contains(" is away") => "away",
+            _ if row.contains(" is offline") => "away",
             _ if row.contains("cut off") => "away",
             _ if state == "unknown" => "failed",
             _ => state,

@@ -40,11 +40,11 @@ fn foreign_files_are_not_touched() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("letter.txt"), "dear board").unwrap();
     let text = refusal(dir.path());
-    assert!(text.contains("\"letter.txt\" and no member.toml"), "{text}");
+    assert!(text.contains("\"letter.txt\" but no member.toml"), "{text}");
     let names: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|file| file.unwrap().file_name()).collect();
     assert_eq!(names, ["letter.txt"]);
     let text = refusal(&dir.path().join("letter.txt"));
-    assert!(text.contains("is no directory"), "{text}");
+    assert!(text.contains("not a directory"), "{text}");
 }
 
 /// The power failed once a joining board had its id. At the next start, its settings are those of a founder.
@@ -112,7 +112,7 @@ fn with_member_toml(change: impl FnOnce(String) -> String) -> (tempfile::TempDir
 fn a_foreign_member_toml_is_refused() {
     let (dir, path) = with_member_toml(|text| text.replace("format = 1", "format = 2"));
     let text = refusal(dir.path());
-    assert!(text.contains(path.to_str().unwrap()) && text.contains("is of format 2"), "{text}");
+    assert!(text.contains(path.to_str().unwrap()) && text.contains("format 2"), "{text}");
 
     for bad in
         ["", "format = ", "format = 1\n", "format = 1\ncluster_id = \"0\"\nmember_id = \"1\"\nname = \"\"\n"]
@@ -127,7 +127,7 @@ fn a_foreign_member_toml_is_refused() {
         text.replace(line, "cluster_id = \"abc\"")
     });
     let text = refusal(dir.path());
-    assert!(text.contains("mixed up"), "{text}");
+    assert!(text.contains("belongs to cluster abc"), "{text}");
 }
 
 #[test]
@@ -137,10 +137,7 @@ fn write_errors_are_reported() {
     fs::write(&file, "").unwrap();
     let error = member::open(options(&file.join("below"))).err().unwrap();
     let text = error.to_string();
-    assert!(
-        text.contains("file/below") && text.contains("check the path, its owner and permissions"),
-        "{text}"
-    );
+    assert!(text.contains("file/below") && text.contains("owner and permissions"), "{text}");
 }
 
 #[test]

@@ -165,7 +165,7 @@ fn a_real_disk_that_is_full() {
     let (mut wal, _) =
         open(WalDirectory::open(&path).expect("a directory"), &options, 0, 1).expect("room for one");
     let full = wal.ensure_spare().expect_err("half of a segment is left").to_string();
-    assert!(full.contains(&format!("{} needs 40960 bytes", path.display())), "{full}");
+    assert!(full.contains(&format!("{} needs 40960 more bytes", path.display())), "{full}");
     let names: Vec<_> =
         fs::read_dir(&path).expect("readable").map(|file| file.expect("a file").file_name()).collect();
     assert_eq!(names, ["00.seg"]);
@@ -251,7 +251,7 @@ fn dump_and_verify() {
     assert_eq!(none.status.code(), Some(1));
     assert!(stderr(&none).starts_with("solder: cannot read "), "{}", stderr(&none));
     let empty = tempfile::tempdir().expect("a directory");
-    assert!(stderr(&solder(&["verify"], empty.path())).contains("there is no log in"));
+    assert!(stderr(&solder(&["verify"], empty.path())).contains("no WAL in"));
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn verify_reports_damage_and_a_torn_end() {
     let torn = solder(&["verify"], directory.path());
     assert!(torn.status.success(), "a torn end is none: {}", stderr(&torn));
     assert!(
-        stdout(&torn).starts_with("# the log ends here: the last batch (9) is not whole: "),
+        stdout(&torn).starts_with("# the WAL ends here: the last batch (9) is incomplete: "),
         "{}",
         stdout(&torn)
     );
@@ -287,7 +287,8 @@ fn salvage_asks_first_and_keeps_copies() {
 
     let asked = solder(&["salvage"], directory.path());
     assert_eq!(asked.status.code(), Some(1));
-    assert!(stderr(&asked).contains("nothing was changed: with --give-up"), "{}", stderr(&asked));
+    let error = stderr(&asked);
+    assert!(error.contains("Nothing was changed") && error.contains("--give-up"), "{error}");
     assert!(stdout(&asked).contains("put \"key/7\" = \"last\""), "{}", stdout(&asked));
     assert_eq!(fs::read(&damaged).expect("a file"), before);
     assert!(wal.join("03.seg").exists());
@@ -359,10 +360,10 @@ fn commands_without_give_up_change_nothing() {
     let cases: [(Spoil, &str); 7] = [
         (|_| {}, ""),
         (|wal| damage(&wal.join("01.seg"), 8192 + 50, 1), "had been synced"),
-        (|wal| fs::remove_file(wal.join("01.seg")).expect("a file"), "which is missing"),
+        (|wal| fs::remove_file(wal.join("01.seg")).expect("a file"), "is missing"),
         (|wal| shorten(&wal.join("02.seg"), 9000), "9000 bytes long"),
         (|wal| shorten(&wal.join("00.seg"), 0), "0 bytes long"),
-        (|wal| (0..5).for_each(|slot| damage(&wal.join(format!("{slot:02}.seg")), 0, 20480)), "no log in"),
+        (|wal| (0..5).for_each(|slot| damage(&wal.join(format!("{slot:02}.seg")), 0, 20480)), "no WAL in"),
         (|wal| fs::write(wal.join("00.seg"), [0xa5; 20480]).expect("room"), ""),
     ];
     for (spoil, message) in cases {
@@ -397,11 +398,11 @@ fn where_there_is_no_log_there_is_nothing_to_salvage() {
     let empty = tempfile::tempdir().expect("a directory");
     let salvaged = solder(&["salvage", "--give-up"], empty.path());
     assert_eq!(salvaged.status.code(), Some(1));
-    assert!(stderr(&salvaged).contains("there is no log in"), "{}", stderr(&salvaged));
+    assert!(stderr(&salvaged).contains("no WAL in"), "{}", stderr(&salvaged));
     fs::write(empty.path().join("00.seg"), "").expect("a file");
     let salvaged = solder(&["salvage"], empty.path());
     assert_eq!(salvaged.status.code(), Some(1));
-    assert!(stderr(&salvaged).contains("nothing of the log can be kept"), "{}", stderr(&salvaged));
+    assert!(stderr(&salvaged).contains("no part of the WAL"), "{}", stderr(&salvaged));
 }
 
 #[test]
@@ -462,6 +463,8 @@ fn logs_of_older_versions_are_read() {
         assert!(dumped.status.success(), "{}", stderr(&dumped));
         let text = stdout(&dumped).replace(&format!("{}/", data().display()), "");
         let expected = fs::read_to_string(data().join(format!("{sample}.dump"))).expect("a dump");
+        // The recorded dumps never change, and this comment line has been reworded since.
+        let expected = expected.replace("# the log ends here", "# the WAL ends here");
         assert_eq!(text, expected);
         // A copy of them can also be opened.
         let expected = story().iter().fold(Model::default(), |model, group| model.with(group));
