@@ -77,11 +77,11 @@ impl Drop for Store {
     }
 }
 
-fn root() -> &'static Path {
+pub(super) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn read(path: &Path) -> String {
+pub(super) fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
@@ -90,7 +90,7 @@ fn readme() -> String {
 }
 
 /// All files below a folder whose names end like this.
-fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
+pub(super) fn files(folder: &Path, end: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let paths = entries.map(|entry| entry.expect("a readable folder").path());
     let found = paths.flat_map(|path| if path.is_dir() { files(&path, end) } else { vec![path] });
@@ -295,7 +295,9 @@ fn flags_that_the_pages_name_exist() {
         .iter()
         .any(|tool| line.contains(tool))
     };
-    for (path, text) in pages().iter().filter(|(path, _)| !path.ends_with("figures.md")) {
+    // The figures name the flags of other programs, and the generated settings page lists etcd's.
+    let is_exempt = |path: &Path| path.ends_with("figures.md") || path.ends_with("reference/settings.md");
+    for (path, text) in pages().iter().filter(|(path, _)| !is_exempt(path)) {
         for line in text.lines().filter(|line| !is_of_others(line)) {
             let unknown: Vec<_> = flags(line).difference(&known).copied().collect();
             assert!(unknown.is_empty(), "{}: no command has {unknown:?}: {line}", path.display());

@@ -4,3 +4,6 @@ mod docs;
 mod fuzz;
 mod layers;
 mod packages;
+// The reference describes the default build, which has the commands and settings for devices.
+#[cfg(feature = "gpio")]
+mod reference;

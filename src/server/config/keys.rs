@@ -7,18 +7,18 @@ use Handling::Ignored;
 
 /// One setting.
 #[derive(Debug)]
-pub(super) struct Key {
-    pub(super) name: &'static str,
+pub struct Key {
+    pub name: &'static str,
     /// Its name in other versions of etcd.
-    pub(super) alias: Option<&'static str>,
+    pub alias: Option<&'static str>,
     /// `--key` alone means `--key=true`.
-    pub(super) switch: bool,
-    pub(super) handling: Handling,
+    pub switch: bool,
+    pub handling: Handling,
 }
 
 /// How Solder handles a key.
 #[derive(Debug)]
-pub(super) enum Handling {
+pub enum Handling {
     /// Solder uses it.
     Supported(KeySpec),
     /// An etcd setting that Solder does not need. It is ignored, with a warning that gives this reason.
@@ -29,14 +29,14 @@ pub(super) enum Handling {
 
 /// The default value and help text of a key that Solder uses.
 #[derive(Debug)]
-pub(super) struct KeySpec {
-    pub(super) default: &'static str,
-    pub(super) group: &'static str,
+pub struct KeySpec {
+    pub default: &'static str,
+    pub group: &'static str,
     /// The placeholder for the value in `--help`.
-    pub(super) value_name: &'static str,
-    pub(super) help: &'static str,
+    pub value_name: &'static str,
+    pub help: &'static str,
     /// May a board profile set it?
-    pub(super) in_profiles: bool,
+    pub in_profiles: bool,
 }
 
 const NO_TLS: &str = "Solder does not support this TLS setting. Remove it only if you do not rely on it";
@@ -73,7 +73,7 @@ impl Key {
     }
 
     /// The environment variable of a name.
-    pub(super) fn env_name(name: &str) -> String {
+    pub fn env_name(name: &str) -> String {
         format!("SOLDER_{}", name.to_ascii_uppercase().replace('-', "_"))
     }
 
@@ -116,8 +116,8 @@ macro_rules! table {
     };
 }
 
-/// All settings, in display order.
-pub(super) const KEYS: &[Key] = table! {
+/// All settings, in display order. `docs/reference/settings.md` is generated from this table.
+pub const KEYS: &[Key] = table! {
     #[cfg(true)] {
         Member "config-file" "FILE" = "": "TOML config file whose keys are the flag names. Flags and environment variables override it";
         Member "name" "NAME" = "": "Name of this member; default: the host name";

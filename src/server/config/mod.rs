@@ -45,6 +45,7 @@ mod yaml;
 pub use arguments::{Flags, normalize_args};
 pub use edit::with_setting;
 pub use host::HostInfo;
+pub use keys::{Handling, KEYS, Key, KeySpec};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
 pub use settings::{ClientTls, ResourceLimits, Settings};

@@ -1,5 +1,7 @@
 //! `/metrics` in the Prometheus text format. A metric has etcd's name if it has the same meaning, so that dashboards
 //! for etcd work.
+//!
+//! Write every metric as a row of `metrics!`, because `docs/reference/metrics.md` is generated from those rows.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -28,7 +30,9 @@ pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     }
     // The first count scans the store slice by slice. Later counts reuse most of the result.
     if let Ok(keys) = api.count_keys(KeyRange::all(), true).await {
-        page.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keys);
+        metrics! { page,
+            gauge "etcd_debugging_mvcc_keys_total" = keys, "Total number of keys.";
+        }
     }
     page.calls(&api.counters);
     page.traffic(exchange.traffic());
@@ -62,9 +66,12 @@ impl MetricsWriter {
             counters "etcd_network_peer_received_bytes_total" = labelled("From", |peer| peer.bytes_received), "The total number of bytes received from peers.";
             counters "etcd_network_peer_sent_failures_total" = labelled("To", |peer| peer.dropped), "The total number of send failures from peers.";
             counters "etcd_network_peer_received_failures_total" = labelled("From", |peer| peer.malformed), "The total number of receive failures from peers.";
+            round_trip_histograms "etcd_network_peer_round_trip_time_seconds" = peers, "Round-Trip-Time histogram between peers";
         }
-        let name = "etcd_network_peer_round_trip_time_seconds";
-        self.describe(name, "histogram", "Round-Trip-Time histogram between peers");
+    }
+
+    fn round_trip_histograms(&mut self, name: &str, help: &str, peers: &[PeerMetrics]) {
+        self.describe(name, "histogram", help);
         for PeerMetrics { id, round_trips, .. } in peers {
             self.buckets(name, &format!("To=\"{id}\","), round_trips);
         }
@@ -179,8 +186,9 @@ impl MetricsWriter {
 
     fn process(&mut self, process: &ProcessStats) {
         if let Some(seconds) = process.cpu_seconds {
-            let help = "Total user and system CPU time spent in seconds.";
-            self.counter("process_cpu_seconds_total", help, seconds);
+            metrics! { self,
+                counter "process_cpu_seconds_total" = seconds, "Total user and system CPU time spent in seconds.";
+            }
         }
         metrics! { self,
             optional_gauge "process_start_time_seconds" = process.start_time_seconds, "Start time of the process since unix epoch in seconds.";
