@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::support::{skip, wait::until_ok};
 
 /// Much longer than any step takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
@@ -117,7 +117,7 @@ impl Browser {
 
     /// Waits until an expression is true.
     pub(crate) fn until(&mut self, expression: &str) {
-        until_ok(PATIENCE, || match self.value(&format!("Boolean({expression})")) == json!(true) {
+        until_ok(TIMEOUT, || match self.value(&format!("Boolean({expression})")) == json!(true) {
             true => Ok(()),
             false => Err((expression, self.value("document.body.innerText"))),
         });
@@ -128,8 +128,8 @@ impl Browser {
         self.until("document.readyState === 'complete' && location.protocol.startsWith('http')");
     }
 
-    /// The size of the window, and the system's colours.
-    pub(crate) fn look(&mut self, width: u32, is_dark: bool) {
+    /// Sets the window's width and the system's colour scheme.
+    pub(crate) fn set_screen(&mut self, width: u32, is_dark: bool) {
         let size = json!({"width": width, "height": 844, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", size);
         let colours =
@@ -162,7 +162,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The browser may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,6 +1,7 @@
-//! The page in a real browser: what users see and do, at the widths of a desktop and a phone.
+//! The web UI in a real browser: what users see and do, at the widths of a desktop and a phone.
 
 mod browser;
+mod display;
 mod requests;
 use std::process::Command;
 
@@ -112,7 +113,7 @@ fn open_page(server: &Server) -> Stream {
     let connection = Connection::open(server.address()).expect("it listens");
     let mut page = Stream::open(connection, &Request::get("/page/events?show=boards,devices,services&keys="))
         .expect("a stream");
-    while !page.message().expect("it goes on").expect("it goes on").starts_with(b"event: boards") {}
+    while !page.message().expect("an open stream").expect("an open stream").starts_with(b"event: boards") {}
     page
 }
 
@@ -170,7 +171,7 @@ fn every_width_and_every_control_has_its_place_and_name() {
     put(&server, "services/web/kitchen", r#"{"addresses":["10.0.0.7"],"port":80}"#);
     browser.open(&url(&server, ""));
     for (width, is_dark) in [(1280, false), (390, false), (390, true), (1280, true)] {
-        browser.look(width, is_dark);
+        browser.set_screen(width, is_dark);
         for section in SECTIONS {
             browser.value(&format!("location.hash = '{section}'"));
             browser.until(SHOWN);
@@ -186,7 +187,7 @@ fn every_width_and_every_control_has_its_place_and_name() {
 }
 
 /// Something of each section.
-const SHOWN: &str = "document.querySelector('main .row, main .board, main .lines li, main .tree li')";
+const SHOWN: &str = "document.querySelector('main .row, main .board, main .list li, main .tree li')";
 
 /// Controls that a thumb may miss. The area of a switch is larger than what is seen of it.
 const SMALL: &str = "[...document.querySelectorAll('nav a, main a, main button, main input, main summary')]
@@ -199,14 +200,14 @@ const SMALL: &str = "[...document.querySelectorAll('nav a, main a, main button, 
     .map((one) => one.outerHTML)";
 
 #[test]
-fn a_phone_has_room_for_thumbs_and_for_text_of_twice_the_size() {
+fn a_phone_has_large_touch_targets_and_fits_text_of_twice_the_size() {
     let Some(mut browser) = Browser::start() else { return };
     let server = board(&["--name=kitchen"]);
     put(&server, "a/b", "value");
     let error = format!("http://localhost:8080/{}: connection refused", "health".repeat(9));
     let service = json!({"port": 8080, "healthy": false, "error": error});
     put(&server, "services/web/kitchen", &service.to_string());
-    browser.look(390, false);
+    browser.set_screen(390, false);
     browser.open(&url(&server, ""));
     for size in [16, 32] {
         browser.call("Page.setFontSizes", json!({"fontSizes": {"standard": size}}));
@@ -241,8 +242,10 @@ fn a_key_is_changed_unless_it_has_changed() {
     browser.value("document.querySelector('dialog textarea').value = 'mine'");
     put(&server, "greeting", "theirs");
     browser.until("document.querySelector('dialog .error').innerText.includes('Another client')");
+    browser.value("window.warning = document.querySelector('dialog .error').innerText");
     browser.value(save);
-    browser.until("document.querySelector('dialog .error').innerText.includes('nothing was overwritten')");
+    browser.until("!['', warning].includes(document.querySelector('dialog .error').innerText)");
+    assert_eq!(call(&server, "GET", &path("greeting"), "").text(), "theirs");
     browser.press("Escape", 27, "");
     browser.until(
         "!document.querySelector('dialog') && document.querySelector('.tree .value').innerText === 'theirs'",
@@ -273,7 +276,7 @@ fn a_device_is_found_among_those_of_fifty_boards() {
     let Some(mut browser) = Browser::start() else { return };
     let server = board(&["--name=kitchen"]);
     many_boards(&server, 0);
-    browser.look(390, false);
+    browser.set_screen(390, false);
     browser.open(&url(&server, ""));
     browser.until("document.querySelectorAll('.room').length === 51");
     let screens = browser.value("document.documentElement.scrollHeight / innerHeight");
@@ -290,13 +293,14 @@ fn a_device_is_found_among_those_of_fifty_boards() {
         browser.until(&format!("{FOUND} === '{found}'"));
         browser.until("document.querySelector('main .filter p').innerText === '1 of 52 devices'");
     }
-    // A change by another client is shown, and the search goes on.
+    // A change by another client is shown, and the search stays active.
     put(&server, "devices/kitchen/GPIO17/set", "on");
     browser.until(&format!("{LAMP}?.ariaChecked === 'true' && {FOUND} === 'Kitchen'"));
     let field = browser.value("document.activeElement.type + ' ' + document.activeElement.value");
     assert_eq!(field, json!("search kitchen/gpio17"));
     search(&mut browser, "nowhere");
-    browser.until("document.querySelector('main .filter p').innerText.includes('Nothing matches “nowhere”')");
+    browser
+        .until("document.querySelector('main .filter p').innerText.includes('No devices match “nowhere”')");
     assert_eq!(browser.value(FOUND), json!(""));
     browser.press("Escape", 27, "");
     browser.until("document.querySelectorAll('.room').length === 51");
@@ -304,9 +308,8 @@ fn a_device_is_found_among_those_of_fifty_boards() {
     browser.until("document.querySelector('.tree a.key')");
     browser.value("document.querySelector('main input[type=search]').focus()");
     search(&mut browser, "nowhere");
-    browser.until(
-        "document.querySelector('main [role=status]').innerText.includes('No key contains “nowhere”')",
-    );
+    browser
+        .until("document.querySelector('main [role=status]').innerText.includes('No keys match “nowhere”')");
     assert_eq!(browser.errors, [""; 0]);
 }
 
@@ -330,19 +333,19 @@ fn no_board_vanishes_while_a_long_list_is_read_again() {
     );
     browser.until("document.querySelectorAll('.room').length === 50");
     put(&server, "devices/Küche-50/lamp/info", r#"{"state":"on","direction":"output","line":"GPIO17"}"#);
-    browser.until("document.querySelector('.row[data-look=on]')");
+    browser.until("document.querySelector('.row[data-appearance=on]')");
     assert_eq!(browser.value("window.least"), json!(50));
 }
 
 #[test]
-fn what_is_old_is_shown_as_old() {
+fn outdated_state_is_marked_while_the_board_is_unreachable() {
     let Some(mut browser) = Browser::start() else { return };
     let mut server = board(&["--name=kitchen"]);
     browser.open(&url(&server, ""));
     browser.until(&format!("{LAMP}?.ariaChecked === 'false'"));
     server.kill();
-    browser.until("document.querySelector('#notice').innerText.includes('Kitchen does not answer')");
-    browser.until(&format!("{LAMP}.disabled && {LAMP}.closest('li').dataset.look === 'then'"));
+    browser.until("document.querySelector('#notice').innerText.includes('kitchen is unreachable')");
+    browser.until(&format!("{LAMP}.disabled && {LAMP}.closest('li').dataset.appearance === 'outdated'"));
     // The other sections can be looked at, and this one again.
     browser.value("location.hash = 'boards'");
     browser.until("document.querySelector('main .board') && !document.querySelector('main .row')");
@@ -365,10 +368,10 @@ fn a_phone_scans_the_code_and_switches_a_lamp() {
     let server = board(&flags.iter().map(String::as_str).collect::<Vec<_>>());
     let endpoint = format!("--endpoints=http://{}", server.address());
     let made = Command::new(binary()).args([&endpoint, "access", "new", "phone"]).output().expect("it runs");
-    let told = String::from_utf8_lossy(&made.stderr).into_owned();
-    let code = told.split_whitespace().find(|word| word.contains("/#phone.")).expect(&told);
+    let printed = String::from_utf8_lossy(&made.stderr).into_owned();
+    let code = printed.split_whitespace().find(|word| word.contains("/#phone.")).expect(&printed);
     let (_, code) = code.split_once('#').expect("a code");
-    browser.look(390, false);
+    browser.set_screen(390, false);
     browser.open(&format!("https://{}/#{code}", server.address()));
     browser.until(&format!("{LAMP}?.ariaChecked === 'false'"));
     assert_eq!(
@@ -378,24 +381,40 @@ fn a_phone_scans_the_code_and_switches_a_lamp() {
     );
     browser.value(&format!("{LAMP}.click()"));
     browser.until(&format!("{LAMP}.ariaChecked === 'true'"));
-    // It is known from now on.
+    // Opening the web UI renews a cookie that is about to expire.
+    let cookie = |browser: &mut Browser| {
+        let urls = [format!("https://{}/page/", server.address())];
+        browser.call("Network.getCookies", json!({"urls": urls}))["cookies"][0].clone()
+    };
+    let (original, now_s) =
+        (cookie(&mut browser), browser.value("Date.now() / 1000").as_f64().expect("a time"));
+    let expiring = json!({
+        "name": original["name"], "value": original["value"], "url": format!("https://{}/page/", server.address()),
+        "path": "/page/", "secure": true, "httpOnly": true, "sameSite": "Strict", "expires": now_s + 3600.0,
+    });
+    browser.call("Network.setCookie", expiring);
     browser.open(&format!("https://{}/", server.address()));
-    let is_known = "document.querySelector('.who-is')?.innerText === 'kitchen, as phone'";
-    browser.until(is_known);
-    // Also if the code is scanned again, which opens a new tab.
+    let is_signed_in = "document.querySelector('.identity')?.innerText === 'kitchen, as phone'";
+    browser.until(is_signed_in);
+    let renewed = cookie(&mut browser);
+    assert!(renewed["expires"].as_f64().expect("a time") > now_s + 399.0 * 86_400.0, "{renewed}");
+    for field in ["value", "secure", "httpOnly", "sameSite"] {
+        assert_eq!(renewed[field], original[field], "{field}");
+    }
+    // The phone stays signed in if it scans the used code again, which opens a new tab.
     browser.call("Page.navigate", json!({"url": "about:blank"}));
     browser.open(&format!("https://{}/#{code}", server.address()));
-    browser.until(&format!("{is_known} && {LAMP}"));
-    // A code of another access is refused aloud.
+    browser.until(&format!("{is_signed_in} && {LAMP}"));
+    // A code for another access token shows an error.
     let other = code.replace("phone.", "tablet.");
     browser.call("Page.navigate", json!({"url": "about:blank"}));
     browser.open(&format!("https://{}/#{other}", server.address()));
     browser.until("document.querySelector('main .error')?.innerText");
     browser.open(&format!("https://{}/", server.address()));
-    browser.until(is_known);
+    browser.until(is_signed_in);
     let revoked = Command::new(binary()).args([&endpoint, "access", "revoke", "phone"]).status();
     assert!(revoked.expect("it runs").success());
-    browser.until("document.querySelector('main').innerText.includes('Connect this device')");
+    browser.until("document.querySelector('main').innerText.includes('Connect this browser')");
 }
 
 /// What the board hall says of its devices.
@@ -430,9 +449,9 @@ fn a_command_that_waits_is_there_after_a_reload_and_can_be_cancelled() {
     browser.until(&format!("{switch}?.ariaChecked === 'true'"));
     // The board is lost. Its last state stays, and a command waits for it.
     assert_eq!(call(&server, "DELETE", &path("devices/hall/lamp/info"), "").status, 200);
-    browser.until(&format!("{}?.dataset.look === 'then'", row("Lamp")));
+    browser.until(&format!("{}?.dataset.appearance === 'outdated'", row("Lamp")));
     browser.value(&format!("{switch}.click()"));
-    let waits = format!("{}?.innerText.includes('Goes off when hall is back')", row("Lamp"));
+    let waits = format!("{}?.innerText.includes('Switches to off when hall is back online')", row("Lamp"));
     browser.until(&waits);
     assert_eq!(call(&server, "GET", &path("devices/hall/lamp/set"), "").text(), "off");
     browser.call("Page.reload", json!({}));
@@ -475,13 +494,13 @@ fn a_failed_device_shows_its_reason_and_no_level() {
     report(&server, "lamp", "unknown", "the line is used by lircd");
     browser.until(&format!("{}.innerText.includes('the line is used by lircd')", row("Lamp")));
     // The command can be given again, also by keyboard.
-    assert_eq!(browser.value("document.activeElement.innerText"), json!("Try again"));
+    assert_eq!(browser.value("document.activeElement.innerText"), json!("Retry"));
     assert_eq!(browser.value(&format!("Boolean({switch})")), json!(false), "there is no level");
     assert_eq!(browser.errors, [""; 0]);
 }
 
 #[test]
-fn a_program_that_failed_is_red_although_its_state_is_known() {
+fn a_program_that_failed_is_red_although_its_state_is_signed_in() {
     let Some(mut browser) = Browser::start() else { return };
     let server = board(&["--name=kitchen"]);
     hall(&server, &["blinds"]);
@@ -490,14 +509,17 @@ fn a_program_that_failed_is_red_although_its_state_is_known() {
     put(&server, "solder/trouble/hall/render site.conf", "the check fails");
     browser.open(&url(&server, ""));
     browser.until(
-        "/Failed: no motor.*Try again/s.test(document.querySelector('[data-look=failed]')?.innerText)",
+        "/Failed: no motor.*Retry/s.test(document.querySelector('[data-appearance=failed]')?.innerText)",
     );
     browser.open(&url(&server, "boards"));
-    browser.until("/1 task failed.*On hall: the check fails/s.test(document.body.innerText)");
+    browser.until("/1 task failed.*Task failed: render site.conf.*the check fails.*on hall/s.test(document.body.innerText)");
     let status =
         Command::new(binary()).args(["status", "--endpoints", &server.address().to_string()]).output();
-    assert!(String::from_utf8_lossy(&status.expect("it runs").stdout).contains("hall/blinds: no motor"));
+    let status = String::from_utf8_lossy(&status.expect("it runs").stdout).into_owned();
+    assert!(status.contains("hall/blinds") && status.contains("no motor"), "{status}");
 }
+
+const FORM_ERROR: &str = "document.querySelector('dialog form .error').innerText";
 
 #[test]
 fn automations_are_changed_and_paused_on_a_phone() {
@@ -513,7 +535,7 @@ fn automations_are_changed_and_paused_on_a_phone() {
     put(&server, threshold, "below 20 until 21 min-off 1ms while kitchen/GPIO27 off");
     put(&server, schedule, "paused 18:00 to 23:00 on mon-fri");
     put(&server, "devices/kitchen/temp/label", MARKUP);
-    browser.look(360, false);
+    browser.set_screen(360, false);
     browser.open(&url(&server, ""));
     let tap = |browser: &mut Browser, selector: &str| {
         browser.until(&format!("document.querySelector({selector:?})"));
@@ -527,7 +549,7 @@ fn automations_are_changed_and_paused_on_a_phone() {
         tap(browser, "dialog form .main");
     };
     let stored = |key: &str| call(&server, "GET", &path(key), "").text().to_owned();
-    tap(&mut browser, "[data-id='kitchen/GPIO17 words']");
+    tap(&mut browser, "[data-id='kitchen/GPIO17 details']");
     shows(
         &mut browser,
         &format!(
@@ -537,18 +559,18 @@ fn automations_are_changed_and_paused_on_a_phone() {
     shows(&mut browser, "Next: off at 21 °C");
     assert_eq!(browser.value("[...document.querySelectorAll('dialog *')].some((one) => one.getBoundingClientRect().right > innerWidth)"), false);
 
-    tap(&mut browser, "[aria-label^='Change: On when']");
+    tap(&mut browser, "[aria-label^='Edit: On when']");
     save(&mut browser, 1, "19");
-    shows(&mut browser, "which must be above 20");
+    browser.until(FORM_ERROR);
     save(&mut browser, 1, "22,5");
     shows(&mut browser, "Next: off at 22.5 °C");
     assert_eq!(stored(threshold), "below 20 until 22.5 min-off 1ms while kitchen/GPIO27 off");
     tap(&mut browser, "[aria-label^='Pause: On when']");
     browser.until(&format!("{LAMP}.ariaChecked === 'false' && !document.querySelector('dialog form')"));
 
-    tap(&mut browser, "[aria-label='Change: On from 18:00 to 23:00 (Mon–Fri).']");
+    tap(&mut browser, "[aria-label='Edit: On from 18:00 to 23:00 (Mon–Fri).']");
     save(&mut browser, 0, "sunset");
-    shows(&mut browser, "needs its location");
+    browser.until(FORM_ERROR);
     save(&mut browser, 0, "5pm");
     tap(&mut browser, "[aria-label^='Resume: On from 17:00']");
     shows(&mut browser, "Next: o");

@@ -24,7 +24,7 @@ impl Page<'_> {
         let request = Request { headers: &headers, ..Request::get("/page/events") };
         let mut events = Stream::open(connection, &request).expect("a stream");
         let hello = loop {
-            let line = events.message().expect("it goes on").expect("it goes on");
+            let line = events.message().expect("an open stream").expect("an open stream");
             if let Some(data) = line.strip_prefix(b"data: ") {
                 break data.to_vec();
             }
@@ -72,7 +72,7 @@ fn changes(page: &Page<'_>) -> Vec<String> {
 }
 
 #[test]
-fn a_device_has_a_past_that_a_restart_keeps() {
+fn a_device_keeps_its_history_across_a_restart() {
     let mut server = board(&["--name=kitchen"]);
     for level in ["on", "off"] {
         let answer = call(&server, "PUT", "/devices/kitchen/GPIO17", level);
@@ -151,18 +151,73 @@ fn calls_need_the_token_of_the_page() {
     assert_eq!(page.ask("POST", "/page/v3/kv/nothing", &json!({})).status, 404);
 }
 
-#[test]
-fn a_user_signs_in_by_name_and_password() {
-    let server = Server::with(&["--bcrypt-cost=4"]);
+/// Enables authentication, with the user `root` and the password `r`.
+fn enable_users(server: &Server) {
     for (path, body) in [
         ("/v3/auth/user/add", r#"{"name":"root","password":"r"}"#),
         ("/v3/auth/role/add", r#"{"name":"root"}"#),
         ("/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#),
         ("/v3/auth/enable", "{}"),
     ] {
-        let answer = call(&server, "POST", path, body);
+        let answer = call(server, "POST", path, body);
         assert_eq!(answer.status, 200, "{path}: {}", answer.text());
     }
+}
+
+/// Logs in, and returns the `Set-Cookie` header and a client that sends the cookie.
+fn log_in<'a>(server: &'a Server, credentials: &Value) -> (String, Page<'a>) {
+    let response = Page { server, headers: Vec::new() }.ask("POST", "/page/login", credentials);
+    let set_cookie = response.header("set-cookie").unwrap_or_else(|| panic!("{}", response.text()));
+    (set_cookie.to_owned(), Page::open(server, set_cookie.split(';').next().expect("a pair")))
+}
+
+/// Returns the `Set-Cookie` header of a response, without waiting for its body.
+fn set_cookie_of(page: &Page<'_>, path: &str) -> Option<String> {
+    let mut connection = Connection::open(page.server.address()).expect("a connection");
+    connection.write_request(&Request { headers: &page.headers, ..Request::get(path) }).expect("a request");
+    let (_, headers) = connection.read_head().expect("a response");
+    headers.into_iter().find(|(name, _)| name.eq_ignore_ascii_case("set-cookie")).map(|(_, value)| value)
+}
+
+#[test]
+fn the_cookie_of_a_user_is_renewed_while_it_is_in_use() {
+    let server = Server::with(&["--bcrypt-cost=4"]);
+    assert_eq!(set_cookie_of(&Page::open(&server, ""), "/page/events"), None);
+    enable_users(&server);
+    let (original, page) = log_in(&server, &json!({"user": "root", "password": "r"}));
+    assert!(original.contains(&format!("Max-Age={};", 400 * 86_400)), "{original}");
+    for path in ["/page/events", "/page/onward"] {
+        assert_eq!(set_cookie_of(&page, path).as_ref(), Some(&original), "{path}");
+    }
+}
+
+#[test]
+fn renewing_a_cookie_does_not_extend_its_access_token() {
+    let server = Server::with(&["--bcrypt-cost=4"]);
+    // With users enabled, the web UI checks cookies over plain HTTP too.
+    enable_users(&server);
+    let (_, root) = log_in(&server, &json!({"user": "root", "password": "r"}));
+    let token = root.post("/page/v3/cluster/access", &json!({"name": "guest", "TTL": 3600}));
+    let (_, code) = token["page"].as_str().and_then(|url| url.split_once('#')).expect("a login code");
+    let (original, guest) = log_in(&server, &json!({"code": code}));
+    let remaining_s = || -> u64 {
+        let tokens = root.post("/page/v3/cluster/access/list", &json!({}));
+        tokens["accesses"][0]["TTL"].as_str().and_then(|ttl| ttl.parse().ok()).expect("a TTL")
+    };
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    let before_s = remaining_s();
+    for path in ["/page/events", "/page/onward"] {
+        assert_eq!(set_cookie_of(&guest, path).as_ref(), Some(&original), "{path}");
+    }
+    assert!(before_s < 3600 && remaining_s() <= before_s, "{before_s} s");
+    root.post("/page/v3/cluster/access/revoke", &json!({"name": "guest"}));
+    assert_eq!(set_cookie_of(&guest, "/page/events"), None);
+}
+
+#[test]
+fn a_user_signs_in_by_name_and_password() {
+    let server = Server::with(&["--bcrypt-cost=4"]);
+    enable_users(&server);
     let stranger = Page { server: &server, headers: Vec::new() };
     assert_eq!(stranger.ask("GET", "/page/keys", &Value::Null).status, 401);
     let wrong = stranger.ask("POST", "/page/login", &json!({"user": "root", "password": "x"}));
@@ -188,7 +243,7 @@ fn a_backup_is_a_snapshot() {
     assert!(disposition.starts_with("attachment; filename=\"solder-") && disposition.ends_with(".db\""));
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("backup.db");
-    std::fs::write(&file, &answer.body).expect("room");
+    std::fs::write(&file, &answer.body).expect("free space");
     let status = std::process::Command::new(crate::support::server::binary())
         .args(["snapshot", "status"])
         .arg(&file)

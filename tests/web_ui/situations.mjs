@@ -111,8 +111,8 @@ async function use(page, name, typed) {
 
 async function byKeyboard(page) {
   const jobs = [
-    [["Home", "Worktop", "Name and room", ["Name", "Worktop light"], "Save"], "Saved for everybody: Worktop light"],
-    [["Boards", "End access of guest", "End for good"], "guest can no longer open"],
+    [["Home", "Worktop", "Name and room", ["Name", "Worktop light"], "Save"], "Saved Worktop light"],
+    [["Boards", "Revoke guest", "Confirm"], "Revoked guest"],
     [["Add a board"], "Waiting for the new board"],
     [["Close", "Keys", "New key", ["Key", "note"], ["Value", "milk"], "Save"], "Saved note"],
     [["Undo", "Home"], "Worktop light"],
@@ -156,17 +156,17 @@ async function situations() {
   const invitation = run("invite").match(/https:\S+/)[0].replace(/'$/, "");
   run("access", "new", "guest");
   for (const { page } of views) await page.goto(`https://${BOARDS.kitchen}:2379/`);
-  await look("sign-in", "home", "Connect this device");
+  await look("sign-in", "home", "Connect this browser");
   for (const { name, page } of views) {
     const answer = shell(`ip netns exec kitchen curl -s --noproxy '*' -d '{"name":"${name}"}' 127.0.0.1:2379/v3/cluster/access`);
     await page.evaluate(`location.hash = "${new URL(JSON.parse(answer).page).hash}"`);
-    await shows(page, "Kitchen is ready");
+    await shows(page, "kitchen is ready");
   }
-  await look("first-start", "home", "Kitchen is ready");
+  await look("first-start", "home", "kitchen is ready");
   await kill("kitchen");
   startWithDevices("kitchen");
   for (const name of ["hall", "shed"]) startWithDevices(name, `--discovery=${invitation}`);
-  await look("no-names", "home", ", one may fail");
+  await look("no-names", "home", ", 1 may fail");
   const labels = { "kitchen/ceiling": ["Ceiling light", "Kitchen", "ceiling", true], "kitchen/blinds": ["Blinds", "Kitchen", "blinds"], "hall/lamp": ["Hall light", "Hall", "lamp", true], "hall/motion": ["Motion", "Hall", "motion"], "shed/pump": ["Garden pump", "Garden", "pump", true], "shed/temperature": ["Outside", "Garden"] };
   for (const [id, [name, room, picture, favourite]] of Object.entries(labels)) run("put", `devices/${id}/label`, JSON.stringify({ name, room, picture, favourite }));
   run("gpio", "wire", "hall/motion", "kitchen/ceiling", "--toggle");
@@ -176,26 +176,26 @@ async function situations() {
   await byKeyboard(views[0].page);
   await look("all-well", "home", "by Motion");
   await measure(views[0]);
-  await look("changes", "home", "Name and room", click("kitchen/ceiling words"));
-  await look("boards", "boards", "One board may fail");
-  await look("key", "keys", "Bring back", async (page) => (await page.waitForSelector("::-p-text(heating)")).click());
+  await look("changes", "home", "Name and room", click("kitchen/ceiling details"));
+  await look("boards", "boards", "1 board may fail");
+  await look("key", "keys", "Restore", async (page) => (await page.waitForSelector("::-p-text(heating)")).click());
   await kill("shed");
   run("gpio", "set", "--when-back", "shed/pump", "on");
   await look("shed-off", "home", "when shed is back");
   await kill("hall");
-  await look("majority-lost", "home", "2 of 3 boards are off");
+  await look("majority-lost", "home", "No quorum: 1 of 3 voters online");
   for (const name of ["hall", "shed"]) startWithDevices(name);
-  await shows(views[0].page, ", one may fail");
+  await shows(views[0].page, ", 1 may fail");
   fs.writeFileSync(`${work}/blinds`, "echo no answer on /dev/ttyUSB0 >&2; exit 1");
   assert.throws(() => run("gpio", "set", "kitchen/blinds", "on"));
   run("service", "add", "photos", "--port=9", "--interval=1s");
-  await look("failed", "home", "Try again");
+  await look("failed", "home", "Retry");
   await look("service-down", "services", "Down on kitchen since");
   await kill("kitchen");
   await look("own-board-off", "home", "Continue on");
   // The other boards were restarted after the page was opened, so its first codes are worthless.
-  for (const { page } of views) await page.click(".onward");
-  await look("continued", "home", "Kitchen is off, no more may fail");
+  for (const { page } of views) await page.click(".failover");
+  await look("continued", "home", "kitchen offline, no failover");
 }
 
 assert.equal(shell("ip -o address"), "", "this needs a network of its own: run it with `unshare --net --mount`");

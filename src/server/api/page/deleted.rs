@@ -59,7 +59,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
             }
         }
         if started.elapsed() > SCAN_TIMEOUT || tombstones.len() > TRACKED_MAX {
-            let reason = "there are too many changes to look through: open the folder in which the key was";
+            let reason = "the history is too large to search. Open the key's folder and try again";
             return Err(ApiError::new(Code::ResourceExhausted, reason).into());
         }
     }

@@ -7,17 +7,17 @@
 //!                                                        with `more`, the list continues in the next event
 //!   event: services   like `devices`
 //!   event: offline    [{"service":"web","board":"hall",..}]   services of offline boards, whose keys may have expired
-//!   event: troubles   [{"host":"hall","why":".."}]       failing rendered files and mirrors; sent with `boards`
+//!   event: tasks      [{"host":"hall","why":".."}]       failing rendered files and mirrors; sent with `boards`
 //!   event: denied     {"show":"devices","why":".."}
 //!   event: keys       {}                                 a key under the prefix has changed, so the UI reloads them
+//!   event: failure    {"why":".."}                       the error that ends the stream
 //!   event: alive      {}                                 a keep-alive while nothing else happens
 //! ```
 //!
 //! Changes are batched briefly, so that the cost of an open web UI does not depend on how much other clients write.
 //!
 //! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix that the key browser
-//! displays, in hexadecimal. `hello` carries the CSRF token and the client's limits. An error ends the stream with a
-//! `trouble` event.
+//! displays, in hexadecimal. `hello` carries the CSRF token and the client's limits. An error ends the stream.
 
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, rc::Rc};
@@ -36,7 +36,7 @@ use super::overview::boards::{self, ClusterStatus};
 use super::overview::{self, services};
 use super::{
     Api, ApiError, Caller, Exchange, HandlerError, HandlerResult, NO_SNIFF, NO_STORE, Need, ResponseHead,
-    authorize_prefix, bad_request, decode_hex_key, query, status,
+    authorize_prefix, bad_request, decode_hex_key, login, query, status,
 };
 use crate::api::{calls::next_message, codec::UNBUFFERED, devices::DeviceFeed};
 use crate::http::Backpressure;
@@ -102,13 +102,16 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let shown: Vec<&str> =
         query.first("show").unwrap_or_default().split(',').filter(|name| !name.is_empty()).collect();
     if let Some(name) = shown.iter().find(|name| !["boards", "devices", "services"].contains(name)) {
-        return Err(bad_request(format!("show: {name:?} is none of boards, devices, services")).into());
+        return Err(bad_request(format!("cannot show {name:?}. Use boards, devices or services")).into());
     }
     api.require(caller, Need::Authenticated).await?;
     api.member.wait_replayed().await;
     let prefix = query.first("keys").map(decode_hex_key).transpose()?;
-    let headers = &[NO_STORE, UNBUFFERED, NO_SNIFF];
-    exchange.start(ResponseHead { status: status::OK, content_type: "text/event-stream", headers }).await?;
+    let cookie = login::renewed_cookie(caller, exchange);
+    let mut headers = vec![NO_STORE, UNBUFFERED, NO_SNIFF];
+    headers.extend(cookie.as_deref().map(|cookie| ("Set-Cookie", cookie)));
+    let head = ResponseHead { status: status::OK, content_type: "text/event-stream", headers: &headers };
+    exchange.start(head).await?;
     let now = Instant::now();
     let mut sse = EventStream {
         api,
@@ -141,7 +144,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     match result.await {
         // The web UI reconnects, and gets the error again if it persists.
         Err(HandlerError::Api(error)) => {
-            sse.send("trouble", &json!({ "why": api.explain(error).text() })).await?;
+            sse.send("failure", &json!({ "why": api.explain(error).text() })).await?;
             Ok(sse.exchange.finish().await?)
         }
         ended => ended,
@@ -257,8 +260,8 @@ impl EventStream<'_, '_> {
         future::or(future::or(disconnected, polled), future::or(change, timer)).await
     }
 
-    /// Sends what has changed since the last refresh: the task failures (`troubles`), the services of offline boards
-    /// (`offline`), and the status of the boards (`boards`). Also starts a poll of the other boards if one is due.
+    /// Sends what has changed since the last refresh: the task failures, the services of offline boards, and the status
+    /// of the boards. Also starts a poll of the other boards if one is due.
     async fn refresh_boards(&mut self) -> HandlerResult {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
         if self.peer_poll.is_none() {
@@ -267,7 +270,7 @@ impl EventStream<'_, '_> {
         if self.task_failures.is_some() {
             let failures = overview::task_failures(self.api).await?;
             if self.task_failures.replace(failures.clone()).as_ref() != Some(&failures) {
-                self.send("troubles", &failures).await?;
+                self.send("tasks", &failures).await?;
             }
         }
         let current = boards::cluster_status(self.api).await?;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use solder_node::auth::{Credential, Secret};
 use solder_node::member::random_secret;
 
-use super::{Api, Caller, Exchange, HandlerResult, bad_request, forbidden, read_json, send_json};
+use super::{Api, Caller, Exchange, HandlerResult, bad_request, forbidden, login, read_json, send_json};
 use crate::api::peers;
 
 const CODE_TTL: Duration = Duration::from_secs(86_400);
@@ -59,12 +59,12 @@ impl FailoverCodes {
 /// Handles another board's request to issue a code for one of its browsers.
 pub(super) async fn issue_code(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     if !matches!(caller, Caller::Access(grant) if grant.credential.is_board()) {
-        return Err(forbidden("only another board may ask for this").into());
+        return Err(forbidden("only a board of this cluster can request a failover code").into());
     }
     let request = read_json(exchange).await?;
     let token = request["token"].as_str().unwrap_or_default();
     let credential = Credential::from_header(format!("Bearer {token}").as_bytes());
-    let credential = credential.ok_or_else(|| bad_request("there is no credential"))?;
+    let credential = credential.ok_or_else(|| bad_request("the field `token` is missing or invalid"))?;
     let code = Credential { name: credential.token_name().to_owned(), secret: Secret(random_secret()) };
     let response = json!({ "code": code.to_token() });
     api.page.failover.insert(IssuedCode { code, token: token.to_owned(), issued_at: Instant::now() });
@@ -73,6 +73,9 @@ pub(super) async fn issue_code(api: &Api, caller: &Caller, exchange: &mut Exchan
 
 /// Lists the URLs to which this browser can fail over. The list is empty for a browser without an access token cookie,
 /// which either needs no credential or logs in another way.
+///
+/// An open web UI repeats this request every 12 hours. The response renews the cookie, because the event stream of a
+/// wall display may never reconnect.
 pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let cookie = match caller {
         Caller::Access(grant) => grant.credential.cookie_value(),
@@ -86,5 +89,6 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
             pages.extend(code.map(|code| json!({ "board": board, "url": format!("{url}/#{code}") })));
         }
     }
-    send_json(exchange, json!({ "pages": pages })).await
+    let renewed = login::renewed_cookie(caller, exchange);
+    login::send_json_with_cookie(exchange, renewed.as_deref(), json!({ "pages": pages })).await
 }

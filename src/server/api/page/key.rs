@@ -70,9 +70,9 @@ async fn describe_lease(api: &Api, id: LeaseId) -> String {
         Ok(Some(remaining)) => {
             let [remaining, full] = [remaining.ttl_s, remaining.granted_ttl_s]
                 .map(|seconds| format_duration(seconds.max(0).unsigned_abs(), Rounding::Down));
-            format!("{name}: ends in {remaining} unless it is renewed, for {full} each time")
+            format!("{name}: expires in {remaining} unless it is renewed (TTL {full})")
         }
-        Ok(None) => format!("{name}: has just ended"),
+        Ok(None) => format!("{name}: expired"),
         Err(error) => format!("{name}: {}", api.explain(error.into()).text()),
     }
 }
@@ -97,9 +97,9 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
                 versions.push(value_json(api, &row.as_record()));
                 before = row.rev.main.0;
             }
-            Ok(None) => break Some("The key did not exist before."),
+            Ok(None) => break Some("The key did not exist before this."),
             Err(Error::Compacted(_)) => {
-                break Some("Older values are not kept: the history before them was compacted.");
+                break Some("Older values were removed by compaction.");
             }
             Err(error) => return Err(error.into()),
         }
@@ -118,7 +118,7 @@ fn parse_key_revision(request: &Value) -> ApiResult<(Bytes, Revision)> {
 pub(super) async fn change(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
     let (key, shown) = parse_key_revision(&request)?;
-    let value = request["value"].as_str().ok_or_else(|| bad_request("there is no value"))?;
+    let value = request["value"].as_str().ok_or_else(|| bad_request("the field `value` is missing"))?;
     api.authorize_put(caller, &key, value.as_bytes()).await?;
     // A changed value keeps its lease.
     let ignore_lease = shown > Revision(0);
@@ -145,10 +145,8 @@ async fn write_if_unchanged(
         return send_json(exchange, json!({ "revision": txn.revision.0 })).await;
     }
     let reason = match shown {
-        Revision(0) => "there is such a key already: nothing was changed",
-        _ => {
-            "the key was changed by another client meanwhile: nothing was overwritten. Look at the new value, and change that"
-        }
+        Revision(0) => "the key already exists. Choose another name, or edit the existing key",
+        _ => "the key was changed by another client. Load the new value and try again",
     };
     Err(ApiError::new(Code::FailedPrecondition, reason).into())
 }

@@ -1,14 +1,15 @@
 //! Logs a browser in: exchanges a one-time code, or a user's name and password, for a cookie.
 //!
 //! The browser sends the cookie only to `/page/`, and only with same-site requests. A cookie that was set over HTTPS is
-//! sent only over HTTPS. Scripts cannot read it.
+//! sent only over HTTPS. Scripts cannot read it. Browsers limit its lifetime, so the server renews it while it is in use.
 
 use serde_json::{Value, json};
 use solder_node::auth::Credential;
 use solder_node::member::{InviteError, Login};
 
 use super::{
-    Api, ApiError, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files, read_json, text,
+    Api, ApiError, Caller, Code, Exchange, HandlerResult, NO_SNIFF, NO_STORE, bad_request, files, read_json,
+    text,
 };
 use crate::api::auth::{ACCESS_COOKIE, USER_COOKIE};
 
@@ -31,7 +32,7 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     }
     let code = request["code"].as_str().unwrap_or_default();
     let code = Credential::from_header(format!("Bearer {}", code.trim()).as_bytes()).ok_or_else(|| {
-        bad_request("this is no code: scan the one that `solder access new phone` shows on a board, or copy what follows # in its address")
+        bad_request("the login code is invalid. Run `solder access new phone` on a board, then scan the QR code or paste the URL")
     })?;
     // The browser may be failing over from another board's web UI, see `failover`.
     if let Some(token) = api.page.failover.redeem(&code) {
@@ -49,11 +50,42 @@ pub(super) async fn login(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResu
     set_cookie(exchange, ACCESS_COOKIE, &token, json!({ "access": opened.token_name() })).await
 }
 
-async fn set_cookie(exchange: &mut Exchange<'_>, name: &str, token: &str, response: Value) -> HandlerResult {
+/// Returns a `Set-Cookie` value that restarts the lifetime of the cookie with which the caller is logged in.
+///
+/// The cookie keeps its value, and no token is issued or extended. An expiring token still expires on time, after which
+/// the server rejects the cookie.
+pub(super) fn renewed_cookie(caller: &Caller, exchange: &Exchange<'_>) -> Option<String> {
+    let cookies = str::from_utf8(exchange.header("cookie")?).ok()?;
+    match caller {
+        Caller::Access(grant) => {
+            Some(format_cookie(exchange, ACCESS_COOKIE, &grant.credential.cookie_value()?))
+        }
+        Caller::User(_) => {
+            let mut pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
+            let (name, token) = pairs.find(|(name, _)| *name == USER_COOKIE)?;
+            Some(format_cookie(exchange, name, token))
+        }
+        Caller::Trusted | Caller::Unauthenticated(_) => None,
+    }
+}
+
+fn format_cookie(exchange: &Exchange<'_>, name: &str, token: &str) -> String {
     // Browsers discard a `Secure` cookie that is set over plain HTTP, which is used on the board itself.
     let secure = if exchange.is_tls() { "Secure; " } else { "" };
-    let cookie =
-        format!("{name}={token}; Path=/page/; Max-Age={COOKIE_MAX_AGE_S}; {secure}HttpOnly; SameSite=Strict");
-    let headers = [("Set-Cookie", &*cookie), NO_STORE, NO_SNIFF];
+    format!("{name}={token}; Path=/page/; Max-Age={COOKIE_MAX_AGE_S}; {secure}HttpOnly; SameSite=Strict")
+}
+
+async fn set_cookie(exchange: &mut Exchange<'_>, name: &str, token: &str, response: Value) -> HandlerResult {
+    let cookie = format_cookie(exchange, name, token);
+    send_json_with_cookie(exchange, Some(&cookie), response).await
+}
+
+pub(super) async fn send_json_with_cookie(
+    exchange: &mut Exchange<'_>,
+    cookie: Option<&str>,
+    response: Value,
+) -> HandlerResult {
+    let mut headers = vec![NO_STORE, NO_SNIFF];
+    headers.extend(cookie.map(|cookie| ("Set-Cookie", cookie)));
     Ok(exchange.reply(text::json_head(&headers), response.to_string().as_bytes()).await?)
 }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   files      /, /page/style.css, ..      static files embedded in the binary; they need no credential
-//!   login      /page/login                 exchanges a one-time code or a password for a cookie
+//!   login      /page/login                 exchanges a one-time code or a password for a cookie; `events` and
+//!                                          `failover` renew the cookie
 //!   events     /page/events?show=boards    the current state and every change, as server-sent events;
 //!                                          boards, devices and services have the format of `overview`
 //!   tree       /page/keys, /page/find      lists and searches keys, one screen at a time
@@ -77,7 +78,7 @@ pub(super) async fn handle(
         "POST" if path == "/login" => login::login(api, exchange).await,
         "POST" if path == "/keep" => failover::issue_code(api, caller, exchange).await,
         "POST" if !has_csrf_token(api, exchange) => {
-            Err(forbidden("this change has no valid token: load the page again").into())
+            Err(forbidden("the CSRF token is missing or out of date. Reload the web UI").into())
         }
         "POST" => match calls::find(path) {
             Some(call) => return api.serve_call(call, caller, exchange).await,
@@ -126,7 +127,7 @@ fn decode_hex_key(digits: &str) -> ApiResult<Bytes> {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair: &[u8]| solder_base::types::from_hex::<1>(str::from_utf8(pair).ok()?).map(|[byte]| byte);
     let bytes: Option<Vec<u8>> = pairs.map(byte).collect();
-    bytes.map(Bytes::from).ok_or_else(|| bad_request("a key is given as hexadecimal digits"))
+    bytes.map(Bytes::from).ok_or_else(|| bad_request("the key must be in hexadecimal"))
 }
 
 /// Decodes a hexadecimal key from the query. A missing parameter is the empty key.

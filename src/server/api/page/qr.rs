@@ -10,7 +10,7 @@ pub(super) async fn encode(exchange: &mut Exchange<'_>) -> HandlerResult {
     let request = read_json(exchange).await?;
     let text = request["text"].as_str().unwrap_or_default();
     let code = QrCode::with_error_correction_level(text, EcLevel::L)
-        .map_err(|_| bad_request("the text is too long for a code"))?;
+        .map_err(|_| bad_request("the text is too long for a QR code"))?;
     let colors = code.to_colors();
     let row = |row: &[Color]| row.iter().map(|module| module.select('1', '0')).collect::<String>();
     let rows: Vec<String> = colors.chunks(code.width()).map(row).collect();

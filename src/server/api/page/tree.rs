@@ -133,7 +133,7 @@ pub(super) async fn search(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     let query = query::parse_strict(exchange.query(), &["text", "from"])?;
     let needle = query.first("text").unwrap_or_default().to_lowercase();
     if needle.is_empty() {
-        return Err(bad_request("text: there is nothing to search for").into());
+        return Err(bad_request("the parameter `text` must not be empty").into());
     }
     let range = KeyRange::prefix(&authorize_prefix(api, caller, Bytes::new()).await?);
     let range = KeyRange { key: key_param(&query, "from")?.max(range.key), ..range };

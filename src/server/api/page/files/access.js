@@ -1,146 +1,128 @@
-// The ways in: a board that joins, phones and laptops, and the backup that leaves.
+// Administration: inviting boards, managing access tokens, and downloading a backup.
 
-import { arrange, copied, draw, icon, keeper, make, openWindow, sentence, tellDone } from "./dom.js";
-import { allBoards, house } from "./house.js";
-import { hello, post } from "./server.js";
-import { capital, list } from "./words.js";
+import { bidi, buttonRow, copyBlock, el, elementCache, errorLine, errorText, icon, labelled, mutedLine, nameList, openDialog, prose, setAttr, setContent, showToast, statusLine, submitForm, svgEl, syncChildren, textInput } from "./dom.js";
+import { plural } from "./format.js";
+import { apiPost, session } from "./server.js";
+import { allBoards, hasQuorum, model } from "./state.js";
 
 const DAY_S = 86400;
 
-/** Fills a window with what the board answers, or with why it does not. */
-async function fill(window, ask) {
-  const place = window.querySelector(".answer");
+const canAdminister = () => !model.disconnectedAt && !session.limits.readOnly && !session.limits.prefix;
+
+/** Creating an invitation is a write, so it needs a quorum. A demo cluster accepts no new boards. */
+export const canAddBoard = () => canAdminister() && hasQuorum() && typeof model.cluster.demo !== "string";
+
+export async function openAddBoard() {
+  const existing = allBoards().map(({ id }) => id);
+  const body = el("div", { class: "details" }, statusLine("Creating an invitation…"));
+  openDialog("Add a board", "Install Solder on the new board first.", body);
   try {
-    place.replaceChildren(...(await ask()));
+    const { url } = await apiPost("v3/cluster/invite", { TTL: DAY_S, uses: 1 });
+    const progress = el("p", { role: "status" }, "Waiting for the new board…");
+    const step = (title, text) => el("li", {}, el("h3", {}, title), copyBlock(text));
+    setContent(
+      body,
+      el("ol", { class: "steps" }, step("Run this on the new board", "sudo solder join"), step("Paste this invite URL", url)),
+      el("details", {}, el("summary", {}, "Show QR code"), await qrCode(url)),
+      mutedLine("The URL works for one board and expires after 24 hours. Treat it like a password: it gives access to all data."),
+      progress,
+    );
+    const timer = setInterval(() => {
+      const joined = allBoards().filter(({ id, name }) => !existing.includes(id) && name).map(({ name }) => name);
+      if (joined.length) setContent(progress, bidi`${nameList(joined)} joined the cluster.`);
+      if (joined.length || !body.isConnected) clearInterval(timer);
+    }, 500);
   } catch (error) {
-    place.replaceChildren(make("p", { class: "error", role: "alert" }, ...sentence(capital(error.message))));
+    setContent(body, errorLine(errorText(error)));
   }
 }
 
-const answer = () => make("div", { class: "answer details" }, make("p", { class: "about", role: "status" }, "Asking the board…"));
-
-export function addBoard() {
-  const before = new Set(allBoards().map(({ id }) => id));
-  const window = openWindow("Add a board", "Install Solder on the new board first.", answer());
-  fill(window, async () => {
-    const { url } = await post("v3/cluster/invite", { TTL: DAY_S, uses: 1 });
-    const { rows } = await post("qr", { text: url });
-    const news = make("p", { role: "status" }, "Waiting for the new board…");
-    const look = setInterval(() => {
-      const joined = allBoards().filter(({ id, name }) => !before.has(id) && name);
-      if (joined.length) news.textContent = `${capital(list(joined.map(({ name }) => name)))} has joined.`;
-      if (joined.length || !window.isConnected) clearInterval(look);
-    }, 500);
-    return [
-      make("ol", { class: "steps" }, make("li", {}, make("h3", {}, "Run this on the new board"), copied("sudo solder join")), make("li", {}, make("h3", {}, "Paste this address when it asks"), copied(url))),
-      make("details", {}, make("summary", {}, "The address as a QR code"), code(rows)),
-      make("p", { class: "about" }, "Valid for 24 hours, for one board. Keep it secret: a board that has it can read everything."),
-      news,
-    ];
-  });
-}
-
-/** A QR code, whose modules the board has computed. */
-function code(rows) {
-  const size = rows.length;
+/** Draws a QR code. The board does the encoding. */
+async function qrCode(text) {
+  const { rows } = await apiPost("qr", { text });
+  const size = rows.length + 8;
   const path = rows.flatMap((row, y) => [...row].map((module, x) => (module === "1" ? `M${x} ${y}h1v1h-1z` : ""))).join("");
-  const svg = draw("svg", { class: "code", viewBox: `-4 -4 ${size + 8} ${size + 8}`, role: "img", "aria-label": "QR code of the address" });
-  svg.append(draw("path", { d: `M-4-4h${size + 8}v${size + 8}h-${size + 8}z`, fill: "#fff" }), draw("path", { d: path, fill: "#000" }));
-  return svg;
+  const attributes = { class: "qr", viewBox: `-4 -4 ${size} ${size}`, role: "img", "aria-label": "QR code of the URL" };
+  return svgEl("svg", attributes, svgEl("path", { d: `M-4-4h${size}v${size}h-${size}z`, fill: "#fff" }), svgEl("path", { d: path, fill: "#000" }));
 }
 
-/** The next name that is free: phone, phone-2, .. */
-async function freeName(wanted) {
-  const { accesses = [] } = await post("v3/cluster/access/list", {});
-  const names = accesses.map(({ name }) => name);
+const listTokens = async () => (await apiPost("v3/cluster/access/list")).accesses || [];
+
+/** Returns the first unused name of `phone`, `phone-2` and so on. */
+async function unusedTokenName(base) {
+  const names = (await listTokens()).map(({ name }) => name);
   for (let number = 1; ; number++) {
-    const name = number === 1 ? wanted : `${wanted}-${number}`;
+    const name = number === 1 ? base : `${base}-${number}`;
     if (!names.includes(name)) return name;
   }
 }
 
-export function addPhone() {
-  const name = make("input", { id: "access-name", value: "phone", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true });
-  const reads = make("input", { type: "checkbox", id: "reads" });
-  const error = make("p", { class: "error", role: "alert" });
-  const show = async (event) => {
-    event.preventDefault();
-    const wanted = name.value.trim().replace(/\s+/g, "-");
-    try {
-      const { page } = await post("v3/cluster/access", { name: await freeName(wanted), read_only: reads.checked });
-      const { rows } = await post("qr", { text: page });
-      const warning = "It works once, for ten minutes. The phone warns of an unknown certificate the first time: choose to go on.";
-      form.replaceWith(make("div", { class: "details" }, code(rows), make("p", {}, "Scan this with its camera, or open this address on it:"), copied(page), make("p", { class: "about" }, warning)));
-    } catch (refused) {
-      error.replaceChildren(...sentence(capital(refused.message)));
-    }
+export function openAddPhone() {
+  const name = textInput({ id: "token-name", value: "phone", required: true });
+  const readOnly = el("input", { type: "checkbox" });
+  const create = async () => {
+    const { page } = await apiPost("v3/cluster/access", { name: await unusedTokenName(name.value.trim().replace(/\s+/g, "-")), read_only: readOnly.checked });
+    const note = "The code works once and expires after 10 minutes. If the browser warns about the certificate, choose to continue.";
+    form.replaceWith(el("div", { class: "details" }, await qrCode(page), el("p", {}, "Scan the QR code, or open this URL on the phone:"), copyBlock(page), mutedLine(note)));
   };
-  const form = make(
-    "form",
-    { onsubmit: show },
-    make("label", { for: "access-name" }, "What is it called in the list?"),
-    name,
-    make("label", { class: "check" }, reads, "It may look, and change nothing"),
-    error,
-    make("button", { class: "main" }, "Show the code"),
-  );
-  return openWindow("Add a phone or tablet", "", form);
+  const form = submitForm("Show QR code", create, labelled("Name of the access token", name), el("label", { class: "check" }, readOnly, "Read-only"));
+  return openDialog("Connect a phone", "", form);
 }
 
-const rightsOf = ({ read_only: reads, prefix, TTL: ttl }) => {
-  const keys = prefix ? `only ${atob(prefix)}` : "everything";
-  const days = Number(ttl) > 0 && `, for ${Math.ceil(Number(ttl) / DAY_S)} more days`;
-  return `${reads ? "Reads" : "Reads and changes"} ${keys}${days || ""}`;
-};
-
-/** Ending an access needs a second tap, because it cannot be undone. */
-function accessRow(access, changed) {
-  const end = async () => {
-    if (!button.dataset.sure) {
-      button.dataset.sure = "yes";
-      button.textContent = "End for good";
-      button.setAttribute("aria-label", `End for good: ${access.name}`);
-      return;
-    }
-    try {
-      const { unaware = [] } = await post("v3/cluster/access/revoke", { name: access.name });
-      const late = unaware.length ? `. ${capital(list(unaware))} cannot be reached, and accepts it until then` : "";
-      tellDone(`${access.name} can no longer open this page${late}`);
-    } catch (refused) {
-      tellDone(refused.message);
-    }
-    changed();
-  };
-  const button = make("button", { class: "danger", "aria-label": `End access of ${access.name}`, onclick: end }, "End access");
-  const isOwn = access.name === hello.limits.access;
-  return make("li", {}, make("div", { class: "who" }, make("h3", {}, access.name), make("p", { class: "about" }, isOwn ? "This device" : rightsOf(access))), button);
+function describePermissions({ read_only: readOnly, prefix, TTL: ttl }) {
+  const expiry = ttl > 0 && `. Expires in ${plural(Math.ceil(ttl / DAY_S), "day")}`;
+  const decode = () => new TextDecoder().decode(Uint8Array.from(atob(prefix), (letter) => letter.charCodeAt(0)));
+  return [readOnly ? "Can read " : "Can read and write ", prefix ? bidi`keys under ${decode()}` : "all keys", expiry];
 }
 
-/** Phones, laptops and the backup, for those who may manage them. */
-export function accesses() {
-  const keep = keeper();
-  const [list, count] = [make("ul", { class: "lines" }), make("p", { class: "about" }, "")];
-  const phones = make("section", {}, make("header", {}, make("h2", {}, "Phones and laptops"), make("button", { onclick: () => addPhone().addEventListener("close", read) }, icon("phone"), "Add")), list, count);
-  const text = () => (allBoards().length === 1 ? "One board has no copy elsewhere. Keep one on your computer." : "The boards keep copies for each other. A backup also helps against a mistake or a fire.");
-  const about = make("p", {}, text());
-  const download = make("a", { class: "button", href: "/page/backup", download: "" }, icon("save"), "Download a backup");
-  const advice = make("p", { class: "about" }, ...sentence("`solder restore FILE` on a new board brings it back."));
-  const element = make("div", { class: "halves", hidden: true }, phones, make("section", {}, make("header", {}, make("h2", {}, "Backup")), about, make("p", { class: "buttons" }, download), advice));
-  const read = async () => {
-    if (house.lostAt || hello.limits.prefix || hello.limits.readOnly) return (element.hidden = true);
-    const { accesses: known = [], message } = await post("v3/cluster/access/list", {}).catch((refused) => refused);
-    element.hidden = false;
-    arrange(list, known.map((access) => keep(access.name, access, () => accessRow(access, read))));
-    count.textContent = message ? capital(message) : known.length ? "" : "None yet. So far this page opens only on the board itself.";
+/** Revoking cannot be undone, so it takes a second tap. */
+function tokenRow(token, reload) {
+  const { name } = token;
+  let isArmed = false;
+  const onclick = async () => {
+    if (!isArmed) {
+      isArmed = true;
+      setContent(button, "Confirm");
+      return setAttr(button, "aria-label", `Confirm revoking ${name}`);
+    }
+    try {
+      const { unaware = [] } = await apiPost("v3/cluster/access/revoke", { name });
+      showToast([bidi`Revoked ${name}`, unaware.length && bidi`. Unreachable boards accept it until they reconnect: ${nameList(unaware)}`]);
+    } catch (error) {
+      showToast(errorText(error));
+    }
+    reload();
   };
-  let isRead = false;
+  const button = el("button", { class: "danger", "aria-label": `Revoke ${name}`, onclick }, "Revoke");
+  return el("li", {}, el("div", { class: "grow" }, el("h3", { dir: "auto" }, name), mutedLine(name === session.limits.access ? "This browser" : describePermissions(token))), button);
+}
+
+/** The access tokens and the backup. Hidden if this browser may not manage them. */
+export function adminPanel() {
+  const [cached, list, message] = [elementCache(), el("ul", { class: "list" }), mutedLine()];
+  const addButton = el("button", { onclick: () => openAddPhone().addEventListener("close", reload) }, icon("phone"), "Add");
+  const tokens = el("section", {}, el("header", {}, el("h2", {}, "Access tokens"), addButton), list, message);
+  const backup = [
+    el("header", {}, el("h2", {}, "Backup")),
+    el("p", {}, "A backup protects your data against mistakes and the loss of all boards."),
+    buttonRow(el("a", { class: "button", href: "/page/backup", download: "" }, icon("save"), "Download a backup")),
+    mutedLine(prose("To restore it, run `solder restore FILE` on a new board.")),
+  ];
+  const element = el("div", { class: "halves", hidden: true }, tokens, el("section", {}, backup));
+  const reload = async () => {
+    try {
+      const all = await listTokens();
+      syncChildren(list, all.map((token) => cached(token.name, token, () => tokenRow(token, reload))));
+      setContent(message, !all.length && "Add an access token to connect a phone or laptop.");
+    } catch (error) {
+      setContent(message, errorText(error));
+    }
+  };
   return {
     element,
-    draw() {
-      about.textContent = text();
-      if (isRead || !hello.board) return;
-      isRead = true;
-      read();
+    render() {
+      if (element.hidden && canAdminister()) reload();
+      element.hidden = !canAdminister();
     },
   };
 }

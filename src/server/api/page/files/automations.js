@@ -1,16 +1,12 @@
-// The automations of an output: each as a sentence with its next change, and the form that changes it.
+// An output's automations: a description of each with its next change, and the form that edits it.
 
-import { make, openWindow, sentence, tellDone, there } from "./dom.js";
-import { house } from "./house.js";
-import { digits, get, hello, post, write } from "./server.js";
-import { capital, clock, dayOf, list } from "./words.js";
+import { bidi, buttonRow, compact, el, errorLine, isolate, labelled, mutedLine, openDialog, showError, showToast, submitForm, textInput } from "./dom.js";
+import { capitalize, formatDay, formatTime, withMinus } from "./format.js";
+import { apiGet, apiPost, session, toHex, writeKey } from "./server.js";
+import { deviceName, model } from "./state.js";
 
-const GESTURES = { "short-press": "short press", "long-press": "long press", "double-press": "double press", change: "change" };
-
-const nameOf = (id) => house.devices.get(id)?.name || id;
-
-/** Splits the value of each key into its rule, and the parts before and after it. */
-function automationsOf(device) {
+/** Parses each automation's value, which has the form `[paused] RULE [while DEVICE LEVEL]`. The last part is the `gate`. */
+function parseAutomations(device) {
   const texts = [...Object.entries(device.wires), ...(typeof device.schedule === "string" ? [["schedule", device.schedule]] : [])];
   return texts.map(([source, text]) => {
     const [, paused, rule, gate = ""] = text.trim().match(/^(paused\s*)?(.*?)( while .*)?$/is);
@@ -22,89 +18,87 @@ function automationsOf(device) {
   });
 }
 
-const withUnit = (value, sensor) => `${value.replace("-", "−")} ${house.devices.get(sensor)?.unit || ""}`.trim();
+const withUnit = (value, sensor) => `${withMinus(value)} ${model.devices.get(sensor)?.unit || ""}`.trim();
 
-/** `sunset-30m` is `30 min before sunset`. */
-const timeWords = (time) => time.replace(/^(sunrise|sunset)([+-])(.+)$/, (_, event, sign, offset) => `${durationWords(offset)} ${sign === "-" ? "before" : "after"} ${event}`);
-const durationWords = (time) => time.replace(/(\d+)(ms|h|m|s)/g, (_, count, unit) => `${count} ${unit === "m" ? "min" : unit} `).trim();
-const dayWords = (days) => days.replace(/[a-z]+/g, capital).replaceAll("-", "–").replaceAll(",", ", ");
+/** Turns `sunset-30m` into `30 min before sunset`. */
+const describeTime = (time) => time.replace(/^(sunrise|sunset)([+-])(.+)$/, (_, event, sign, offset) => `${describeDuration(offset)} ${sign === "-" ? "before" : "after"} ${event}`);
+const describeDuration = (time) => time.replace(/(\d+)(ms|h|m|s)/g, (_, count, unit) => `${count} ${unit === "m" ? "min" : unit} `).trim();
+const describeDays = (days) => days.replace(/[a-z]+/g, capitalize).replaceAll("-", "–").replaceAll(",", ", ");
 
-function ruleWords({ source, rule, threshold, windows }) {
+function describeRule({ source, rule, threshold, windows }) {
   const option = (name) => rule.match(new RegExp(`(?:^| )${name} (\\S+)`))?.[1];
-  if (windows) return `On ${list(windows.map(([, from, to, days]) => `from ${timeWords(from)} to ${timeWords(to)}${days ? ` (${dayWords(days)})` : ""}`))}`;
+  const name = deviceName(source);
+  if (windows) return `On ${windows.map(([, from, to, days]) => `from ${describeTime(from)} to ${describeTime(to)}${days ? ` (${describeDays(days)})` : ""}`).join(" and ")}`;
   if (threshold) {
     const [, side, start, end] = threshold;
-    const minimum = (level) => option(`min-${level}`) && `${level} for at least ${durationWords(option(`min-${level}`))}`;
-    return there([`On when ${nameOf(source)} is ${side} ${withUnit(start, source)}`, `off at ${withUnit(end, source)}`, minimum("on"), minimum("off")]).join(", ");
+    const minimum = (level) => option(`min-${level}`) && `, ${level} for at least ${describeDuration(option(`min-${level}`))}`;
+    return [bidi`On when ${name} is ${side} ${withUnit(start, source)}, off at ${withUnit(end, source)}`, minimum("on"), minimum("off")];
   }
   const level = /\binvert\b/.test(rule) ? "off" : "on";
-  if (rule.startsWith("toggle")) return `Each ${GESTURES[option("on")] || "press"} of ${nameOf(source)} toggles it`;
-  if (rule.startsWith("hold ")) return `On while ${nameOf(source)} is ${level}, and for ${durationWords(option("hold"))} after that`;
-  return !rule || rule.startsWith("follow") ? `On while ${nameOf(source)} is ${level}` : `${nameOf(source)}: ${rule}`;
+  if (rule.startsWith("toggle")) return bidi`Toggles on each ${option("on")?.replace("-", " ") || "press"} of ${name}`;
+  if (rule.startsWith("hold ")) return bidi`On while ${name} is ${level}, and for ${describeDuration(option("hold"))} after that`;
+  return !rule || rule.startsWith("follow") ? bidi`On while ${name} is ${level}` : bidi`${name}: ${rule}`;
 }
 
-function nextWords({ source, isPaused, progress }) {
+function describeNextChange({ source, isPaused, progress }) {
   if (isPaused) return "Paused";
   if (!progress) return "";
   const { wants, until, note } = progress;
   const at = source === "schedule" && until && new Date(until);
-  const change = until && `${wants === "on" ? "off" : "on"} ${at ? `${dayOf(at).replace(/^To/, "to")} at ${clock(at)}` : `at ${withUnit(until, source)}`}`;
-  // While a condition holds the output off, the rule's next change does not switch it.
+  const change = until && `${wants === "on" ? "off" : "on"} ${at ? `${formatDay(at).replace(/^To/, "to")} at ${formatTime(at)}` : `at ${withUnit(until, source)}`}`;
+  // An override ends at the rule's next change. With any other note, that change would not switch the output.
   const isOverridden = note.startsWith("overridden");
-  return there([note && capital(note), change && (!note || isOverridden) && `Next: ${change}`]).join(". ");
+  return compact([note && capitalize(note), change && (!note || isOverridden) && `Next: ${change}`]).join(". ");
 }
 
-/** Checks a new value on the board, and writes it unless another client has changed the key. */
-async function save(device, { source, key, text }, value) {
-  const checked = await post("automation", { output: device.id, source, value });
-  const { revision, value: stored } = await get("key", { key: digits(key) });
-  if (stored !== text) throw new Error("This automation has just been changed elsewhere. Close this window and try again.");
-  await post("change", { key: digits(key), revision, value: checked.value });
+/** Validates a new value on the board, and writes it unless another client has changed the key. */
+async function saveAutomation(device, { source, key, text }, value) {
+  const checked = await apiPost("automation", { output: device.id, source, value });
+  const { revision, value: stored } = await apiGet("key", { key: toHex(key) });
+  if (stored !== text) throw new Error("Another client changed this automation. Close this dialog and try again.");
+  await apiPost("change", { key: toHex(key), revision, value: checked.value });
 }
 
-function editAutomation(device, automation) {
+function openAutomationEditor(device, automation) {
   const { source, key, text, gate, isPaused, threshold, windows } = automation;
-  const [fields, error] = [[], make("p", { class: "error", role: "alert" })];
+  const fields = [];
+  // Adds a field, and returns a function that reads its value.
   const field = (label, value) => {
-    const input = make("input", { id: `automation-${fields.length}`, value, autocomplete: "off", autocapitalize: "none", required: true });
-    fields.push(make("label", { for: input.id }, label), input);
+    const input = textInput({ id: `automation-${fields.length}`, value, required: true });
+    fields.push(labelled(label, input));
     return () => input.value.trim();
   };
   let rule;
   if (threshold) {
     const [, side, start, end, options] = threshold;
-    const unit = house.devices.get(source)?.unit;
-    const [on, off] = [[`On ${side}`, start], ["Off at", end]].map(([label, value]) => field(unit ? `${label} (${unit})` : label, value));
+    const unit = model.devices.get(source)?.unit;
+    const [on, off] = [[`On ${side}`, start], ["Off at", end]].map(([label, value]) => field([label, unit && bidi` (${unit})`], value));
     rule = () => `${side} ${on().replaceAll(" ", "")} until ${off().replaceAll(" ", "")}${options}`;
   } else {
-    const number = (at) => (windows.length > 1 ? ` (window ${at + 1})` : "");
-    const rows = windows.map(([, from, to, days], at) => [field(`From${number(at)}`, from), field(`To${number(at)}`, to), field(`Days${number(at)}`, days || "daily")]);
+    const suffix = (index) => (windows.length > 1 ? ` (window ${index + 1})` : "");
+    const rows = windows.map(([, from, to, days], index) => [field(`From${suffix(index)}`, from), field(`To${suffix(index)}`, to), field(`Days${suffix(index)}`, days || "daily")]);
     rule = () => rows.map(([from, to, days]) => `${from()} to ${to()} on ${days()}`).join("; ");
   }
-  const submit = async (event) => {
-    event.preventDefault();
-    try {
-      await save(device, automation, `${isPaused ? "paused " : ""}${rule()}${gate}`);
-      window.close();
-      tellDone(`Saved: ${device.name}`, () => write(digits(key), text).catch((refused) => tellDone(refused.message)));
-    } catch (refused) {
-      error.replaceChildren(...sentence(capital(refused.message)));
-    }
+  const save = async () => {
+    await saveAutomation(device, automation, `${isPaused ? "paused " : ""}${rule()}${gate}`);
+    dialog.close();
+    showToast(bidi`Saved ${device.name}`, () => writeKey(key, text));
   };
-  const about = threshold ? nameOf(source) : "Times such as 18:00, sunrise or sunset-30m, in the board’s time zone. Days such as mon-fri.";
-  const window = openWindow(device.name, about, make("form", { onsubmit: submit }, ...fields, error, make("button", { class: "main" }, "Save")));
+  const subtitle = threshold ? isolate(deviceName(source)) : "Enter times such as 18:00, sunrise or sunset-30m, in the board’s time zone, and days such as mon-fri.";
+  const dialog = openDialog(device.name, subtitle, submitForm("Save", save, fields));
 }
 
 export function automationList(device) {
   const item = (automation) => {
     const { rule, gate, isPaused, threshold, windows } = automation;
-    const words = `${ruleWords(automation)}${gate.replace(/^ while (.+) (\S+)$/i, (_, id, level) => `, but only while ${nameOf(id)} is ${level}`)}.`;
-    const error = make("p", { class: "error", role: "alert" });
-    const pause = () => save(device, automation, `${isPaused ? "" : "paused "}${rule}${gate}`).catch((refused) => error.replaceChildren(...sentence(capital(refused.message))));
-    const button = (text, onclick) => make("button", { onclick, "aria-label": `${text}: ${words}` }, text);
-    const buttons = [button(isPaused ? "Resume" : "Pause", pause), (threshold || windows) && button("Change", () => editAutomation(device, automation))];
-    return make("li", {}, make("p", {}, words), make("p", { class: "about" }, nextWords(automation)), !hello.limits.readOnly && make("p", { class: "buttons" }, buttons), error);
+    const [, gateId, gateLevel] = gate.match(/^ while (.+) (\S+)$/i) || [];
+    const description = el("p", {}, describeRule(automation), gateId ? bidi`, but only while ${deviceName(gateId)} is ${gateLevel}` : gate, ".");
+    const message = errorLine();
+    const togglePause = () => saveAutomation(device, automation, `${isPaused ? "" : "paused "}${rule}${gate}`).catch((error) => showError(message, error));
+    const button = (text, onclick) => el("button", { onclick, "aria-label": `${text}: ${description.textContent}` }, text);
+    const buttons = [button(isPaused ? "Resume" : "Pause", togglePause), (threshold || windows) && button("Edit", () => openAutomationEditor(device, automation))];
+    return el("li", {}, description, mutedLine(describeNextChange(automation)), !session.limits.readOnly && buttonRow(buttons), message);
   };
-  const items = automationsOf(device).map(item);
-  return make("ul", { class: "automations", "aria-label": "Automations", hidden: !items.length }, ...items);
+  const items = parseAutomations(device).map(item);
+  return el("ul", { class: "automations", "aria-label": "Automations", hidden: !items.length }, items);
 }

@@ -1,150 +1,153 @@
-// Boards: how many may fail, and what each is like.
+// The Boards section: the cluster's fault tolerance, its conditions, and the status of each board.
 
-import { accesses, addBoard } from "./access.js";
-import { arrange, icon, keeper, lead, make, openWindow, sentence, there } from "./dom.js";
-import { allBoards, house, majority } from "./house.js";
-import { pages } from "./onward.js";
-import { filter } from "./search.js";
-import { get, hello, post } from "./server.js";
-import { capital, inWords, list, when } from "./words.js";
+import { adminPanel, canAddBoard, openAddBoard } from "./access.js";
+import { conditionView, taskFailureView } from "./conditions.js";
+import { bidi, buttonRow, el, elementCache, errorLine, icon, isolate, joinNodes, nameList, openDialog, prose, sectionIntro, showError, syncChildren } from "./dom.js";
+import { failoverTargets } from "./failover.js";
+import { capitalize, formatTimestamp, plural } from "./format.js";
+import { listFilter } from "./search.js";
+import { apiPost, writeKey } from "./server.js";
+import { allBoards, allDevices, hasQuorum, model, quorum } from "./state.js";
 
-/** What a role means, for people who do not know the word. */
-const TASKS = {
-  leader: "has a copy of everything, and decides the order of changes",
-  voter: "has a copy of everything, and decides with the others",
-  learner: "has a copy of everything",
+const ROLE_DESCRIPTIONS = {
+  leader: "Leader: holds all data and orders all writes",
+  voter: "Voter: holds all data and counts towards the quorum",
+  learner: "Learner: holds all data but does not vote",
 };
 
-/** More boards than this have a search. */
-const BOARDS_OPEN_MAX = 12;
+const BOARD_STATES = { good: "Online", warning: "Needs attention", away: "Offline", awaited: "Connecting" };
 
-const mayFail = (count) => (count === 1 ? "one may fail" : `${inWords(count)} may fail`);
+/** With more boards than this, the search field appears. */
+const BOARDS_UNFILTERED_MAX = 12;
 
-/** A seat for each board that decides: those that must be taken, and those that may be empty. */
-function seats() {
-  const { voters, there: good, needed, spare } = majority();
-  if (voters < 2 || house.lostAt) return null;
-  const group = (from, to, words) => {
-    const state = (index) => (index < good ? "good" : to === needed ? "missing" : "away");
-    const bars = Array.from({ length: to - from }, (_, index) => make("i", { "data-state": state(from + index) }));
-    const part = make("li", {}, make("span", { class: "bars" }, ...bars), words);
-    part.style.flexGrow = to - from;
-    return part;
+/** One bar for each voter, in two groups: the voters that a quorum needs, and the spare voters. */
+function quorumBars() {
+  const { voters, online, needed, spare } = quorum();
+  if (voters < 2 || model.disconnectedAt) return null;
+  const group = (from, to, text) => {
+    const state = (index) => (index < online ? "good" : to === needed ? "missing" : "offline");
+    const bars = Array.from({ length: to - from }, (_, index) => el("i", { "data-state": state(from + index) }));
+    const element = el("li", {}, el("span", { class: "bars" }, bars), text);
+    element.style.flexGrow = to - from;
+    return element;
   };
-  const rest = spare < 0 ? "" : spare ? mayFail(spare) : "none may fail";
-  return make("ol", { class: "seats" }, group(0, needed, `${inWords(needed)} must be on`), voters > needed && group(needed, voters, rest));
+  return el("ol", { class: "quorum" }, group(0, needed, `Quorum: ${needed}`), voters > needed && group(needed, voters, `Spare: ${Math.max(spare, 0)}`));
 }
 
-function boardNews() {
-  const count = allBoards().length;
-  const { voters, needed, spare, there: good } = majority();
-  const must = `${capital(inWords(needed))} of ${inWords(voters)} must be on.`;
-  if (house.lostAt) return ["The other boards are not known from here", "Their own pages know. The list below is what was known before."];
-  if (count === 1) return ["If this board fails, everything on it is lost", "A second board keeps a copy. With a third, the house goes on when one of them fails."];
-  if (spare < 0) {
-    const missing = `${capital(inWords(-spare))} more ${spare === -1 ? "board is" : "boards are"} needed`;
-    return [missing, `The boards decide together, so ${inWords(needed)} of ${inWords(voters)} must be on. Nothing is lost: all goes on by itself once ${spare === -1 ? "one is" : "they are"} back.`];
-  }
-  if (!spare && good < voters) return ["No more board may fail", `${must} Just as many are.`];
-  if (!spare && count === 2) {
-    const essential = allBoards().filter(({ role }) => role !== "learner").map(({ name }) => name);
-    return [`Writes stop if ${essential.join(" or ")} fails`, "Both boards have a copy of everything. Add a third one for failover. Any always-on machine can be the third voter."];
-  }
-  if (!spare) return ["No board may fail yet", `${must} A board counts only while it has a copy of everything.`];
-  return [`${capital(inWords(spare))} ${good < voters ? "more " : ""}${spare === 1 ? "board" : "boards"} may fail`, `${must} Each has a copy of everything.`];
+/** Returns the title and the text of the section's summary. */
+function toleranceSummary() {
+  const all = allBoards();
+  const { voters, needed, spare, online } = quorum();
+  const rule = `A quorum needs ${needed} of ${plural(voters, "voter")}.`;
+  if (model.disconnectedAt) return ["Cluster status unknown", "This list may be out of date. Open another board’s web UI for the current status."];
+  if (all.length === 1) return ["No other board has a copy of the data", "Add a second board to keep a copy. With three boards, the cluster keeps working if one fails."];
+  if (!hasQuorum()) return ["Writes are blocked", `${rule} Writes resume automatically when the quorum is back.`];
+  if (spare) return [`${plural(spare, online < voters ? "more board" : "board")} may fail`, `${rule} Every board holds all data.`];
+  if (online < voters) return ["Writes stop if another voter fails", rule];
+  if (all.length > 2) return ["No failover yet", `${rule} A voter counts only while it is current.`];
+  const names = all.filter(({ role }) => role !== "learner").map(({ name }) => name);
+  return [bidi`Writes stop if ${nameList(names, " or ")} fails`, "Both boards hold all data. Add a third board for failover. Any always-on machine can be the third voter."];
 }
 
-/** Its role, and since when it has it, are facts of the board. What is wrong with it stands in the list. */
-function boardWindow(board) {
-  const since = board.since && new Date(board.since);
+/** The member list, which has the URLs that the `boards` event lacks. */
+let memberList = [];
+
+const findMember = ({ id }) => memberList.find(({ ID }) => BigInt(ID) === BigInt(`0x${id}`)) || {};
+
+/** The host at which the other boards reach this board. A client URL is often just localhost. */
+const boardAddress = (board) => findMember(board).peerURLs?.[0].replace(/^.*\/\/|:\d+\/?$/g, "");
+
+function openBoardDialog(board) {
+  const { peerURLs, clientURLs } = findMember(board);
+  const sentence = (text) => text && prose(capitalize(text));
   const facts = [
-    ["Task", TASKS[board.role]],
-    ["Why", board.why],
-    ["Since", since && when(since)],
-    ["Tried", board.unreached],
-    ["Card", board.card],
-    ["Written", board.written],
-    ["Storage", board.disk],
+    ["Role", ROLE_DESCRIPTIONS[board.role]],
+    ["Reason for role", sentence(board.why)],
+    ["Role since", board.since && formatTimestamp(new Date(board.since))],
     ["Version", board.version],
-    ["More", board.unknown],
+    ["Client URLs", clientURLs?.join(", ")],
+    ["Peer URLs", peerURLs?.join(", ")],
+    ["Connection", sentence(board.unreached)],
+    ["SD card", sentence(board.card)],
+    ["Write rate", sentence(board.written)],
+    ["Storage", sentence(board.disk)],
+    ["Details unavailable", sentence(board.unknown)],
   ];
-  const rows = facts.filter(([, value]) => value).map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, ...sentence(capital(value)))));
-  openWindow(capital(board.name), "", make("dl", { class: "whole" }, ...rows));
+  openDialog(board.name, "", el("dl", { class: "properties" }, facts.map(([name, value]) => value && el("div", {}, el("dt", {}, name), el("dd", {}, value)))));
 }
 
-const STATES = { good: "On", warning: "Needs attention", away: "Off, or not in the network", awaited: "No answer yet" };
-
-/** The problem, then the fix. */
-const explain = ({ details, fix }) => sentence(`${capital(details)}.${fix && ` ${capital(fix)}.`}`);
+const queuedDevices = ({ name }) => allDevices().filter(({ board, wanted }) => board === name && wanted?.waits);
 
 function boardRow(board) {
-  const isGood = board.state !== "away";
-  const waiting = [...house.devices.values()].filter((device) => device.board === board.name && device.wanted && device.wanted.waits);
-  const tags = [board.role === "leader" && "leads", board.role === "learner" && "keeps a copy", board.isHere && "serves this page"];
-  const state = there([STATES[board.state], ...tags]).join(" · ");
-  const then = waiting.length > 0 && `, and then ${list(waiting.map(({ name, wanted }) => `${name} goes ${wanted.level}`))}`;
-  const advice = make("p", { class: "todo" }, "Is it plugged in, and in the same network? It catches up by itself", then, ".");
-  const notes = board.conditions.filter(({ code }) => code !== "board-offline").map((condition) => make("p", { class: "todo" }, ...explain(condition)));
-  // Browsers keep a cookie and a certificate exception for each address, so this must happen before the board of this page fails.
-  const other = isGood && pages.find((page) => page.board === board.name);
-  const pair = other && make("p", { class: "todo buttons" }, make("a", { class: "button", href: other.url, target: "_blank" }, `Use this device on ${board.name} too`));
-  const brief = make("span", { class: "since" }, isGood ? capital(board.card || (board.written ? `wrote ${board.written}` : "")) : "");
-  const open = make("button", { class: "words who", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => boardWindow(board) }, make("span", { class: "name" }, capital(board.name)), make("span", { class: "since" }, state), brief);
-  return make("li", { class: "board", "data-state": board.state }, open, ...notes, pair, !isGood && advice);
+  const isOnline = board.state !== "away";
+  const subtitle = (...parts) => el("span", { class: "subtitle" }, joinNodes(parts, " · "));
+  const caption = [
+    el("span", { class: "name", dir: "auto" }, board.name),
+    subtitle(BOARD_STATES[board.state], board.role, board.isHere && "serves this web UI"),
+    subtitle(isolate(boardAddress(board)), bidi`version ${board.version || "unknown"}`),
+    subtitle(capitalize(board.card || (board.written ? `wrote ${board.written}` : ""))),
+  ];
+  const button = el("button", { class: "caption grow", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => openBoardDialog(board) }, caption);
+  // Browsers keep cookies and certificate exceptions per address, so users must do this before this board fails.
+  const target = isOnline && failoverTargets.find((target) => target.board === board.name);
+  const link = target && el("p", { class: "footnote buttons" }, el("a", { class: "button", href: target.url, target: "_blank" }, el("span", {}, bidi`Sign in on ${board.name} too`)));
+  const queued = queuedDevices(board).map(({ name, wanted }) => bidi`${name} switches to ${wanted.level}`);
+  const pending = !isOnline && queued.length && el("p", { class: "footnote" }, bidi`When the board is back online, ${nameList(queued)}.`);
+  return el("li", { class: "board", "data-state": board.state }, button, board.conditions.map(conditionView), link, pending);
 }
 
-const DEMO_KEY = [..."demo/cut-off"].map((letter) => letter.charCodeAt(0).toString(16)).join("");
-
-/** `solder demo` cuts the board off whose name this key has. */
-async function cutOff(name) {
-  const { revision = 0 } = await get("key", { key: DEMO_KEY });
-  await post("change", { key: DEMO_KEY, revision, value: name });
+/** Controls for `solder demo`, which cuts off the board that the key `demo/cut-off` names. */
+function demoPanel() {
+  const cutOff = model.cluster.demo;
+  const message = errorLine();
+  const button = (label, name) => el("button", { "data-id": `demo ${name}`, onclick: () => writeKey("demo/cut-off", name).catch((error) => showError(message, error)) }, label);
+  const [text, buttons] = cutOff
+    ? [bidi`${cutOff} is cut off. The other boards keep working: try switching a lamp or changing a key.`, button(`Reconnect ${cutOff}`, "")]
+    : ["These boards run on your computer. Cut off a board to simulate a power failure.", allBoards().map(({ name, isHere }) => !isHere && button(`Cut off ${name}`, name))];
+  return el("section", { class: "demo", "aria-label": "Demo" }, el("p", { role: "status" }, text), buttonRow(buttons), message);
 }
 
-/** `solder demo` runs boards on one computer, and lets people see what happens without one of them. */
-function demo() {
-  const cut = house.cluster.demo;
-  const error = make("p", { class: "error", role: "alert" });
-  const button = (label, name) => make("button", { "data-id": `demo ${name}`, onclick: () => cutOff(name).catch((refused) => (error.textContent = refused.message)) }, label);
-  const others = allBoards().filter((board) => !board.isHere);
-  const [text, buttons] = cut
-    ? [`${capital(cut)} is cut off. The others go on: press a button, switch a lamp, change a key.`, [button(`Connect ${cut} again`, "")]]
-    : ["These boards run on your computer. Cut one off, as if its power had failed, and see what goes on working.", others.map(({ name }) => button(`Cut off ${name}`, name))];
-  return make("section", { class: "demo", "aria-label": "Demo" }, make("p", { role: "status" }, text), make("p", { class: "buttons" }, ...buttons), error);
-}
+/** Sorts boards with problems first. */
+const boardOrder = ({ state }) => ({ away: 0, warning: 1 })[state] ?? 2;
 
-export const boards = {
+export const boardsSection = {
   title: "Boards",
-  filter: filter("boards", () => boards.draw()),
+  filter: listFilter("boards", () => boardsSection.render()),
 
   open() {
-    this.keep = keeper();
-    this.lead = make("div");
-    this.list = make("ul", { class: "boards" });
-    this.more = accesses();
-    return [this.lead, this.filter.element, this.list, this.more.element];
+    this.cached = elementCache();
+    this.intro = el("div");
+    this.list = el("ul", { class: "list" });
+    this.admin = adminPanel();
+    this.membership = "";
+    return [this.intro, this.filter.element, this.list, this.admin.element];
   },
 
-  draw() {
+  /** Reloads the URLs when a board joins, leaves or changes its state, because its address may have changed. */
+  async loadMembers() {
+    const membership = String([model.disconnectedAt, allBoards().map(({ id, state }) => id + state)]);
+    if (membership === this.membership) return;
+    this.membership = membership;
+    memberList = (await apiPost("v3/cluster/member/list").catch(() => ({}))).members || memberList;
+    this.render();
+  },
+
+  render() {
+    this.loadMembers();
     const all = allBoards();
-    const add = () => make("button", { class: all.length === 1 && "main", "data-id": "add", onclick: addBoard }, icon("plus"), all.length === 1 ? "Add a second board" : "Add a board");
-    const cut = house.cluster.demo;
-    // The boards of a demo admit no others.
-    const canAdd = typeof cut !== "string" && !house.lostAt && !hello.limits.readOnly && !hello.limits.prefix;
-    const news = [boardNews(), majority(), house.lostAt, canAdd, all.length];
-    const top = this.keep("lead", news, () => lead(...boardNews(), ...there([seats(), canAdd && add()])));
-    const troubles = house.troubles.map(({ host, why }) => ({ details: `on ${host}: ${why}`, fix: "" }));
-    const notes = [...house.cluster.conditions, ...troubles].map((note, place) => this.keep(`note ${place}`, note, () => make("p", { class: "note" }, ...explain(note))));
-    arrange(this.lead, there([top, ...notes, typeof cut === "string" && this.keep("demo", [cut, all.map(({ name }) => name)], demo)]));
-    const matches = this.filter.matcher();
-    const found = all.filter(({ name }) => matches(name));
-    this.filter.tell(found.length, all.length > BOARDS_OPEN_MAX ? all.length : 0);
-    const order = [...found].sort((one, other) => worst(one) - worst(other));
-    const waiting = (board) => [...house.devices.values()].filter((device) => device.board === board.name && device.wanted).length;
-    arrange(this.list, order.map((board) => this.keep(board.id, [board, waiting(board), pages], () => boardRow(board))));
-    this.more.draw();
+    const { conditions, demo } = model.cluster;
+    const names = all.map(({ name }) => name);
+    const addButton = () => el("button", { class: all.length === 1 && "main", "data-id": "add", onclick: openAddBoard }, icon("plus"), "Add a board");
+    const intro = () => sectionIntro(...toleranceSummary(), quorumBars(), canAddBoard() && addButton());
+    syncChildren(
+      this.intro,
+      this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), model.disconnectedAt, canAddBoard()], intro),
+      conditions.map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
+      model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
+      typeof demo === "string" && this.cached("demo", [demo, names], demoPanel),
+    );
+    const found = this.filter.apply(all, BOARDS_UNFILTERED_MAX, ({ name }) => [name]).sort((a, b) => boardOrder(a) - boardOrder(b));
+    syncChildren(this.list, found.map((board) => this.cached(board.id, [board, boardAddress(board), queuedDevices(board), failoverTargets], () => boardRow(board))));
+    this.admin.render();
   },
 };
-
-const RANKS = { away: 0, warning: 1 };
-const worst = ({ state }) => RANKS[state] ?? 2;

@@ -1,174 +1,156 @@
-// One device: its switch or slider, the line that says since when and why, and its place on a tile or in a row.
+// Renders one device as a tile, a row or a dialog's control, and sends its commands.
 
-import { icon, make, sentence, there } from "./dom.js";
-import { cause, house, isOld, stateWord, usesPower } from "./house.js";
-import { hasDay, sparkline } from "./past.js";
-import { hello, post } from "./server.js";
-import { capital, when } from "./words.js";
+import { bidi, el, errorLine, errorText, icon, isolate, joinNodes } from "./dom.js";
+import { capitalize, formatTimestamp, withMinus } from "./format.js";
+import { hasSparkline, sparkline } from "./history.js";
+import { apiPost, session } from "./server.js";
+import { describeCause, isOutdated, model, stateLabel, usesPower } from "./state.js";
 
-/** A board that has just obeyed reports it a moment later. Until then, the slider stays where it was let go. */
-const HELD_MS = 1000;
+/** A board reports a new level shortly after it confirms the command. The slider keeps its position for this long. */
+const REPORT_DELAY_MS = 1000;
 
-/** The newest commands, and why the last ones have failed. By the ids of their devices. */
-const asked = new Map();
-const refusals = new Map();
+/** The latest command and the latest error of each device, by device ID. */
+const latestCommands = new Map();
+const commandErrors = new Map();
 
-/** A command is over once the device has nothing left to do. That is heard a moment after the answer. */
+/** A command is complete when the device has no pending level. That event can arrive after the response. */
 function isBusy({ id, wanted }) {
-  const command = asked.get(id);
-  return Boolean(command) && (!command.isAnswered || Boolean(wanted));
+  const command = latestCommands.get(id);
+  return Boolean(command) && (!command.hasResponse || Boolean(wanted));
 }
 
-let changed = () => {};
+let notifyCommandChange = () => {};
 
-/** `redraw` is called when a command begins or ends. */
-export function onChange(redraw) {
-  changed = redraw;
+/** Registers the function to call when a command starts or ends. */
+export function onCommandChange(listener) {
+  notifyCommandChange = listener;
 }
 
-/** A command that its board has not seen waits for it. */
-const waits = ({ wanted }) => Boolean(wanted && wanted.waits);
+/** Whether the device has a command that its board has not received yet. */
+const isQueued = ({ wanted }) => wanted?.waits;
 
-/** The line below a name: since when it is so, and why. */
-function sinceLine(device) {
+/** The line below a device's name: its state, when it last changed, and why. */
+function deviceStatus(device) {
   const { wanted, reason, since, board, isKnown } = device;
-  const word = stateWord(device);
-  const at = since && when(since);
-  if (device.health === "failed") return `${isKnown ? `${word}. Failed` : `Failed${at ? ` at ${at}` : ""}`}: ${reason}`;
-  if (waits(device) && isOld(device)) return `${isKnown ? `${word}${at ? ` since ${at}` : ""}. ` : ""}Goes ${wanted.level} when ${board} is back`;
-  if (wanted && !isBusy(device)) return `${word}. Goes ${wanted.level}: ${wanted.why}`;
-  if (isOld(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
-  if (isOld(device)) return isKnown ? `Last known: ${word.toLowerCase()}${at ? ` since ${at}` : ""}` : `Not known: ${board} is off`;
-  if (reason) return capital(reason);
-  if (device.throttled) return `${word}. Throttled: it changes too often`;
-  return there([at ? `${word} since ${at}` : word, cause(device.by, board)]).join(", ");
+  const label = stateLabel(device);
+  const at = since && formatTimestamp(since);
+  const labelSince = at ? `${label} since ${at}` : label;
+  if (device.health === "failed") return [isKnown ? `${label}. Failed` : `Failed${at ? ` at ${at}` : ""}`, bidi`: ${reason}`];
+  if (isQueued(device) && isOutdated(device)) return [isKnown && `${labelSince}. `, bidi`Switches to ${wanted.level} when ${board} is back online`];
+  if (wanted && !isBusy(device)) return bidi`${label}. Waiting to switch to ${wanted.level}: ${wanted.why}`;
+  if (isOutdated(device) && device.kind === "sensor") return `Last known${at ? ` ${at}` : ""}`;
+  if (isOutdated(device)) return isKnown ? `Last known: ${labelSince}` : bidi`Unknown: ${board} is offline`;
+  if (reason) return isolate(capitalize(reason));
+  if (device.throttled) return `${label}. Throttled: it changes too often`;
+  return joinNodes([labelSince, describeCause(device.by, board)], ", ");
 }
 
-/** `on`: lit. `then`: from before. */
-export function lookOf(device) {
+/** The value of `data-appearance`, which selects the device's colours. */
+export function appearance(device) {
   if (device.health === "failed") return "failed";
-  if (isOld(device)) return "then";
+  if (isOutdated(device)) return "outdated";
   return device.isOn && usesPower(device) ? "on" : "off";
 }
 
-/** All that an element says of a device: if this is the same, it need not be made anew. */
-export function said(device) {
-  const lines = house.lines.get(device.board);
-  const day = new Date().toDateString();
-  return [device, isOld(device), isBusy(device), refusals.get(device.id), lines && lines.used.includes(device.line), canSwitch(device), hasDay(device), day];
+const isSimulated = ({ board, line }) => model.lines.get(board)?.used.includes(line);
+
+/** Everything that a device's element depends on, for `elementCache`. */
+export function renderInputs(device) {
+  return [device, isOutdated(device), isBusy(device), commandErrors.get(device.id), isSimulated(device), canSwitch(device), hasSparkline(device), new Date().toDateString()];
 }
 
-/** Without the majority, only the lamps of this board can be switched. */
-const canSwitch = (device) => !hello.limits.readOnly && !house.lostAt && (!isOld(device) || house.cluster.hasLeader);
+/** Without a quorum, only this board's devices can be switched. */
+const canSwitch = (device) => !session.limits.readOnly && !model.disconnectedAt && (!isOutdated(device) || model.cluster.hasLeader);
 
-/** Lets a device do something. While its board is away, the command waits and can be taken back. */
-export async function command(device, value) {
+/** Sends a command. If the device's board is offline, the command is queued and can be cancelled. */
+async function sendCommand(device, value) {
   if (isBusy(device)) return;
-  const given = { isAnswered: false };
-  asked.set(device.id, given);
-  refusals.delete(device.id);
-  changed();
-  const request = { board: device.board, name: device.key, value, when: isOld(device) ? "back" : "now" };
-  const answer = await post("device", request).catch((error) => ({ error: error.message }));
-  if (answer.error) refusals.set(device.id, answer.error.replace(`${device.id}: `, ""));
-  given.isAnswered = true;
-  changed();
+  const command = { hasResponse: false };
+  latestCommands.set(device.id, command);
+  commandErrors.delete(device.id);
+  notifyCommandChange();
+  const request = { board: device.board, name: device.key, value, when: isOutdated(device) ? "back" : "now" };
+  const response = await apiPost("device", request).catch((error) => ({ error: error.message }));
+  if (response.error) commandErrors.set(device.id, response.error.replace(`${device.id}: `, ""));
+  command.hasResponse = true;
+  notifyCommandChange();
   setTimeout(() => {
-    if (asked.get(device.id) === given) asked.delete(device.id);
-    changed();
-  }, answer.error || request.when === "back" ? 0 : HELD_MS);
+    if (latestCommands.get(device.id) === command) latestCommands.delete(device.id);
+    notifyCommandChange();
+  }, response.error || request.when === "back" ? 0 : REPORT_DELAY_MS);
 }
 
-const labelOf = ({ name, room }) => `${name}, ${room}`;
+const accessibleName = ({ name, room }) => `${name}, ${room}`;
 
-function button(device, text, value, label) {
-  const attributes = { class: "act", "data-id": device.id, disabled: !canSwitch(device), "aria-label": `${label || text}: ${labelOf(device)}` };
-  return make("button", { ...attributes, onclick: () => command(device, value) }, text);
+function commandButton(device, text, value, label) {
+  const attributes = { class: "action", "data-id": device.id, disabled: !canSwitch(device), "aria-label": `${label || text}: ${accessibleName(device)}` };
+  return el("button", { ...attributes, onclick: () => sendCommand(device, value) }, text);
 }
 
-/** The control of a device: a switch, or what it needs instead. */
-function control(device, className, picture) {
+/** A switch, or the buttons that replace it in the device's current state. */
+function deviceControl(device, className, picture) {
   if (device.kind === "sensor") return null;
-  if (device.kind === "input") {
-    const lines = house.lines.get(device.board);
-    return lines && lines.used.includes(device.line) && !isOld(device) ? button(device, "Press", "press") : null;
-  }
-  if (waits(device) && !isBusy(device)) return button(device, "Cancel", "cancel", `Cancel ${device.wanted.level}`);
-  if (device.momentary) return isOld(device) ? null : button(device, "Pulse", "pulse");
+  if (device.kind === "input") return isSimulated(device) && !isOutdated(device) ? commandButton(device, "Press", "press") : null;
+  if (isQueued(device) && !isBusy(device)) return commandButton(device, "Cancel", "cancel", `Cancel ${device.wanted.level}`);
+  if (device.momentary) return isOutdated(device) ? null : commandButton(device, "Pulse", "pulse");
   if (device.health === "failed" || !device.isKnown) {
-    if (device.wanted) return button(device, "Try again", device.wanted.level);
-    return make("span", { class: "buttons" }, button(device, "Off", "off"), button(device, "On", "on"));
+    if (device.wanted) return commandButton(device, "Retry", device.wanted.level);
+    return el("span", { class: "buttons" }, commandButton(device, "Off", "off"), commandButton(device, "On", "on"));
   }
-  const attributes = { class: className, role: "switch", "data-id": device.id, "aria-label": labelOf(device), "aria-checked": String(device.isOn) };
-  const busy = isBusy(device) && "true";
-  const act = () => command(device, device.isOn ? "off" : "on");
-  return make("button", { ...attributes, "aria-busy": busy, disabled: !canSwitch(device), onclick: act }, picture, make("span", { class: "rocker" }));
+  const attributes = { class: className, role: "switch", "data-id": device.id, "aria-label": accessibleName(device), "aria-checked": String(device.isOn) };
+  const onclick = () => sendCommand(device, device.isOn ? "off" : "on");
+  return el("button", { ...attributes, "aria-busy": isBusy(device) && "true", disabled: !canSwitch(device), onclick }, picture, el("span", { class: "rocker" }));
 }
 
-function slider(device) {
-  if (!device.dims || device.momentary || !device.isKnown || isOld(device) || device.wanted) return null;
-  const fill = () => level.style.setProperty("--level", level.value / 100);
-  // A report that comes meanwhile does not take it from the finger.
-  const hold = () => level.setAttribute("data-held", "");
-  const release = () => {
-    level.removeAttribute("data-held");
-    changed();
+function levelSlider(device) {
+  if (!device.dims || device.momentary || !device.isKnown || isOutdated(device) || device.wanted) return null;
+  const updateFill = () => input.style.setProperty("--level", input.value / 100);
+  const oninput = () => {
+    // Prevents a report from replacing the slider while the user drags it.
+    setAttr(input, "data-held", true);
+    updateFill();
   };
-  const move = () => {
-    hold();
-    fill();
+  const onchange = async () => {
+    await sendCommand(device, input.value === "0" ? "off" : `${input.value}%`);
+    setTimeout(() => {
+      setAttr(input, "data-held", false);
+      notifyCommandChange();
+    }, REPORT_DELAY_MS);
   };
-  const set = async () => {
-    await command(device, level.value === "0" ? "off" : `${level.value}%`);
-    setTimeout(release, HELD_MS);
-  };
-  const level = make("input", {
-    type: "range",
-    min: "0",
-    max: "100",
-    step: "5",
-    value: device.level,
-    "data-id": `${device.id} level`,
-    "aria-label": `Level: ${labelOf(device)}`,
-    disabled: !canSwitch(device),
-    oninput: move,
-    onchange: set,
-  });
-  fill();
-  return level;
+  const attributes = { type: "range", min: "0", max: "100", step: "5", value: device.level, "data-id": `${device.id} level` };
+  const input = el("input", { ...attributes, "aria-label": `Level: ${accessibleName(device)}`, disabled: !canSwitch(device), oninput, onchange });
+  updateFill();
+  return input;
 }
 
-const errorOf = (device) => refusals.has(device.id) && make("p", { class: "error", role: "alert" }, ...sentence(capital(refusals.get(device.id))));
+const commandError = ({ id }) => commandErrors.has(id) && errorLine(errorText({ message: commandErrors.get(id) }));
 
-/** `open` shows what else is known of the device. */
-function words(device, open, ...parts) {
-  const attributes = { class: "words", "aria-haspopup": "dialog", "data-id": `${device.id} words`, onclick: () => open(device) };
-  return make("button", attributes, make("span", { class: "name" }, device.name), ...there(parts));
+/** The device's name, as a button that calls `openDetails`. */
+function detailsButton(device, openDetails, ...children) {
+  const attributes = { class: "caption", "aria-haspopup": "dialog", "data-id": `${device.id} details`, onclick: () => openDetails(device) };
+  return el("button", attributes, el("span", { class: "name", dir: "auto" }, device.name), children);
 }
 
-const about = (device) => make("span", { class: "since" }, sinceLine(device));
+const statusSpan = (device) => el("span", { class: "subtitle" }, deviceStatus(device));
 
-/** A favourite: the upper half switches, the words open what is known of it. */
-export function tile(device, open) {
+/** A favourite. The upper half is the switch, and the lower half opens the details. */
+export function deviceTile(device, openDetails) {
   const picture = icon(device.picture);
-  const own = control(device, "top", picture);
-  const top = own && own.matches(".top") ? own : make("div", { class: "top" }, picture, own);
-  return make("li", { class: "tile", "data-look": lookOf(device) }, ...there([top, words(device, open, about(device)), slider(device), errorOf(device)]));
+  const control = deviceControl(device, "top", picture);
+  const top = control?.matches(".top") ? control : el("div", { class: "top" }, picture, control);
+  return el("li", { class: "tile", "data-appearance": appearance(device) }, top, detailsButton(device, openDetails, statusSpan(device)), levelSlider(device), commandError(device));
 }
 
-export function row(device, open) {
-  const look = lookOf(device);
+export function deviceRow(device, openDetails) {
   if (device.kind === "sensor" && device.isKnown) {
-    const value = make("span", { class: "number" }, device.state.replace("-", "−"), make("small", {}, ` ${device.unit}`));
-    const side = isOld(device) || device.throttled ? about(device) : sparkline(device);
-    return make("li", { class: "row sensor", "data-look": look }, words(device, open, side, value));
+    const value = el("span", { class: "number" }, isolate(withMinus(device.state)), el("small", {}, bidi` ${device.unit}`));
+    const trend = isOutdated(device) || device.throttled ? statusSpan(device) : sparkline(device);
+    return el("li", { class: "row sensor", "data-appearance": appearance(device) }, detailsButton(device, openDetails, trend, value));
   }
-  return make("li", { class: "row", "data-look": look }, ...there([words(device, open, about(device)), control(device, "switch"), slider(device), errorOf(device)]));
+  return el("li", { class: "row", "data-appearance": appearance(device) }, detailsButton(device, openDetails, statusSpan(device)), deviceControl(device, "switch"), levelSlider(device), commandError(device));
 }
 
-/** The same in a window of its own. */
-export function now(device) {
-  if (device.kind === "sensor") return null;
-  const parts = [make("p", {}, sinceLine(device)), control(device, "switch"), slider(device), errorOf(device)];
-  return make("div", { class: "now", "data-look": lookOf(device) }, ...there(parts));
+/** The state and the controls in a device's dialog. */
+export function devicePanel(device) {
+  return el("div", { class: "panel", "data-appearance": appearance(device) }, el("p", {}, deviceStatus(device)), deviceControl(device, "switch"), levelSlider(device), commandError(device));
 }

@@ -1,41 +1,48 @@
-// Elements, pictures and windows. Every text of a user stays text: strings become text nodes, and nothing here reads markup.
+// DOM helpers, icons and dialogs. Strings always become text nodes, so user text is never parsed as HTML.
 
-/** Makes an element. Attributes that are false, null or undefined are left out; `onclick` and the like are listeners. */
-export function make(name, attributes = {}, ...children) {
+import { capitalize } from "./format.js";
+
+/** Flattens nested lists and drops falsy items, so that callers can write `condition && element`. */
+export const compact = (parts) => parts.flat(Infinity).filter(Boolean);
+
+/** Creates an element. Attributes such as `onclick` become event listeners. */
+export function el(name, attributes = {}, ...children) {
   const element = document.createElement(name);
   for (const [key, value] of Object.entries(attributes)) {
     if (key.startsWith("on")) element.addEventListener(key.slice(2), value);
-    else set(element, key, value);
+    else setAttr(element, key, value);
   }
-  element.append(...there(children));
+  element.append(...compact(children));
   return element;
 }
 
-/** Leaves out what is not there: nothing, false, an empty text, and a count of 0. */
-export const there = (parts) => parts.flat().filter(Boolean);
-
-/** The same for parts of a drawing. */
-export function draw(name, attributes = {}, ...children) {
+/** Creates an SVG element. */
+export function svgEl(name, attributes = {}, ...children) {
   const element = document.createElementNS("http://www.w3.org/2000/svg", name);
   for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
   element.append(...children);
   return element;
 }
 
-/** Sets or removes an attribute, if that changes anything. */
-export function set(element, key, value) {
+/** Sets an attribute if its value has changed. False, null and undefined remove the attribute. */
+export function setAttr(element, key, value) {
   const text = value === true ? "" : value;
   if (value === false || value === null || value === undefined) element.removeAttribute(key);
   else if (element.getAttribute(key) !== String(text)) element.setAttribute(key, text);
 }
 
-/** Changes a text only if it differs, so that screen readers say each news once. */
-export function say(element, text) {
-  if (element.textContent !== text) element.textContent = text;
+export const setContent = (element, ...children) => element.replaceChildren(...compact(children));
+
+export const plainText = (...children) => el("p", {}, children).textContent;
+
+/** Updates a live region only if its text has changed, so that screen readers announce each message once. */
+export function announce(element, content) {
+  if (element.textContent !== plainText(content)) setContent(element, content);
 }
 
-/** Gives a parent exactly these children. Those that stay are not touched, so that they keep the focus. */
-export function arrange(parent, elements) {
+/** Sets a parent's children without moving those that are already in place, so that they keep the focus. */
+export function syncChildren(parent, ...children) {
+  const elements = compact(children);
   const wanted = new Set(elements);
   for (const child of [...parent.children]) if (!wanted.has(child)) child.remove();
   elements.forEach((element, index) => {
@@ -43,32 +50,67 @@ export function arrange(parent, elements) {
   });
 }
 
-/** Keeps elements by their ids while they say the same: their texts can be selected, and a finger on them is not disturbed. */
-export function keeper() {
-  const kept = new Map();
-  return (id, said, build) => {
-    const text = JSON.stringify(said);
-    const before = kept.get(id);
-    if (before && (before.text === text || before.element.querySelector("[data-held]"))) return before.element;
+/**
+ * Returns a function that caches elements by ID, and rebuilds an element only when its `inputs` change.
+ * This preserves text selections. An element that the user is dragging (`data-held`) is never rebuilt.
+ */
+export function elementCache() {
+  const cache = new Map();
+  return (id, inputs, build) => {
+    const text = JSON.stringify(inputs);
+    const cached = cache.get(id);
+    if (cached && (cached.text === text || cached.element.querySelector("[data-held]"))) return cached.element;
     const element = build();
-    kept.set(id, { text, element });
+    cache.set(id, { text, element });
     return element;
   };
 }
 
-const order = new Intl.Collator(undefined, { numeric: true });
+/** Isolates user text, so that a right-to-left name has its own direction and cannot reorder the text around it. */
+export const isolate = (value) => (value && typeof value === "string" ? el("bdi", {}, value) : value);
 
-/** Sorts by a text, with numbers in it as numbers: GPIO9 comes before GPIO10. */
-export function byText(text) {
-  return (one, other) => order.compare(text(one), text(other));
+/** A template tag that returns a list of nodes, with each inserted string isolated. */
+export const bidi = (texts, ...values) => texts.map((text, index) => [text, isolate(values[index])]);
+
+export const joinNodes = (parts, separator) => parts.filter(Boolean).map((part, index) => [index && separator, part]);
+
+/** `a, b and c`, with each name isolated. */
+export const nameList = (names, last = " and ") => names.map((name, index) => [index && (index < names.length - 1 ? ", " : last), isolate(name)]);
+
+const inlineCode = (text) => el("code", { dir: "ltr" }, text);
+
+/** Renders text in which `commands` are enclosed in backticks. */
+export const prose = (text, renderCode = copyableCode) => text.split("`").map((part, index) => (index % 2 ? renderCode(part) : part));
+
+/** An error message may quote user input in backticks, so its code spans get no copy button. */
+export const errorText = (error) => prose(capitalize(error.message), inlineCode);
+
+export const errorLine = (...children) => el("p", { class: "error", role: "alert" }, children);
+
+export const showError = (element, error) => setContent(element, errorText(error));
+
+/** A paragraph of secondary text. */
+export const mutedLine = (...children) => el("p", { class: "muted" }, children);
+
+export const statusLine = (...children) => el("p", { class: "muted", role: "status" }, children);
+
+export const buttonRow = (...children) => el("p", { class: "buttons" }, children);
+
+export const textInput = (attributes) => el("input", { dir: "auto", autocomplete: "off", autocapitalize: "none", spellcheck: "false", ...attributes });
+
+export const labelled = (text, input) => [el("label", { for: input.id }, text), input];
+
+/** A form that calls `submit`, and shows the error if `submit` throws one. */
+export function submitForm(buttonText, submit, ...fields) {
+  const message = errorLine();
+  const onsubmit = (event) => {
+    event.preventDefault();
+    submit().catch((error) => showError(message, error));
+  };
+  return el("form", { onsubmit }, fields, message, el("button", { class: "main" }, buttonText));
 }
 
-/** A sentence in which `commands` between backquotes are set as such. */
-export function sentence(text) {
-  return text.split("`").map((part, index) => (index % 2 ? make("code", {}, part) : part));
-}
-
-/** Paths for a field of 24 by 24. */
+/** SVG paths on a 24 by 24 grid. */
 const ICONS = {
   __proto__: null,
   lamp: "M9.5 18h5M10.5 21h3M12 3a6 6 0 0 0-3.5 10.9c.7.6 1 1.3 1 2.1h5c0-.8.3-1.5 1-2.1A6 6 0 0 0 12 3z",
@@ -83,60 +125,62 @@ const ICONS = {
   door: "M6.5 20.5v-17h11v17M4 20.5h16M14.5 12v.6",
   motion: "M12 5.2v.1M9 20l2.5-5.5-2-2.5L11 8l3 2.5 2.5.5M13 15l2 5M9.5 9.5 7.5 12",
   good: "M5 12.5l4.5 4.5L19 7.5",
-  warn: "M12 4 21 19.5H3zM12 10v4.5M12 17v.1",
-  bad: "M7 7l10 10M17 7 7 17",
+  warning: "M12 4 21 19.5H3zM12 10v4.5M12 17v.1",
+  error: "M7 7l10 10M17 7 7 17",
   next: "M9.5 6l6 6-6 6",
   close: "M6 6l12 12M18 6 6 18",
   phone: "M7.5 3h9v18h-9zM11 18h2",
   save: "M12 4v11M7.5 10.5 12 15l4.5-4.5M5 19.5h14",
   plus: "M12 5v14M5 12h14",
+  copy: "M9 9h11v11H9zM15 5V4H4v11h1",
+  info: "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18zM12 11v5M12 8v.1",
 };
 
-export function icon(name) {
-  const path = ICONS[name] || ICONS.lamp;
-  return draw("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": "true" }, draw("path", { d: path }));
+export const icon = (name) => svgEl("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": "true" }, svgEl("path", { d: ICONS[name] || ICONS.lamp }));
+
+/** Opens a modal dialog, which is a bottom sheet on a phone. Escape or a tap outside closes it. */
+export function openDialog(title, subtitle, ...children) {
+  const close = el("button", { class: "close", "aria-label": "Close", onclick: () => dialog.close() }, icon("close"));
+  const heading = el("div", {}, el("h2", { class: "clamp", dir: "auto", tabindex: "-1", autofocus: true }, title), mutedLine(subtitle));
+  const attributes = { "aria-label": title, onclose: () => dialog.remove(), onclick: (event) => event.target === dialog && dialog.close() };
+  const dialog = el("dialog", attributes, el("div", { class: "inside" }, el("header", {}, heading, close), children));
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
 }
 
-/** Opens a window: from below on a phone, in the middle elsewhere. Escape and a tap beside it close it. */
-export function openWindow(title, about, ...children) {
-  const close = make("button", { class: "plain close", "aria-label": "Close", onclick: () => window.close() }, icon("close"));
-  const head = make("div", {}, make("h2", { tabindex: "-1", autofocus: true }, title), about && make("p", { class: "about" }, about));
-  const window = make("dialog", {
-    "aria-label": title,
-    onclose: () => window.remove(),
-    onclick: (event) => event.target === window && window.close(),
-  });
-  window.append(make("div", { class: "inside" }, make("header", {}, head, close), ...children));
-  document.body.append(window);
-  window.showModal();
-  return window;
-}
-
-/** Says what was done, with a way back. It stays until it is closed or replaced, because nobody reads at a fixed speed. */
-export function tellDone(text, undo) {
-  const done = document.getElementById("done");
-  const end = () => done.replaceChildren();
-  const back = () => {
-    end();
-    undo();
+/** Confirms an action. `undo` is an optional async function. There is no timeout, because reading speeds differ. */
+export function showToast(content, undo) {
+  const toast = document.getElementById("toast");
+  const dismiss = () => setContent(toast);
+  const onclick = () => {
+    dismiss();
+    undo().catch((error) => showToast(errorText(error)));
   };
-  const close = make("button", { class: "close", "aria-label": "Close this message", onclick: end }, icon("close"));
-  done.replaceChildren(make("p", {}, make("span", {}, text), undo && make("button", { onclick: back }, "Undo"), close));
+  const close = el("button", { class: "close", "aria-label": "Close this message", onclick: dismiss }, icon("close"));
+  setContent(toast, el("p", {}, el("span", {}, content), undo && el("button", { onclick }, "Undo"), close));
 }
 
-/** What a section shows first: its news, and what to do. */
-export function lead(title, text, ...more) {
-  return make("section", { class: "lead" }, make("div", {}, make("h2", {}, title), text && make("p", {}, ...sentence(text))), ...more);
+/** The summary at the top of a section. */
+export const sectionIntro = (title, text, ...more) => el("section", { class: "intro" }, el("div", {}, el("h2", {}, title), el("p", {}, text)), more);
+
+/** Copies an element's text. Only secure contexts have a clipboard API, so this also selects the text as a fallback. */
+function copyText(element) {
+  getSelection().selectAllChildren(element);
+  return navigator.clipboard?.writeText(element.textContent).then(() => true, () => false);
 }
 
-/** A line to copy. Browsers let pages write to the clipboard only by https or on the same machine, so it can be selected by a tap, too. */
-export function copied(text) {
-  const code = make("pre", {}, text);
-  const copy = async () => {
-    getSelection().selectAllChildren(code);
-    const isCopied = await navigator.clipboard?.writeText(text).then(() => true, () => false);
-    button.textContent = isCopied ? "Copied" : "Selected";
-  };
-  const button = make("button", { onclick: copy }, "Copy");
-  return make("div", { class: "copy" }, code, button);
+/** A command within a sentence. A tap copies it. */
+function copyableCode(text) {
+  const code = inlineCode(text);
+  const onclick = async () => (await copyText(code)) && button.lastChild.replaceWith(icon("good"));
+  const button = el("button", { class: "command", title: "Copy", "aria-label": `Copy ${text}`, onclick }, code, icon("copy"));
+  return button;
+}
+
+/** A block of text with a copy button. */
+export function copyBlock(text) {
+  const code = el("code", { dir: "auto" }, text);
+  const button = el("button", { onclick: async () => setContent(button, (await copyText(code)) ? "Copied" : "Selected") }, "Copy");
+  return el("div", { class: "copy" }, code, button);
 }

@@ -1,215 +1,181 @@
-// Home: favourites as large tiles, and the rooms with all that is in them.
+// The Home section: favourites as large tiles, and the devices of each room.
 
-import { addBoard, addPhone } from "./access.js";
+import { canAddBoard, openAddBoard, openAddPhone } from "./access.js";
 import { automationList } from "./automations.js";
-import { arrange, byText, copied, icon, keeper, lead, make, openWindow, sentence, tellDone, there } from "./dom.js";
-import { lookOf, now, row, said, tile } from "./device.js";
-import { allBoards, house } from "./house.js";
-import { pastOf } from "./past.js";
-import { filter } from "./search.js";
-import { digits, hello, post, write } from "./server.js";
-import { capital } from "./words.js";
+import { appearance, devicePanel, deviceRow, deviceTile, renderInputs } from "./device.js";
+import { bidi, buttonRow, compact, copyBlock, el, elementCache, errorLine, errorText, icon, labelled, mutedLine, openDialog, prose, sectionIntro, setContent, showToast, submitForm, syncChildren } from "./dom.js";
+import { byText, capitalize } from "./format.js";
+import { historyView } from "./history.js";
+import { listFilter } from "./search.js";
+import { apiPost, session, writeKey } from "./server.js";
+import { allBoards, allDevices, model } from "./state.js";
 
-/** With more devices than this, rooms in which nothing is on are folded, and a search stands above them. */
-const DEVICES_OPEN_MAX = 30;
+/** With more devices than this, the search field appears, and rooms in which nothing is on are collapsed. */
+const DEVICES_EXPANDED_MAX = 30;
 
-const PICTURES = {
+const ICONS_BY_KIND = {
   output: ["lamp", "ceiling", "floor", "fan", "blinds", "heater", "pump", "plug"],
   input: ["button", "door", "motion"],
   sensor: [],
 };
 
-export const isWide = () => matchMedia("(min-width: 44rem)").matches;
+const isWideScreen = () => matchMedia("(min-width: 44rem)").matches;
 
-/** How many columns of rooms there is space for. */
-const columnsNow = () => (isWide() ? Math.max(1, Math.floor((innerWidth - 124) / 262)) : 1);
+const columnCount = () => (isWideScreen() ? Math.max(1, Math.floor((innerWidth - 124) / 262)) : 1);
 
-/** Asks for name, room and picture, and whether the device is a favourite. All boards, phones and Home Assistant show them. */
-function edit(device) {
-  const rooms = [...new Set([...house.devices.values()].map(({ room }) => room))].sort();
-  const field = (id, value, more) => make("input", { id, value, autocomplete: "off", maxlength: "80", ...more });
-  const [name, room] = [field("own-name", device.name), field("own-room", device.room, { list: "rooms" })];
-  const favourite = make("input", { type: "checkbox", id: "favourite" });
-  favourite.checked = device.favourite;
-  const error = make("p", { class: "error", role: "alert" });
-  const pictures = PICTURES[device.kind].map((picture) => {
-    const choice = make("input", { type: "radio", name: "picture", value: picture, "aria-label": picture });
-    choice.checked = picture === device.picture;
-    return make("label", {}, choice, icon(picture));
-  });
-  const save = async (event) => {
-    event.preventDefault();
-    const picture = form.querySelector("[name=picture]:checked");
-    const own = (text, usual) => (text.trim() === capital(usual) ? "" : text.trim());
-    const label = { name: own(name.value, device.key), room: own(room.value, device.board), picture: picture && picture.value, favourite: favourite.checked };
+/** Edits a device's label: its name, room and icon, and whether it is a favourite. */
+function openLabelEditor(device) {
+  const rooms = [...new Set(allDevices().map(({ room }) => room))].sort();
+  const field = (id, value, list) => el("input", { id, value, list, dir: "auto", autocomplete: "off", maxlength: "80" });
+  const [name, room] = [field("label-name", device.name), field("label-room", device.room, "rooms")];
+  const favourite = el("input", { type: "checkbox", checked: device.favourite });
+  const choices = ICONS_BY_KIND[device.kind].map((value) => el("label", {}, el("input", { type: "radio", name: "picture", value, "aria-label": value, checked: value === device.picture }), icon(value)));
+  const save = async () => {
+    const unlessDefault = (input, fallback) => input.value.trim() !== capitalize(fallback) && input.value.trim();
+    const picture = dialog.querySelector("[name=picture]:checked")?.value;
+    const label = { name: unlessDefault(name, device.key), room: unlessDefault(room, device.board), picture, favourite: favourite.checked };
     for (const key of Object.keys(label)) if (!label[key]) delete label[key];
-    const key = digits(`devices/${device.id}/label`);
-    try {
-      const before = await write(key, Object.keys(label).length ? JSON.stringify(label) : null);
-      window.close();
-      tellDone(`Saved for everybody: ${name.value.trim() || capital(device.key)}`, () => write(key, before).catch((refused) => tellDone(refused.message)));
-    } catch (refused) {
-      error.replaceChildren(...sentence(refused.message));
-    }
+    const key = `devices/${device.id}/label`;
+    const previous = await writeKey(key, Object.keys(label).length ? JSON.stringify(label) : null);
+    dialog.close();
+    showToast(bidi`Saved ${label.name || capitalize(device.key)}`, () => writeKey(key, previous));
   };
-  const form = make(
-    "form",
-    { onsubmit: save },
-    make("label", { for: "own-name" }, "Name"),
-    name,
-    make("label", { for: "own-room" }, "Room"),
-    room,
-    make("datalist", { id: "rooms" }, ...rooms.map((value) => make("option", { value }))),
-    pictures.length > 0 && make("fieldset", { class: "kinds" }, make("legend", {}, "Picture"), ...pictures),
-    device.kind === "output" && make("label", { class: "check" }, favourite, "Favourite: shown first, as a large tile"),
-    error,
-    make("button", { class: "main" }, "Save"),
-  );
-  const window = openWindow("Name and room", device.id, form);
+  const fields = [
+    labelled("Name", name),
+    labelled("Room", room),
+    el("datalist", { id: "rooms" }, rooms.map((value) => el("option", { value }))),
+    choices.length && el("fieldset", { class: "icons" }, el("legend", {}, "Icon"), choices),
+    device.kind === "output" && el("label", { class: "check" }, favourite, "Favourite: show first, as a large tile"),
+  ];
+  const dialog = openDialog("Name and room", bidi`${device.id}`, submitForm("Save", save, fields));
 }
 
-/** The window that is open, so that it follows what happens. */
-let shown = null;
+/** Updates the open device dialog. */
+let renderDeviceDialog = () => {};
 
-/** What is known of a device: its control, what switches it, and its past. */
-function details(device) {
-  const [keep, control] = [keeper(), make("div", { hidden: device.kind === "sensor" })];
-  const automations = make("div");
-  const facts = device.line && `at ${device.line}`;
-  const change = !hello.limits.readOnly && make("button", { onclick: () => (window.close(), edit(device)) }, "Name and room");
-  const window = openWindow(device.name, `${device.room} · ${device.id}`, make("div", { class: "details" }, control, automations, pastOf(device)));
-  window.firstChild.append(...there([facts && make("p", { class: "about" }, capital(facts)), change && make("p", { class: "buttons" }, change)]));
-  const draw = () => {
-    const known = house.devices.get(device.id);
-    if (!known) return;
-    arrange(control, there([keep("now", said(known), () => now(known) || make("div"))]));
-    arrange(automations, [keep("automations", [known.wires, known.schedule, known.progress, new Date().toDateString()], () => automationList(known))]);
+/** Shows a device's controls, automations and history. */
+function openDeviceDialog(device) {
+  const [cached, control, automations] = [elementCache(), el("div", { hidden: device.kind === "sensor" }), el("div")];
+  const onclick = () => {
+    dialog.close();
+    openLabelEditor(device);
+  };
+  const footer = [device.line && mutedLine(bidi`Connected to ${device.line}`), !session.limits.readOnly && buttonRow(el("button", { onclick }, "Name and room"))];
+  const dialog = openDialog(device.name, bidi`${device.room} · ${device.id}`, el("div", { class: "details" }, control, automations, historyView(device)), footer);
+  renderDeviceDialog = () => {
+    const current = model.devices.get(device.id);
+    if (!current || !dialog.isConnected) return;
+    syncChildren(control, cached("panel", renderInputs(current), () => devicePanel(current)));
+    syncChildren(automations, cached("automations", [current.wires, current.schedule, current.progress, new Date().toDateString()], () => automationList(current)));
     automations.hidden = automations.firstChild.hidden;
   };
-  draw();
-  shown = { window, draw };
+  renderDeviceDialog();
 }
 
-/** Boards of a demo have lines that exist only in memory. */
-function simulated(board) {
-  const lines = house.lines.get(board);
-  if (hello.limits.readOnly) return null;
-  const error = make("p", { class: "error", role: "alert" });
-  const add = (text, value, line) => {
-    const use = async () => {
-      const name = lines.free.includes(line) ? line : lines.free[0];
-      const answer = await post("device", { board, name, value }).catch((refused) => ({ error: refused.message }));
-      error.textContent = answer.error || "";
+/** Buttons that create devices on a board's simulated lines. */
+function simulatorButtons(board) {
+  const message = errorLine();
+  const button = (text, value, line) => {
+    const onclick = async () => {
+      const { free } = model.lines.get(board);
+      const response = await apiPost("device", { board, name: free.includes(line) ? line : free[0], value }).catch((error) => ({ error: error.message }));
+      setContent(message, response.error);
     };
-    return make("button", { "aria-label": `${text} on ${board}`, onclick: use }, icon("plus"), text);
+    return el("button", { "aria-label": `${text} on ${board}`, onclick }, icon("plus"), text);
   };
-  return make("div", { class: "more" }, make("p", { class: "buttons" }, add("Simulated lamp", "on", "GPIO17"), add("Simulated button", "input", "GPIO27")), error);
+  return el("div", { class: "more" }, buttonRow(button("Simulated lamp", "on", "GPIO17"), button("Simulated button", "input", "GPIO27")), message);
 }
 
-/** The first start: what to do next, instead of empty sections. */
-function firstSteps() {
-  const step = (title, text, ...more) => make("li", {}, make("h3", {}, title), make("p", {}, ...sentence(text)), ...more);
-  const here = hello.board ? capital(hello.board) : "This board";
-  return make(
-    "section",
-    { class: "first" },
-    make("h2", {}, `${here} is ready. What should it switch?`),
-    make(
-      "ol",
-      { class: "steps" },
-      step(
-        "Connect a lamp",
-        "For a first try without wires, let this page switch the board’s own LED. Paste this on the board:",
-        // Pasted twice, it must not break the file.
-        copied(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\n' | sudo tee -a $f; sudo systemctl restart solder`),
-        make("p", { class: "about" }, ...sentence("The lamp appears here by itself. On a computer, `solder demo` shows a whole house.")),
-      ),
-      step("Open this page on a phone", "Scan a code with its camera. It works once.", make("button", { onclick: addPhone }, icon("phone"), "Show the code")),
-      allBoards().length < 3 && step("Add two boards", "With three, the house goes on when one of them fails.", make("button", { onclick: addBoard }, icon("plus"), "Add a board")),
+/** Shown while the cluster has no devices. */
+function gettingStarted() {
+  const step = (title, text, ...more) => el("li", {}, el("h3", {}, title), el("p", {}, text), more);
+  const steps = [
+    step(
+      "Add a device",
+      "Start with the board’s built-in LED, which needs no wiring. Run this on the board:",
+      // The grep makes it safe to run the command twice.
+      copyBlock(`f=/etc/solder/solder.toml\nsudo grep -q '^.devices.led]' $f || printf '\\n[devices.led]\\nled = "ACT"\\n' | sudo tee -a $f; sudo systemctl restart solder`),
+      mutedLine(prose("The LED appears here automatically. For a simulated home, run `solder demo` on a computer.")),
     ),
-  );
+    step("Connect a phone", "Scan a one-time QR code with the phone’s camera.", el("button", { onclick: openAddPhone }, icon("phone"), "Show QR code")),
+    allBoards().length < 3 && canAddBoard() && step("Add boards", "With three boards, the cluster keeps working if one fails.", el("button", { onclick: openAddBoard }, icon("plus"), "Add a board")),
+  ];
+  return el("section", { class: "welcome" }, el("h2", {}, bidi`${session.board} is ready`), el("ol", { class: "steps" }, steps));
 }
 
-/** Puts each room below the shortest column, so that more of them fit on a wall. */
-function inColumns(rooms) {
-  const columns = Array.from({ length: Math.min(columnsNow(), rooms.length) }, () => ({ size: 0, parts: [] }));
+/** Adds each room to the shortest column, so that more rooms fit on a wall display. */
+function arrangeInColumns(rooms) {
+  const columns = Array.from({ length: Math.min(columnCount(), rooms.length) }, () => ({ size: 0, elements: [] }));
   for (const { element, size } of rooms) {
     const shortest = columns.reduce((best, column) => (column.size < best.size ? column : best));
-    shortest.parts.push(element);
+    shortest.elements.push(element);
     shortest.size += 1 + size;
   }
-  return columns.map(({ parts }) => parts);
+  return columns.map(({ elements }) => elements);
 }
 
-const rank = ({ kind }) => ["output", "input", "sensor"].indexOf(kind);
+const kindOrder = ({ kind }) => ["output", "input", "sensor"].indexOf(kind);
 
-export const home = {
+export const homeSection = {
   title: "Home",
-  filter: filter("devices", () => home.draw()),
+  filter: listFilter("devices", () => homeSection.render()),
 
   open() {
-    this.keep = keeper();
-    /** Rooms that somebody has opened or folded. */
-    this.chosen = new Map();
-    this.tiles = make("ul", { class: "tiles", "aria-label": "Favourites" });
-    this.rooms = make("div", { class: "rooms" });
-    this.hint = make("p", { class: "about hint" }, "Tap the words of a device to give it a name and a room, or to make it a favourite.");
-    this.place = make("div");
-    return [make("h2", { class: "hidden" }, "Home"), this.filter.element, this.tiles, this.rooms, this.hint, this.place];
+    this.cached = elementCache();
+    /** The rooms that the user has expanded (true) or collapsed (false). */
+    this.expanded = new Map();
+    this.tiles = el("ul", { class: "tiles", "aria-label": "Favourites" });
+    this.rooms = el("div", { class: "rooms" });
+    this.hint = el("p", { class: "muted hint" }, "Tap a device’s name to rename it, move it to a room or make it a favourite.");
+    this.empty = el("div");
+    return [el("h2", { class: "hidden" }, "Home"), this.filter.element, this.tiles, this.rooms, this.hint, this.empty];
   },
 
-  draw() {
-    if (shown && shown.window.isConnected) shown.draw();
-    const all = [...house.devices.values()];
-    const devicesOf = (board) => all.filter((device) => device.board === board).length;
-    const simulators = [...house.lines].filter(([board, { free }]) => free.length && devicesOf(board) < 2).map(([board]) => board);
+  render() {
+    renderDeviceDialog();
+    const all = allDevices();
+    const { readOnly } = session.limits;
+    const offersSimulator = ([board, { free }]) => !readOnly && free.length && all.filter((device) => device.board === board).length < 2;
+    const simulators = [...model.lines].filter(offersSimulator).map(([board]) => board);
     const isEmpty = !all.length && !simulators.length;
-    const why = house.denied.devices;
-    this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || Boolean(hello.limits.readOnly);
-    arrange(this.place, there([isEmpty && this.keep("first", [why, allBoards().length, hello.board], () => (why ? lead("No devices for this access", why) : firstSteps()))]));
-    const isLarge = all.length > DEVICES_OPEN_MAX;
-    const matches = this.filter.matcher();
-    const found = all.filter((device) => matches([device.id, device.name, device.room, device.line].join(" ")));
-    this.filter.tell(found.length, isLarge ? all.length : 0);
-    const rooms = new Map();
-    for (const device of found) rooms.set(device.room, [...(rooms.get(device.room) || []), device]);
-    for (const board of simulators) if (!this.filter.isUsed() && !rooms.has(capital(board))) rooms.set(capital(board), []);
-    const leading = isWide() ? [] : found.filter(({ favourite }) => favourite).sort(byText(({ name }) => name));
-    arrange(this.tiles, leading.map((device) => this.tile(device)));
-    this.tiles.hidden = !leading.length;
-    const sorted = [...rooms].sort(byText(([room]) => room));
-    const elements = sorted.map(([room, devices]) => this.room(room, devices, isLarge, simulators));
-    const columns = inColumns(elements);
-    while (this.rooms.children.length < columns.length) this.rooms.append(make("div"));
+    const message = model.denied.devices;
+    this.hint.hidden = isEmpty || all.some(({ favourite }) => favourite) || readOnly;
+    const emptyState = () => (message ? sectionIntro("No permission to view devices", errorText({ message })) : gettingStarted());
+    syncChildren(this.empty, isEmpty && this.cached("empty", [message, allBoards().length, session.board, canAddBoard()], emptyState));
+    const found = this.filter.apply(all, DEVICES_EXPANDED_MAX, ({ id, name, room, line }) => [id, name, room, line]);
+    // On a phone, favourites appear above the rooms. A room that has only favourites is left out.
+    const pinned = isWideScreen() ? [] : found.filter(({ favourite }) => favourite).sort(byText(({ name }) => name));
+    syncChildren(this.tiles, pinned.map((device) => this.tile(device)));
+    this.tiles.hidden = !pinned.length;
+    const names = found.filter((device) => !pinned.includes(device)).map(({ room }) => room);
+    if (!this.filter.isActive()) names.push(...simulators.map(capitalize));
+    const rooms = [...new Set(names)].sort(byText((name) => name));
+    const columns = arrangeInColumns(rooms.map((name) => this.room(name, found.filter(({ room }) => room === name), all.length > DEVICES_EXPANDED_MAX, simulators)));
+    while (this.rooms.children.length < columns.length) this.rooms.append(el("div"));
     while (this.rooms.children.length > columns.length) this.rooms.lastChild.remove();
-    columns.forEach((parts, index) => arrange(this.rooms.children[index], parts));
+    columns.forEach((elements, index) => syncChildren(this.rooms.children[index], elements));
   },
 
   tile(device) {
-    return this.keep(`tile ${device.id}`, said(device), () => tile(device, details));
+    return this.cached(`tile ${device.id}`, renderInputs(device), () => deviceTile(device, openDeviceDialog));
   },
 
-  /** A room stays the same element, so that it keeps the place to which somebody has scrolled. */
-  room(room, devices, isLarge, simulators) {
-    const parts = this.keep(`room ${room}`, room, () => {
-      const summary = make("summary", {}, make("h3", {}, room), make("span", { class: "about" }));
-      summary.addEventListener("click", () => this.chosen.set(room, !summary.parentElement.open));
-      return make("details", { class: "room" }, summary, make("ul", { class: "tiles", "aria-label": `Favourites in ${room}` }), make("ul", { class: "rows" }), make("div"));
+  /** Updates a room's element in place, which preserves the scroll position. */
+  room(name, devices, collapsesIdle, simulators) {
+    const element = this.cached(`room ${name}`, name, () => {
+      const summary = el("summary", { onclick: () => this.expanded.set(name, !element.open) }, el("h3", { dir: "auto" }, name), el("span", { class: "muted" }));
+      return el("details", { class: "room" }, summary, el("ul", { class: "tiles", "aria-label": `Favourites in ${name}` }), el("ul", { class: "rows" }), el("div"));
     });
-    const [summary, tiles, rows, more] = parts.children;
-    const lit = devices.filter((device) => lookOf(device) === "on").length;
-    const failed = devices.filter((device) => lookOf(device) === "failed").length;
-    summary.lastChild.textContent = there([failed && `${failed} failed`, lit && `${lit} on`]).join(", ");
-    parts.open = this.filter.isUsed() || (this.chosen.get(room) ?? (!isLarge || lit + failed > 0));
-    const own = [...devices].sort(byText((device) => `${rank(device)}${device.name}`));
-    const isTile = ({ favourite }) => favourite && isWide();
-    arrange(tiles, own.filter(isTile).map((device) => this.tile(device)));
+    const [summary, tiles, rows, footer] = element.children;
+    const [on, failed] = ["on", "failed"].map((state) => devices.filter((device) => appearance(device) === state).length);
+    summary.lastChild.textContent = compact([failed && `${failed} failed`, on && `${on} on`]).join(", ");
+    element.open = this.filter.isActive() || (this.expanded.get(name) ?? (!collapsesIdle || on + failed > 0));
+    devices.sort(byText((device) => `${kindOrder(device)}${device.name}`));
+    syncChildren(tiles, isWideScreen() && devices.filter(({ favourite }) => favourite).map((device) => this.tile(device)));
     tiles.hidden = !tiles.children.length;
-    const rest = own.filter(({ favourite }) => !favourite);
-    arrange(rows, rest.map((device) => this.keep(device.id, said(device), () => row(device, details))));
-    const board = simulators.find((board) => capital(board) === room);
-    const lines = board && house.lines.get(board);
-    arrange(more, there([board && this.keep(`more ${board}`, [lines, devices.length], () => simulated(board) || make("div"))]));
-    return { element: parts, size: rest.length + 2 * tiles.children.length };
+    syncChildren(rows, devices.filter(({ favourite }) => !favourite).map((device) => this.cached(device.id, renderInputs(device), () => deviceRow(device, openDeviceDialog))));
+    const board = simulators.find((board) => capitalize(board) === name);
+    syncChildren(footer, board && this.cached(`simulator ${board}`, devices.length, () => simulatorButtons(board)));
+    return { element, size: rows.children.length + 2 * tiles.children.length };
   },
 };

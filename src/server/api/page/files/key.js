@@ -1,138 +1,148 @@
-// One key: its value, lease and history. It is changed only if it is still as this page shows it.
+// The editor for one key: its value, lease and history. A write succeeds only if the key still has the displayed revision.
 
-import { draw, make, sentence, set, tellDone, there } from "./dom.js";
-import { digits, get, hello, post } from "./server.js";
-import { capital, when } from "./words.js";
+import { bidi, buttonRow, compact, copyBlock, el, errorLine, isolate, labelled, mutedLine, setContent, showError, showToast, svgEl, textInput } from "./dom.js";
+import { capitalize, formatTimestamp, plural } from "./format.js";
+import { apiGet, apiPost, fromHex, session, toHex } from "./server.js";
 
-const decoder = new TextDecoder();
-export const textOf = (hex) => decoder.decode(Uint8Array.from(hex.match(/../g) || [], (pair) => parseInt(pair, 16)));
+/** A longer key may not fit in a title or a message on a phone. */
+const KEY_CHARS_MAX = 40;
 
-/** JSON with a line for each part; other texts as they are. */
-function pretty(value) {
+/** Removes the middle of a long key. The end usually distinguishes it from its neighbours. */
+export function abbreviateKey(text) {
+  const letters = [...text];
+  return letters.length > KEY_CHARS_MAX ? `${letters.slice(0, 20).join("")}…${letters.slice(-19).join("")}` : text;
+}
+
+/** Indents JSON, and returns other text unchanged. */
+function prettyPrint(value) {
   try {
     const parsed = JSON.parse(value);
-    const without = (text) => text.replace(/\s/g, "");
-    // A long number may be another one after it was read.
-    const isSame = without(JSON.stringify(parsed)) === without(value);
-    return typeof parsed === "object" && parsed && isSame ? JSON.stringify(parsed, null, 2) : value;
+    const withoutSpaces = (text) => text.replace(/\s/g, "");
+    // Parsing can round large numbers.
+    const isLossless = withoutSpaces(JSON.stringify(parsed)) === withoutSpaces(value);
+    return typeof parsed === "object" && parsed && isLossless ? JSON.stringify(parsed, null, 2) : value;
   } catch {
     return value;
   }
 }
 
-/** Empty if the board did not see the change happen. */
-const timeOf = ({ age }) => (age === null ? "" : when(new Date(Date.now() - age * 1000)));
+/** Empty if the value was written before the board started. */
+const writtenAt = ({ age }) => (age === null ? "" : formatTimestamp(new Date(Date.now() - age * 1000)));
 
-const isNumber = (value) => value.trim() !== "" && Number.isFinite(Number(value));
+const isNumeric = (value) => value.trim() !== "" && Number.isFinite(Number(value));
 
-/** The rows of a text in the field, without a bar to scroll for what fits on a screen. */
-const rowsOf = (text) => String(Math.min(14, text.split("\n").length + 1));
+function describeKey(record) {
+  if (record.isGone) return "This key was deleted";
+  const { size, revision, version, canEdit, lease } = record;
+  const time = writtenAt(record);
+  const facts = [time && `written ${time}`, size, `revision ${revision}`, version > 1 && `changed ${plural(version - 1, "time")}`, !canEdit && "preview only: the value is binary or too large", lease];
+  return capitalize(compact(facts).join(" · "));
+}
 
-/** `done` is called after a change. `deleted`: the revision that has deleted the key. */
-export function keyView(id, { isNew = false, deleted = 0 }, done) {
-  let shown = { revision: 0 };
-  let given = "";
+/** `id` is the key in hexadecimal, and `deleted` is the revision of its deletion. Calls `onSaved` after each write. */
+export function keyEditor(id, { isNew = false, deleted = 0 }, onSaved) {
+  let record = { revision: 0 };
+  let initialText = "";
+  // The next request for history returns the versions before this revision.
   let before = 0;
-  const known = [];
-  const name = make("input", { id: "name", autocomplete: "off", autocapitalize: "none", spellcheck: "false", value: isNew ? textOf(id) : "" });
-  const value = make("textarea", { id: "value", rows: "4", spellcheck: "false", autocapitalize: "none" });
-  const [about, message] = [make("p", { class: "about" }), make("p", { class: "error", role: "alert" })];
-  const save = make("button", { class: "main", onclick: () => change(written(), `Saved ${isNew ? name.value : textOf(id)}`) }, "Save");
-  const remove = make("button", { class: "danger", hidden: isNew, onclick: () => change(null, `Deleted ${textOf(id)}`) }, "Delete");
-  const reload = make("button", { hidden: true, onclick: () => load() }, "Show the new value");
-  const [versions, line] = [make("ol", { class: "versions" }), make("div")];
-  const older = make("button", { hidden: true, onclick: () => history() }, "Older values");
-  const past = make("section", { hidden: isNew }, line, make("h3", {}, "History"), versions, older);
-  const tell = (text) => message.replaceChildren(...sentence(capital(text)));
-
-  /** What was not touched stays as it was, also where it is shown with more lines. */
-  const written = () => (value.value === given ? shown.value || "" : value.value);
+  // The values loaded so far, newest first.
+  let values = [];
+  const keyText = fromHex(id);
+  const name = textInput({ id: "name", value: keyText });
+  const input = el("textarea", { id: "value", dir: "auto", rows: "4", spellcheck: "false", autocapitalize: "none" });
+  const [facts, message] = [mutedLine(), errorLine()];
+  // An unedited value is saved with its original formatting.
+  const editedValue = () => (input.value === initialText ? record.value || "" : input.value);
+  const saveButton = el("button", { class: "main", onclick: () => write(editedValue(), "Saved") }, "Save");
+  const deleteButton = el("button", { class: "danger", hidden: isNew, onclick: () => write(null, "Deleted") }, "Delete");
+  const reloadButton = el("button", { hidden: true, onclick: load }, "Load the new value");
+  const olderButton = el("button", { hidden: true, onclick: loadHistory }, "Show more");
+  const [versions, chart] = [el("ol", { class: "versions" }), el("div")];
 
   async function load() {
     try {
-      shown = await get("key", { key: id });
+      record = await apiGet("key", { key: id });
     } catch (error) {
-      return tell(error.message);
+      return showError(message, error);
     }
-    tell("");
-    const isReadOnly = !shown.canEdit || Boolean(hello.limits.readOnly);
-    given = shown.isGone ? "" : shown.canEdit ? pretty(shown.value) : shown.value;
-    Object.assign(value, { value: given, readOnly: isReadOnly && !shown.isGone });
-    set(value, "rows", rowsOf(given));
-    save.hidden = isReadOnly && !shown.isGone;
-    remove.hidden = Boolean(shown.isGone || hello.limits.readOnly);
-    reload.hidden = true;
-    const cut = !shown.canEdit && !shown.isGone && "only the beginning is shown, because it is long or no text";
-    const facts = shown.isGone ? ["this key was deleted"] : [timeOf(shown) && `written ${timeOf(shown)}`, shown.size, `revision ${shown.revision}`, shown.version > 1 && `changed ${shown.version - 1} times`, cut, shown.lease];
-    about.textContent = capital(there(facts).join(" · "));
-    before = shown.isGone ? deleted : shown.revision;
-    known.length = 0;
-    if (!shown.isGone && shown.canEdit) known.push(shown.value);
-    versions.replaceChildren();
-    if (before) history();
+    const { isGone, canEdit, value } = record;
+    setContent(message);
+    initialText = isGone ? "" : canEdit ? prettyPrint(value) : value;
+    input.value = initialText;
+    input.rows = Math.min(14, initialText.split("\n").length + 1);
+    input.readOnly = saveButton.hidden = !isGone && (!canEdit || session.limits.readOnly);
+    deleteButton.hidden = isGone || session.limits.readOnly;
+    reloadButton.hidden = true;
+    setContent(facts, describeKey(record));
+    before = isGone ? deleted : record.revision;
+    values = canEdit ? [value] : [];
+    setContent(versions);
+    if (before) loadHistory();
   }
 
-  /** Writes a value, or with null deletes the key. Each change can be taken back. */
-  async function change(next, said) {
-    tell("");
-    const key = isNew ? digits(name.value) : id;
-    const was = shown;
+  /** Writes a value, or deletes the key if `value` is null. Offers to undo the write if the old state can be restored. */
+  async function write(value, verb) {
+    setContent(message);
+    const key = isNew ? toHex(name.value) : id;
+    const previous = record;
     try {
-      const { revision } = await post(next === null ? "delete" : "change", { key, revision: was.revision || 0, value: next });
-      const undo = async () => {
-        const back = was.revision ? post("change", { key, revision: next === null ? 0 : revision, value: was.value }) : post("delete", { key, revision });
-        await back.then(done, (refused) => tellDone(capital(refused.message)));
-      };
-      tellDone(said, (was.revision ? was.canEdit && !was.lease : true) ? undo : null);
-      done(key);
+      const { revision } = await apiPost(value === null ? "delete" : "change", { key, revision: previous.revision || 0, value });
+      const revert = () => (previous.revision ? apiPost("change", { key, revision: value === null ? 0 : revision, value: previous.value }) : apiPost("delete", { key, revision }));
+      const canUndo = !previous.revision || (previous.canEdit && !previous.lease);
+      showToast([verb, bidi` ${abbreviateKey(fromHex(key))}`], canUndo && (() => revert().then(onSaved)));
+      onSaved();
       if (!isNew) load();
     } catch (error) {
-      tell(error.message);
-      reload.hidden = isNew || error.status !== 400;
+      showError(message, error);
+      reloadButton.hidden = isNew || error.status !== 400;
     }
   }
 
-  async function history() {
+  async function loadHistory() {
     try {
-      const answer = await get("history", { key: id, before });
-      before = answer.before;
-      for (const version of answer.versions) {
-        const restore = () => change(version.value, `Brought back ${textOf(id)}`);
-        const back = version.canEdit && !hello.limits.readOnly && make("button", { "aria-label": `Bring back revision ${version.revision}`, onclick: restore }, "Bring back");
-        versions.append(make("li", {}, make("span", { class: "about" }, timeOf(version) || `revision ${version.revision}`), make("code", {}, version.value), back));
-        known.push(version.value);
+      const response = await apiGet("history", { key: id, before });
+      before = response.before;
+      for (const version of response.versions) {
+        const attributes = { "aria-label": `Restore revision ${version.revision}`, onclick: () => write(version.value, "Restored") };
+        const restoreButton = version.canEdit && !session.limits.readOnly && el("button", attributes, "Restore");
+        versions.append(el("li", {}, el("span", { class: "muted" }, writtenAt(version) || `revision ${version.revision}`), el("code", { class: "clamp" }, isolate(version.value)), restoreButton));
+        values.push(version.value);
       }
-      older.hidden = Boolean(answer.end);
-      if (answer.end) versions.append(make("li", { class: "end" }, answer.end));
-      const numbers = known.filter(isNumber).map(Number).reverse();
-      line.replaceChildren(...there([numbers.length > 2 && numbers.length === known.length && numberSteps(numbers)]));
+      olderButton.hidden = Boolean(response.end);
+      if (response.end) versions.append(el("li", { class: "end" }, response.end));
+      setContent(chart, values.length > 2 && values.every(isNumeric) && stepChart(values.map(Number).reverse()));
     } catch (error) {
-      tell(error.message);
+      showError(message, error);
     }
   }
 
-  /** Another client has changed something below the prefix in view. */
-  async function check() {
+  /** Reloads the key if another client has changed it. Unsaved edits are kept, with a warning. */
+  async function refresh() {
     if (isNew) return;
-    const now = await get("key", { key: id }).catch(() => shown);
-    if ((now.revision || 0) === (shown.revision || 0)) return;
-    if (value.value === given) return load();
-    tell("another client has changed this key meanwhile. Your text is still here, and saving it would be refused");
-    reload.hidden = false;
+    const current = await apiGet("key", { key: id }).catch(() => record);
+    if ((current.revision || 0) === (record.revision || 0)) return;
+    if (input.value === initialText) return load();
+    setContent(message, "Another client changed this key. Load the new value before you save.");
+    reloadButton.hidden = false;
   }
 
-  const field = make("div", {}, make("label", { for: "value" }, "Value"), value, about);
-  const element = make("div", { class: "details" }, ...there([isNew && make("div", {}, make("label", { for: "name" }, "Key"), name), field, message, make("p", { class: "buttons" }, save, reload, remove), past]));
+  const content = [
+    isNew ? el("div", {}, labelled("Key", name)) : abbreviateKey(keyText) !== keyText && el("details", {}, el("summary", {}, "Show the full key"), copyBlock(keyText)),
+    el("div", {}, labelled("Value", input), facts),
+    message,
+    buttonRow(saveButton, reloadButton, deleteButton),
+    !isNew && el("section", {}, chart, el("h3", {}, "History"), versions, olderButton),
+  ];
   if (!isNew) load();
-  return { element, check, id: isNew ? "" : id };
+  return { element: el("div", { class: "details" }, content), refresh, id: isNew ? "" : id };
 }
 
-/** The values of a key that holds numbers, the newest at the right. Not all have a time, so they stand side by side. */
-function numberSteps(numbers) {
+/** Plots a numeric key's values, oldest first. They are evenly spaced, because not all of them have a time. */
+function stepChart(numbers) {
   const [low, high] = [Math.min(...numbers), Math.max(...numbers)];
   const y = (value) => (40 - ((value - low) / (high - low || 1)) * 40).toFixed(1);
   const step = 240 / numbers.length;
   const path = numbers.map((value, index) => `${index ? "V" : "M0 "}${y(value)}H${((index + 1) * step).toFixed(1)}`);
   const label = `From ${low} to ${high}, now ${numbers[numbers.length - 1]}`;
-  return draw("svg", { class: "spark steps-of", viewBox: "-2 -4 246 48", role: "img", "aria-label": label }, draw("path", { d: path.join("") }));
+  return svgEl("svg", { class: "spark step-chart", viewBox: "-2 -4 246 48", role: "img", "aria-label": label }, svgEl("path", { d: path.join("") }));
 }

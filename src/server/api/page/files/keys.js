@@ -1,184 +1,168 @@
-// Keys: folders and values on one side, the chosen key with its history on the other. On a phone it is a window.
+// The Keys section: a folder listing and the selected key's editor. On a narrow screen, the editor opens in a dialog.
 
-import { icon, make, openWindow, sentence, set, say } from "./dom.js";
-import { keyView, textOf } from "./key.js";
+import { announce, bidi, buttonRow, el, icon, isolate, openDialog, prose, setAttr, setContent, showError, statusLine } from "./dom.js";
+import { plural } from "./format.js";
+import { abbreviateKey, keyEditor } from "./key.js";
 import { searchField } from "./search.js";
-import { digits, get, hello } from "./server.js";
-import { capital } from "./words.js";
+import { apiGet, fromHex, session, toHex } from "./server.js";
 
-/** More screenfuls than this are not read again after a change. */
-const PAGES_MAX = 5;
+/** A listing with more pages than this is not reloaded after a change. */
+const RELOAD_PAGES_MAX = 5;
 
-const isPair = () => matchMedia("(min-width: 60rem)").matches;
+const hasSidePanel = () => matchMedia("(min-width: 60rem)").matches;
 
-/** The way to a folder: a link for each step. */
-function way(below) {
-  const links = [make("a", { href: "#keys" }, "All keys")];
+/** A link for each folder in `prefix`, which is in hexadecimal. */
+function breadcrumbs(prefix) {
+  const links = [el("a", { href: "#keys" }, "All keys")];
   let end = 0;
-  const text = below ? textOf(below) : "";
-  for (const step of text.match(/[^/]*\/|[^/]+$/g) || []) {
-    end += digits(step).length;
-    links.push(make("a", { href: `#keys/${below.slice(0, end)}` }, step));
+  for (const folder of fromHex(prefix).match(/[^/]*\/|[^/]+$/g) || []) {
+    end += toHex(folder).length;
+    links.push(el("a", { href: `#keys/${prefix.slice(0, end)}`, dir: "auto" }, abbreviateKey(folder)));
   }
-  set(links[links.length - 1], "aria-current", "location");
+  setAttr(links[links.length - 1], "aria-current", "location");
   return links;
 }
 
-function entry({ folder, key, text, value, isCut, hasLease, deleted }, open) {
-  if (folder) return make("li", {}, make("a", { class: "key", href: `#keys/${folder}` }, make("span", {}, text), make("span", { class: "value" }), icon("next")));
-  const shown = deleted ? "deleted" : value !== undefined && (isCut ? `${value}…` : value);
-  const lease = hasLease && make("span", { class: "pill" }, "lease");
-  const show = () => open(key, { deleted });
-  return make("li", { "data-gone": Boolean(deleted) }, make("button", { class: "key", "data-id": key, onclick: show }, make("span", { class: "name" }, text || "(empty)"), lease, make("span", { class: "value" }, shown)));
+function keyRow({ folder, key, text, value, isCut, hasLease, deleted }) {
+  const name = el("span", { class: "name", dir: "auto" }, abbreviateKey(text) || "(empty)");
+  if (folder) return el("li", {}, el("a", { class: "key", href: `#keys/${folder}`, title: text }, name, el("span", { class: "value" }), icon("next")));
+  const preview = el("span", { class: "value", dir: "auto" }, deleted ? "deleted" : value, isCut && "…");
+  const attributes = { class: "key", "data-id": key, title: text, onclick: () => keysSection.select(key, { deleted }) };
+  return el("li", { "data-deleted": Boolean(deleted) }, el("button", attributes, name, hasLease && el("span", { class: "pill" }, "lease"), preview));
 }
 
-export const keys = {
+export const keysSection = {
   title: "Keys",
 
-  open(below) {
-    Object.assign(this, { below, pages: 1, next: null, chosen: null, search: 0 });
-    this.path = make("nav", { class: "way", "aria-label": "Folder" }, ...way(below));
-    this.list = make("ul", { class: "tree" });
-    this.status = make("p", { class: "about", role: "status" });
-    this.more = make("button", { hidden: true, onclick: () => this.go() }, "Show more");
-    this.gone = make("button", { onclick: () => this.showGone() }, "Show deleted keys");
-    this.field = searchField("Search all keys", (text) => this.find(text));
-    this.view = make("section", { class: "view", hidden: true });
-    const add = !hello.limits.readOnly && make("button", { "aria-label": "New key", onclick: () => this.show(this.below, { isNew: true }) }, icon("plus"), "New");
-    const side = make("div", {}, make("div", { class: "bar" }, this.field, add), this.path, this.status, this.list, make("p", { class: "buttons" }, this.more, this.gone));
-    this.read();
-    return [make("h2", { class: "hidden" }, "Keys"), make("div", { class: "pair" }, side, this.view)];
+  open(prefix) {
+    // Each new listing or search increments `generation`, so that late responses to earlier requests are ignored.
+    Object.assign(this, { prefix, pages: 1, next: null, editor: null, generation: 0 });
+    this.path = el("nav", { class: "breadcrumbs", "aria-label": "Folder" }, breadcrumbs(prefix));
+    this.list = el("ul", { class: "tree" });
+    this.status = statusLine();
+    this.moreButton = el("button", { hidden: true, onclick: () => this.loadMore() }, "Show more");
+    this.deletedButton = el("button", { onclick: () => this.loadDeleted() }, "Show deleted keys");
+    this.field = searchField("Search all keys", (text) => this.search(text));
+    this.panel = el("section", { class: "view", hidden: true });
+    const addButton = !session.limits.readOnly && el("button", { "aria-label": "New key", onclick: () => this.select(this.prefix, { isNew: true }) }, icon("plus"), "New");
+    const listing = el("div", {}, el("div", { class: "bar" }, this.field, addButton), this.path, this.status, this.list, buttonRow(this.moreButton, this.deletedButton));
+    this.reload();
+    return [el("h2", { class: "hidden" }, "Keys"), el("div", { class: "split" }, listing, this.panel)];
   },
 
-  draw() {},
+  render() {},
 
-  /** Something below the prefix in view has changed. */
-  changed() {
-    if (!this.field.value && this.pages <= PAGES_MAX) this.read();
-    if (this.chosen && this.chosen.element.isConnected) this.chosen.check();
+  /** Handles a change to a key under the displayed prefix. */
+  onKeysChanged() {
+    if (!this.field.value && this.pages <= RELOAD_PAGES_MAX) this.reload();
+    if (this.editor?.element.isConnected) this.editor.refresh();
   },
 
-  show(id, about = {}) {
-    this.chosen = keyView(id, about, () => {
-      if (this.window) this.window.close();
-      this.read();
+  select(id, options) {
+    this.editor = keyEditor(id, options, () => {
+      this.dialog?.close();
+      this.reload();
     });
-    const title = about.isNew ? "New key" : textOf(id) || "(empty)";
-    this.window = null;
-    this.view.hidden = true;
-    if (isPair() && !about.isNew) {
-      this.view.replaceChildren(make("h3", { class: "mono" }, title), this.chosen.element);
-      this.view.hidden = false;
-      this.mark();
-    } else this.window = openWindow(title, "", this.chosen.element);
+    const title = options.isNew ? "New key" : abbreviateKey(fromHex(id)) || "(empty)";
+    this.panel.hidden = options.isNew || !hasSidePanel();
+    this.dialog = this.panel.hidden ? openDialog(title, "", this.editor.element) : null;
+    if (!this.dialog) setContent(this.panel, el("h3", { class: "mono" }, isolate(title)), this.editor.element);
+    this.markSelected();
   },
 
-  mark() {
-    const id = this.chosen && !this.view.hidden && this.chosen.id;
-    for (const button of this.list.querySelectorAll("button.key")) set(button, "aria-current", button.dataset.id === id && "true");
+  markSelected() {
+    const id = !this.panel.hidden && this.editor.id;
+    for (const button of this.list.querySelectorAll("button.key")) setAttr(button, "aria-current", button.dataset.id === id && "true");
   },
 
-  fill(entries) {
-    return entries.map((one) => entry(one, (key, about) => this.show(key, about)));
-  },
-
-  /** Reads as many screenfuls again as are shown. */
-  async read() {
-    const search = ++this.search;
+  /** Reloads all displayed pages. */
+  async reload() {
+    const generation = ++this.generation;
     const all = [];
     try {
       let from = "";
       for (let page = 0; page < this.pages && from !== null; page++) {
-        const answer = await get("keys", { below: this.below, from });
-        if (search !== this.search) return;
-        // An access to one prefix begins there.
-        if (answer.below !== this.below) this.path.replaceChildren(...way(answer.below));
-        all.push(...answer.entries);
-        from = answer.next;
+        const response = await apiGet("keys", { below: this.prefix, from });
+        if (generation !== this.generation) return;
+        // For an access token that is limited to a prefix, the listing starts at that prefix.
+        if (response.below !== this.prefix) setContent(this.path, breadcrumbs(response.below));
+        all.push(...response.entries);
+        from = response.next;
       }
       this.next = from;
     } catch (error) {
-      if (search === this.search) this.tell(error);
+      if (generation === this.generation) showError(this.status, error);
       return;
     }
-    say(this.status, "");
-    this.more.hidden = this.next === null;
-    const held = document.activeElement && this.list.contains(document.activeElement) && document.activeElement.dataset.id;
-    this.list.replaceChildren(...(all.length ? this.fill(all) : [make("li", { class: "none" }, this.none())]));
-    if (held) this.list.querySelector(`[data-id="${held}"]`)?.focus({ preventScroll: true });
-    this.mark();
+    announce(this.status, "");
+    this.moreButton.hidden = this.next === null;
+    const focused = this.list.contains(document.activeElement) && document.activeElement.dataset.id;
+    setContent(this.list, all.length ? all.map(keyRow) : el("li", { class: "empty" }, prose("No keys here yet. Choose New, or run `solder put greeting hello` on a board.")));
+    if (focused) this.list.querySelector(`[data-id="${focused}"]`)?.focus({ preventScroll: true });
+    this.markSelected();
   },
 
-  tell(error) {
-    this.status.replaceChildren(...sentence(capital(error.message)));
-  },
-
-  none() {
-    return make("p", {}, ...sentence("Programs and people can keep settings here, and all boards see the same. `solder put greeting hello` on a board writes one."));
-  },
-
-  /** Keys that were deleted since the history begins. */
-  async showGone() {
-    const search = ++this.search;
-    say(this.status, "Reading the history…");
+  /** Appends the deleted keys that are still in the history. */
+  async loadDeleted() {
+    const generation = ++this.generation;
+    announce(this.status, "Loading the history…");
     try {
-      const { entries } = await get("gone", { below: this.below });
-      if (search !== this.search) return;
-      say(this.status, entries.length ? "" : "No deleted key is left in the history.");
-      this.list.querySelectorAll("[data-gone]").forEach((element) => element.remove());
-      this.list.append(...this.fill(entries));
+      const { entries } = await apiGet("gone", { below: this.prefix });
+      if (generation !== this.generation) return;
+      announce(this.status, entries.length ? "" : "The history has no deleted keys.");
+      this.list.querySelectorAll("[data-deleted]").forEach((element) => element.remove());
+      this.list.append(...entries.map(keyRow));
     } catch (error) {
-      this.tell(error);
+      showError(this.status, error);
     }
   },
 
-  /** The next screenful of the folder or of the search. */
-  async go() {
-    if (this.field.value) return this.searchOn(this.field.value, ++this.search);
+  /** Appends the next page of the folder or of the search results. */
+  async loadMore() {
+    if (this.field.value) return this.continueSearch(this.field.value, ++this.generation);
     this.pages++;
     try {
-      const answer = await get("keys", { below: this.below, from: this.next });
-      this.next = answer.next;
-      this.more.hidden = this.next === null;
-      this.list.append(...this.fill(answer.entries));
+      const response = await apiGet("keys", { below: this.prefix, from: this.next });
+      this.next = response.next;
+      this.moreButton.hidden = this.next === null;
+      this.list.append(...response.entries.map(keyRow));
     } catch (error) {
-      this.tell(error);
+      showError(this.status, error);
     }
   },
 
-  find(text) {
-    const search = ++this.search;
-    this.path.hidden = this.gone.hidden = Boolean(text);
+  search(text) {
+    const generation = ++this.generation;
+    this.path.hidden = this.deletedButton.hidden = Boolean(text);
     this.pages = 1;
-    if (!text) return this.read();
-    // Typing goes on for a moment.
+    if (!text) return this.reload();
+    // Wait for a pause in typing.
     setTimeout(() => {
-      if (search !== this.search) return;
+      if (generation !== this.generation) return;
       Object.assign(this, { next: "", searched: 0, found: 0 });
-      this.list.replaceChildren();
-      this.searchOn(text, search);
+      setContent(this.list);
+      this.continueSearch(text, generation);
     }, 200);
   },
 
-  /** Until a screenful is found, or all keys were looked at. */
-  async searchOn(text, search) {
-    const enough = this.found + 50;
-    this.more.hidden = true;
+  /** Searches until it has found another page of results or has scanned all keys. */
+  async continueSearch(text, generation) {
+    const limit = this.found + 50;
+    this.moreButton.hidden = true;
     try {
-      while (this.next !== null && this.found < enough) {
-        const answer = await get("find", { text, from: this.next });
-        if (search !== this.search) return;
-        this.next = answer.next;
-        this.searched += answer.searched;
-        this.found += answer.entries.length;
-        this.list.append(...this.fill(answer.entries));
-        const none = `No key contains “${text}”. There are ${this.searched} keys.`;
-        const some = `${this.found} found in ${this.searched} keys${this.next === null ? "" : " so far"}`;
-        say(this.status, this.next === null && !this.found ? none : some);
+      while (this.next !== null && this.found < limit) {
+        const response = await apiGet("find", { text, from: this.next });
+        if (generation !== this.generation) return;
+        this.next = response.next;
+        this.searched += response.searched;
+        this.found += response.entries.length;
+        this.list.append(...response.entries.map(keyRow));
+        const progress = `Found ${this.found} of ${plural(this.searched, "key")}${this.next === null ? "" : " so far"}`;
+        announce(this.status, this.next === null && !this.found ? bidi`No keys match “${text}”.` : progress);
       }
-      this.more.hidden = this.next === null;
+      this.moreButton.hidden = this.next === null;
     } catch (error) {
-      this.tell(error);
+      showError(this.status, error);
     }
   },
 };

@@ -1,236 +1,238 @@
-// The frame: the status line, what is wrong with all of it, the section that is shown, and the way in for a new phone.
+// The entry point: navigation, the status line, cluster-wide notices and signing in.
 
-import { boards } from "./boards.js";
-import { onChange } from "./device.js";
-import { icon, make, sentence, set, there } from "./dom.js";
-import { home } from "./home.js";
-import { allBoards, allServices, house, isUp, learn, majority } from "./house.js";
-import { keys } from "./keys.js";
-import { find, pages, prepare } from "./onward.js";
-import { onArrival } from "./past.js";
-import { hello, listen, post, stop } from "./server.js";
-import { services } from "./services.js";
-import { capital, clock, inWords, list } from "./words.js";
+import { boardsSection } from "./boards.js";
+import { conditionAdvice } from "./conditions.js";
+import { onCommandChange } from "./device.js";
+import { bidi, buttonRow, el, errorText, icon, isolate, labelled, mutedLine, nameList, plainText, prose, setAttr, setContent, submitForm, textInput } from "./dom.js";
+import { failoverTargets, findReachableTarget, refreshFailoverTargets } from "./failover.js";
+import { formatTime, plural } from "./format.js";
+import { onHistoryLoaded } from "./history.js";
+import { homeSection } from "./home.js";
+import { keysSection } from "./keys.js";
+import { apiPost, session, subscribe, unsubscribe } from "./server.js";
+import { servicesSection } from "./services.js";
+import { allBoards, allDevices, allServices, applyEvent, boardNames, findCondition, hasQuorum, isServiceUp, model, quorum } from "./state.js";
 
-const SECTIONS = { __proto__: null, home, boards, services, keys };
+const SECTIONS = { __proto__: null, home: homeSection, boards: boardsSection, services: servicesSection, keys: keysSection };
 
-/** Addresses of released pages. */
-const FORMER = { __proto__: null, devices: "home" };
+/** `#phone.SECRET`, as printed by `solder access new phone`. */
+const LOGIN_CODE = /^#([\w.-]+\.[0-9a-f]{32})$/;
 
-/** `#phone.SECRET`, as `solder access new phone` shows it. */
-const CODE = /^#([\w.-]+\.[0-9a-f]{32})$/;
+const mainElement = document.getElementById("main");
+const statusElement = document.getElementById("status");
+const noticeElement = document.getElementById("notice");
+let currentSection = homeSection;
 
-const [main, status, notice] = ["main", "status", "notice"].map((id) => document.getElementById(id));
-let section = home;
+/** Nothing is rendered before the initial state has arrived, so that an empty state does not flash. */
+let isLoaded = false;
+let lastUpdate = new Date();
 
-/** Nothing is shown before the boards are known: "no devices yet" would be wrong for a moment. */
-let isReady = false;
-let heardAt = new Date();
+/** Another board that responds while this board is unreachable. */
+let reachableTarget = null;
 
-/** Another board's page, which answers while this one's does not. */
-let onward = null;
+/** The access token's name and the error, after the server has rejected a login code. */
+let rejectedLogin = null;
 
-/** A code that was refused: its access, and why. */
-let refused = null;
-
-/** `#keys/6c616d70`: the section and its place. */
-function place() {
-  const [name, rest = ""] = location.hash.slice(1).split("/");
-  const now = FORMER[name] || name;
-  return SECTIONS[now] ? [now, rest] : ["home", ""];
+/** Splits `#keys/6c616d70` into the section and its argument. Unknown sections, such as the former `#devices`, lead to Home. */
+function parseRoute() {
+  const [name, argument = ""] = location.hash.slice(1).split("/");
+  return SECTIONS[name] ? [name, argument] : ["home", ""];
 }
 
-/** What the status line says: each part leads to its section. The worst comes first. */
+/** The parts of the status line, most severe first. Each has a severity, a text and the section that it links to. */
 function statusParts() {
-  const all = allBoards();
-  const away = all.filter(({ state }) => state === "away").map(({ name }) => capital(name));
-  const { spare } = majority();
-  const parts = [];
-  if (spare < 0 || !house.cluster.hasLeader) parts.push(["bad", away.length ? `${away.length} of ${all.length} boards are off` : "The boards find no majority", "boards"]);
-  const failed = [...house.devices.values()].filter(({ health }) => health === "failed").map(({ name }) => name);
-  if (failed.length) parts.push(["bad", `${failed.length > 3 ? `${failed.length} devices` : list(failed)} failed`, "home"]);
-  const down = [...allServices().values()].filter((instances) => !isUp(instances)).length;
-  if (down && spare >= 0) parts.push(["bad", `${down} service${down === 1 ? "" : "s"} down`, "services"]);
-  if (house.cluster.conditions.some(({ code }) => code === "cluster-split")) parts.push(["bad", "The cluster is split", "boards"]);
-  const tasks = house.troubles.length;
-  if (tasks) parts.push(["bad", `${tasks} task${tasks === 1 ? "" : "s"} failed`, "boards"]);
-  const more = spare > 0 ? `${inWords(spare)} more may fail` : "no more may fail";
-  if (away.length && spare >= 0) parts.push(["warn", `${list(away)} ${away.length === 1 ? "is" : "are"} off, ${more}`, "boards"]);
-  const troubled = all.filter(({ state }) => state === "warning").map(({ name }) => capital(name));
-  if (troubled.length) parts.push(["warn", `${list(troubled)} ${troubled.length === 1 ? "needs" : "need"} attention`, "boards"]);
-  const good = `${spare ? inWords(spare) : "none"} may fail`;
-  if (all.length === 1) parts.push(["warn", "1 board, without a copy", "boards"]);
-  else if (!away.length && !troubled.length && spare >= 0) parts.push(["good", `${all.length} boards good, ${good}`, "boards"]);
-  return parts;
+  const count = allBoards().length;
+  const [offline, warned] = [boardNames("away"), boardNames("warning")];
+  const { spare } = quorum();
+  const failed = allDevices().filter(({ health }) => health === "failed").map(({ name }) => name);
+  const down = [...allServices().values()].filter((instances) => !isServiceUp(instances)).length;
+  const tasks = model.taskFailures.length;
+  const tolerance = spare > 0 ? `${spare} may fail` : "no failover";
+  const parts = [
+    !hasQuorum() && ["error", "No quorum. Writes are blocked", "boards"],
+    failed.length && ["error", bidi`${failed.length > 3 ? plural(failed.length, "device") : nameList(failed)} failed`, "home"],
+    down && spare >= 0 && ["error", `${plural(down, "service")} down`, "services"],
+    findCondition("cluster-split") && ["error", "The cluster is split", "boards"],
+    tasks && ["error", `${plural(tasks, "task")} failed`, "boards"],
+    offline.length && spare >= 0 && ["warning", bidi`${nameList(offline)} offline, ${tolerance}`, "boards"],
+    warned.length && ["warning", bidi`${nameList(warned)} ${warned.length === 1 ? "needs" : "need"} attention`, "boards"],
+    count === 1 && ["warning", "1 board, no failover", "boards"],
+    count > 1 && !offline.length && !warned.length && hasQuorum() && ["good", `${count} boards online, ${tolerance}`, "boards"],
+  ];
+  return parts.filter(Boolean);
 }
 
-const alarm = (title, text, more) => make("section", { class: "notice bad", role: "alert" }, make("div", {}, make("h2", {}, title), make("p", {}, text), more));
+const errorNotice = (title, text, more) => el("section", { class: "notice bad", role: "alert" }, el("div", {}, el("h2", {}, title), el("p", {}, text), more));
 
-/** What stops more than one device: said once, large, with what to do. */
-function news() {
-  if (house.lostAt) {
-    const since = clock(house.lostAt);
-    const name = capital(hello.board || "the board");
-    if (onward) {
-      const link = make("a", { class: "onward", href: onward.url }, make("span", {}, `${name} is off.`), make("strong", {}, `Continue on ${onward.board}`), icon("next"));
-      return make("section", { class: "notice", role: "alert" }, link, make("p", { class: "about" }, `Below is what was known at ${since}. This page keeps trying.`));
-    }
-    // A browser cannot ask a board whose certificate it does not trust yet, but it can go there.
-    const tries = pages.map(({ board, url }) => make("a", { class: "button", href: url, target: "_blank" }, `Try ${board}`));
-    const text = `Below is what was known at ${since}. Is this device in the network of the house? This page keeps trying.`;
-    return alarm(`${name} does not answer`, text, tries.length > 0 && make("p", { class: "buttons" }, tries));
+function disconnectedNotice() {
+  const title = bidi`${session.board || "The board"} is unreachable`;
+  const text = `Showing data from ${formatTime(model.disconnectedAt)}. Reconnecting…`;
+  if (reachableTarget) {
+    const link = el("a", { class: "failover", href: reachableTarget.url }, el("span", {}, title), el("strong", {}, bidi`Continue on ${reachableTarget.board}`), icon("next"));
+    return el("section", { class: "notice", role: "alert" }, link, mutedLine(text));
   }
-  const all = allBoards();
-  const { spare } = majority();
-  if (all.length < 2 || spare >= 0) return null;
-  const replaced = house.cluster.conditions.find(({ code }) => code === "cluster-replaced");
-  if (replaced) return alarm("This board’s cluster was replaced", `${capital(replaced.fix.replaceAll("`", ""))}.`);
-  const away = all.filter(({ state }) => state === "away").map(({ name }) => capital(name));
-  const missing = -spare === away.length ? list(away) : `${inWords(-spare)} of them: ${away.slice(0, -1).join(", ")} or ${away[away.length - 1]}`;
-  return alarm(`${away.length} of ${all.length} boards are off. ${capital(hello.board)}’s lamps still work`, `Switch on ${missing}, and the whole house works again. Nothing is lost.`);
+  // A browser cannot probe a board whose certificate it does not trust, but the user can still open it.
+  const links = failoverTargets.map(({ board, url }) => el("a", { class: "button", href: url, target: "_blank" }, el("span", {}, bidi`Try ${board}`)));
+  return errorNotice(title, `Check its power and your network connection. ${text}`, links.length && buttonRow(links));
 }
 
-let shownStatus = "";
-
-function drawStatus() {
-  const parts = statusParts();
-  const said = news();
-  const text = JSON.stringify([parts, said && said.textContent, hello.board, hello.limits.access]);
-  // Screen readers say each news once.
-  if (shownStatus === text) return;
-  shownStatus = text;
-  notice.replaceChildren(...there([said]));
-  const links = parts.map(([state, words, name]) => make("a", { href: `#${name}`, "data-state": state }, icon(state), make("span", {}, words)));
-  const who = make("span", { class: "who-is" }, hello.limits.access ? `${hello.board}, as ${hello.limits.access}` : hello.board);
-  // A notice takes the place of the line.
-  status.replaceChildren(...(said ? [] : links), who);
+/** A prominent notice for a problem that affects the whole cluster, or null. */
+function clusterNotice() {
+  if (model.disconnectedAt) return disconnectedNotice();
+  const { voters, online, spare } = quorum();
+  if (allBoards().length < 2 || spare >= 0) return null;
+  const replaced = findCondition("cluster-replaced");
+  if (replaced) return errorNotice("This board’s cluster was replaced", conditionAdvice(replaced));
+  const offline = allBoards().filter(({ state, role }) => state === "away" && role !== "learner").map(({ name }) => name);
+  const missing = -spare === offline.length ? nameList(offline) : [`${-spare} of `, nameList(offline)];
+  return errorNotice(`No quorum: ${online} of ${voters} voters online`, bidi`Writes are blocked until you start ${missing}. No data is lost, and you can still switch the devices on ${session.board}.`);
 }
 
-/** Draws what has changed. An element that was made anew takes the focus of the one before. */
-function drawAll() {
-  if (!isReady) return;
-  const held = document.activeElement && document.activeElement.dataset.id;
-  drawStatus();
-  section.draw();
-  if (!held || document.activeElement !== document.body) return;
-  const same = main.querySelector(`[data-id="${CSS.escape(held)}"]`) || main.querySelector(`[data-id="${CSS.escape(`${held} words`)}"]`);
-  if (same) same.focus({ preventScroll: true });
+let renderedStatus = "";
+
+function renderStatus() {
+  const notice = clusterNotice();
+  // A notice replaces the status line.
+  const links = notice ? [] : statusParts().map(([state, text, name]) => el("a", { href: `#${name}`, "data-state": state }, icon(state), el("span", {}, text)));
+  const identity = el("span", { class: "identity" }, el("span", {}, isolate(session.board), session.limits.access && bidi`, as ${session.limits.access}`));
+  const text = plainText(notice, links, identity);
+  // Screen readers announce every update, so skip those that change nothing.
+  if (renderedStatus === text) return;
+  renderedStatus = text;
+  setContent(noticeElement, notice);
+  setContent(statusElement, links, identity);
 }
 
-/** Several changes of one moment are drawn together. */
-let isDue = false;
-function drawSoon() {
-  if (isDue) return;
-  isDue = true;
+/** Renders all changes. If the focused element was rebuilt, its replacement gets the focus. */
+function renderAll() {
+  if (!isLoaded) return;
+  const focused = document.activeElement?.dataset.id;
+  renderStatus();
+  currentSection.render();
+  if (!focused || document.activeElement !== document.body) return;
+  const find = (id) => mainElement.querySelector(`[data-id="${CSS.escape(id)}"]`);
+  (find(focused) || find(`${focused} details`))?.focus({ preventScroll: true });
+}
+
+let isRenderScheduled = false;
+
+/** Batches all changes within one animation frame. */
+function scheduleRender() {
+  if (isRenderScheduled) return;
+  isRenderScheduled = true;
   requestAnimationFrame(() => {
-    isDue = false;
-    drawAll();
+    isRenderScheduled = false;
+    renderAll();
   });
 }
 
-function show() {
-  const [name, rest] = place();
-  section = SECTIONS[name];
+function showSection() {
+  const [name, argument] = parseRoute();
+  currentSection = SECTIONS[name];
   document.body.classList.remove("signed-out");
-  for (const link of document.querySelectorAll("nav a")) set(link, "aria-current", link.hash === `#${name}` && "page");
-  document.title = `${section.title} – Solder`;
-  main.className = name;
-  main.replaceChildren(...section.open(rest));
-  drawAll();
-  listen({ show: "boards,devices,services", ...(name === "keys" && { keys: rest }) }, hear);
+  for (const link of document.querySelectorAll("nav a")) setAttr(link, "aria-current", link.hash === `#${name}` && "page");
+  document.title = `${currentSection.title} – Solder`;
+  mainElement.className = name;
+  setContent(mainElement, currentSection.open(argument));
+  renderAll();
+  subscribe({ show: "boards,devices,services", ...(name === "keys" && { keys: argument }) }, handleEvent);
 }
 
-function hear(name, data) {
-  if (name === "refused") return refused ? enter(refused.why) : enter(data.why, "about");
-  if (name === "hello" && refused) {
-    const { access, why } = refused;
-    refused = null;
-    if (hello.limits.access !== access) {
-      stop();
-      return enter(why);
+function handleEvent(name, data) {
+  if (name === "unauthorized") return rejectedLogin ? showSignIn(rejectedLogin.error) : showSignIn(data, "muted");
+  if (name === "hello" && rejectedLogin) {
+    const { access, error } = rejectedLogin;
+    rejectedLogin = null;
+    if (session.limits.access !== access) {
+      unsubscribe();
+      return showSignIn(error);
     }
   }
-  if (name === "lost") {
-    house.lostAt = house.lostAt || heardAt;
-    if (!onward) {
-      find().then((page) => {
-        onward = house.lostAt && page;
-        drawSoon();
+  if (name === "disconnected") {
+    model.disconnectedAt ||= lastUpdate;
+    if (!reachableTarget) {
+      findReachableTarget().then((target) => {
+        reachableTarget = model.disconnectedAt && target;
+        scheduleRender();
       });
     }
-    return drawSoon();
+    return scheduleRender();
   }
-  [heardAt, house.lostAt, onward] = [new Date(), null, null];
-  if (name === "keys" && section.changed) section.changed();
-  // The last of what a new page gets.
-  isReady = isReady || name === "boards";
-  learn(name, data);
-  if (isReady && hello.limits.access) prepare(allBoards()).then(drawSoon);
-  drawSoon();
+  [lastUpdate, model.disconnectedAt, reachableTarget] = [new Date(), null, null];
+  if (name === "keys") currentSection.onKeysChanged?.();
+  // `boards` is the last event of the initial state.
+  isLoaded ||= name === "boards";
+  applyEvent(name, data);
+  if (isLoaded && session.limits.access) refreshFailoverTargets(allBoards()).then(scheduleRender);
+  scheduleRender();
 }
 
-/** Asks for a code, or for a name and a password where the boards have users. */
-function enter(why, look = "error") {
+/** Asks for a login code, or for a user's name and password. `error` is the reason. */
+function showSignIn(error, className = "error") {
   document.body.classList.add("signed-out");
-  notice.replaceChildren();
-  const message = make("p", { class: look, role: "alert" }, ...sentence(capital(why)));
-  const field = (id, more) => make("input", { id, autocapitalize: "none", spellcheck: "false", required: true, ...more });
-  const [code, user, password] = [field("code", { autocomplete: "off" }), field("user", { autocomplete: "username" }), field("password", { type: "password", autocomplete: "current-password" })];
-  const form = (ask, text, ...fields) => {
-    const submit = (event) => {
-      event.preventDefault();
-      login(ask());
-    };
-    return make("form", { onsubmit: submit }, ...fields, make("button", { class: "main" }, text));
-  };
-  const step = make("p", {}, ...sentence("Run `solder access new phone` on a board, or open Boards on a phone that is connected, and scan the code with the camera of this device."));
-  const byCode = form(() => ({ code: code.value.trim().replace(/^.*#/, "") }), "Connect", make("label", { for: "code" }, "Or type the code"), code);
-  const byName = form(() => ({ user: user.value.trim(), password: password.value }), "Sign in", make("label", { for: "user" }, "Name"), user, make("label", { for: "password" }, "Password"), password);
-  const users = make("details", {}, make("summary", {}, "Sign in with a name and a password"), byName);
-  main.replaceChildren(make("section", { class: "sign-in" }, make("img", { src: "/page/icon.svg", alt: "", width: "44", height: "44" }), make("h2", {}, "Connect this device"), message, step, byCode, users));
+  setContent(noticeElement);
+  const code = textInput({ id: "code", required: true });
+  const user = textInput({ id: "user", required: true, autocomplete: "username" });
+  const password = textInput({ id: "password", required: true, type: "password", autocomplete: "current-password" });
+  const codeForm = submitForm("Connect", () => signIn({ code: code.value.trim().replace(/^.*#/, "") }), labelled("Or enter the code", code));
+  const userForm = submitForm("Sign in", () => signIn({ user: user.value.trim(), password: password.value }), labelled("Name", user), labelled("Password", password));
+  const content = [
+    el("img", { src: "/page/icon.svg", alt: "", width: "44", height: "44" }),
+    el("h2", {}, "Connect this browser"),
+    el("p", { class: className, role: "alert" }, errorText(error)),
+    el("p", {}, prose("Run `solder access new phone` on a board, or open Boards on a connected phone. Then scan the QR code.")),
+    codeForm,
+    el("details", {}, el("summary", {}, "Sign in with a name and password"), userForm),
+  ];
+  setContent(mainElement, el("section", { class: "sign-in" }, content));
 }
 
-async function login(given) {
-  refused = null;
+async function signIn(credentials) {
+  rejectedLogin = null;
   try {
-    await post("login", given);
+    await apiPost("login", credentials);
   } catch (error) {
-    if (!error.status || !given.code) return enter(error.message);
-    // A code is often scanned again to open the page: a device that is known by its access needs no new one.
-    refused = { access: given.code.replace(/\.[^.]*$/, ""), why: error.message };
+    if (!error.status || !credentials.code) return showSignIn(error);
+    // People often scan a used code to reopen the web UI. That is no error if the browser is signed in with that token.
+    rejectedLogin = { access: credentials.code.replace(/\.[^.]*$/, ""), error };
   }
-  show();
+  // An open stream would keep the previous login.
+  unsubscribe();
+  showSection();
+}
+
+let wakeLockSentinel = null;
+
+/** Keeps the screen on while the web UI runs as an installed app, such as on a wall display. */
+async function requestWakeLock() {
+  const isApp = matchMedia("(display-mode: fullscreen), (display-mode: standalone)").matches;
+  if (!isApp || document.hidden || wakeLockSentinel?.released === false) return;
+  wakeLockSentinel = await navigator.wakeLock?.request("screen").catch(() => null);
+}
+
+function handleRoute() {
+  const code = LOGIN_CODE.exec(location.hash);
+  if (!code) return showSection();
+  // Keep the code out of the browser's history and address bar.
+  history.replaceState(null, "", "/");
+  signIn({ code: code[1] });
 }
 
 window.addEventListener("hashchange", () => {
-  if (CODE.test(location.hash)) return begin();
-  show();
+  handleRoute();
   scrollTo(0, 0);
 });
-
-window.addEventListener("resize", drawSoon);
-
+window.addEventListener("resize", scheduleRender);
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
-  main.focus();
+  mainElement.focus();
 });
 
-/** A tablet on the wall stays awake while it shows the page as an app. */
-async function stayAwake() {
-  const isApp = matchMedia("(display-mode: fullscreen), (display-mode: standalone)").matches;
-  if (isApp && navigator.wakeLock && !document.hidden) await navigator.wakeLock.request("screen").catch(() => {});
-}
+// Browsers release the lock when the tab is hidden, and Safari grants it only during a user gesture.
+// On iOS, a tap on a non-interactive element sends `pointerup` but no `click`.
+for (const name of ["visibilitychange", "pointerup", "click"]) document.addEventListener(name, requestWakeLock);
 
-function begin() {
-  const code = CODE.exec(location.hash);
-  if (!code) return show();
-  // The code stays in no history, and on no screen that is shared later.
-  history.replaceState(null, "", "/");
-  login({ code: code[1] });
-}
-
-onChange(drawSoon);
-onArrival(drawSoon);
-document.addEventListener("visibilitychange", stayAwake);
-stayAwake();
-begin();
+onCommandChange(scheduleRender);
+onHistoryLoaded(scheduleRender);
+requestWakeLock();
+handleRoute();

@@ -1,48 +1,41 @@
-// Search fields. What a page has already is searched here, without asking the board.
+// Search fields, and filtering of the lists that the browser has already loaded.
 
-import { make, say } from "./dom.js";
+import { announce, bidi, el, statusLine, textInput } from "./dom.js";
 
-/** A search field with its name. `find` gets each change of its text. */
-export function searchField(name, find) {
-  const field = make("input", {
+/** Calls `onSearch` with the text after each change. */
+export function searchField(name, onSearch) {
+  const field = textInput({
     type: "search",
     placeholder: name,
     "aria-label": name,
-    autocomplete: "off",
-    autocapitalize: "none",
-    spellcheck: "false",
     enterkeyhint: "search",
-    oninput: () => find(field.value),
-    // The keyboard of a phone covers what was found.
+    oninput: () => onSearch(field.value),
+    // Close the on-screen keyboard, which covers the results.
     onkeydown: (event) => event.key === "Enter" && matchMedia("(pointer: coarse)").matches && field.blur(),
   });
   return field;
 }
 
-/** Without letter case and accents. */
-const plain = (text) => text.toLowerCase().normalize("NFKD").replace(/\p{M}/gu, "");
+/** Removes case and accents. */
+const foldText = (text) => text.toLowerCase().normalize("NFKD").replace(/\p{M}/gu, "");
 
-/** The search of a section that shows `things`. It keeps its text while other sections are shown. */
-export function filter(things, draw) {
-  const field = searchField(`Search ${things}`, draw);
-  const count = make("p", { class: "about", role: "status" });
-  const element = make("div", { class: "filter", hidden: true }, field, count);
+/** The filter for a list of `noun`, such as "devices". It keeps its text while another section is open. */
+export function listFilter(noun, render) {
+  const field = searchField(`Search ${noun}`, render);
+  const status = statusLine();
+  const element = el("div", { class: "filter", hidden: true }, field, status);
   return {
     element,
-    isUsed: () => Boolean(field.value.trim()),
+    isActive: () => Boolean(field.value.trim()),
 
-    /** Does a text contain each word that is searched for, in any order? */
-    matcher() {
-      const words = plain(field.value).split(/\s+/).filter(Boolean);
-      return (text) => !words.length || words.every((word) => plain(text).includes(word));
-    },
-
-    /** Says how many are shown. Few things need no search: then `total` is 0. */
-    tell(found, total) {
-      const wanted = field.value.trim();
-      element.hidden = !total && !wanted;
-      const none = `Nothing matches “${wanted}”. Clear the search to see all ${things}.`;
-      say(count, !wanted ? "" : found ? `${found} of ${total} ${things}` : none);
+    /** Returns the items whose texts contain all search terms. The field is hidden for up to `unfilteredMax` items. */
+    apply(items, unfilteredMax, textsOf) {
+      const query = field.value.trim();
+      const terms = foldText(query).split(/\s+/);
+      const found = items.filter((item) => !query || terms.every((term) => foldText(textsOf(item).join(" ")).includes(term)));
+      element.hidden = items.length <= unfilteredMax && !query;
+      announce(status, query && (found.length ? `${found.length} of ${items.length} ${noun}` : bidi`No ${noun} match “${query}”.`));
+      return found;
     },
   };
 }

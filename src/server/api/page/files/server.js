@@ -1,150 +1,128 @@
-// The board that has served this page: requests, changes and the event stream.
+// Requests to the board that serves this web UI, and its event stream.
 
-/** Silence after which the connection counts as lost. The board sends something every 5 seconds. */
-const SILENCE_MS = 16000;
+/** The connection counts as lost after this time without an event. The board sends a keep-alive every 5 seconds. */
+const IDLE_TIMEOUT_MS = 16000;
 const RETRY_MS = 2000;
 
-let token = "";
-let source = null;
-let wanted = null;
-let heard = 0;
-let retry = 0;
+let eventSource = null;
+let subscription = null;
+let lastEventMs = 0;
+let retryTimer = 0;
 
-/** What the board says of itself and of this browser's rights. */
-export let hello = { board: "", limits: {} };
+/** The last `hello` event: the board's name, the CSRF token and this browser's permissions. */
+export let session = { board: "", token: "", limits: {} };
 
-/** An answer that is no success. `status` 0: the board cannot be reached. */
-export class Refused extends Error {
-  constructor(status, text) {
-    super(text);
-    this.status = status;
-  }
-}
-
-async function ask(path, options) {
-  let response;
-  try {
-    response = await fetch(path, options);
-  } catch {
-    throw new Refused(0, `${hello.board || "The board"} cannot be reached: is it on, and is this device in its network?`);
-  }
+/** Returns the JSON response. Throws an error with the HTTP `status`, or without one if the board is unreachable. */
+async function sendRequest(path, options) {
+  const response = await fetch(`/page/${path}`, options).catch(() => {
+    throw new Error(`Cannot reach ${session.board || "the board"}. Check its power and your network connection.`);
+  });
   if (response.ok) return response.json();
-  const text = (await response.text()).trim();
-  let why = text;
+  let message = (await response.text()).trim();
   try {
-    // Calls of the API answer so.
-    why = JSON.parse(text).message || text;
+    message = JSON.parse(message).message || message;
   } catch {
-    // It is a sentence.
+    // Only RPCs return errors as JSON. Other errors are plain text.
   }
-  throw new Refused(response.status, why);
+  throw Object.assign(new Error(message), { status: response.status });
 }
 
-/** Reads something below /page/. */
-export function get(path, parameters = {}) {
-  return ask(`/page/${path}?${new URLSearchParams(parameters)}`);
+export const apiGet = (path, parameters = {}) => sendRequest(`${path}?${new URLSearchParams(parameters)}`);
+
+/** A path that starts with `v3/` calls an RPC with this browser's permissions. */
+export function apiPost(path, body = {}) {
+  const headers = { "Content-Type": "application/json", "Solder-Token": session.token };
+  return sendRequest(path, { method: "POST", headers, body: JSON.stringify(body) });
 }
 
-/** Changes something. `v3/..` is any call of the API, with the rights of this browser. */
-export function post(path, body) {
-  const headers = { "Content-Type": "application/json", "Solder-Token": token };
-  return ask(`/page/${path}`, { method: "POST", headers, body: JSON.stringify(body) });
-}
+/** Keys can contain any bytes, so they are sent in hexadecimal. */
+export const toHex = (text) => [...new TextEncoder().encode(text)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 
-const encoder = new TextEncoder();
+export const fromHex = (hex) => new TextDecoder().decode(Uint8Array.from(hex.match(/../g) || [], (pair) => parseInt(pair, 16)));
 
-/** Keys are any bytes, so they travel as hexadecimal digits. */
-export const digits = (text) => [...encoder.encode(text)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-
-/** Writes a key as it is now, or deletes it if `value` is null. Returns what it had. */
-export async function write(key, value) {
-  const { revision = 0, value: before = null } = await get("key", { key });
-  if (value !== null) await post("change", { key, revision, value });
-  else if (revision) await post("delete", { key, revision });
-  return before;
+/** Overwrites a key, or deletes it if `value` is null. Returns the previous value. */
+export async function writeKey(name, value) {
+  const key = toHex(name);
+  const { revision = 0, value: previous = null } = await apiGet("key", { key });
+  if (value !== null) await apiPost("change", { key, revision, value });
+  else if (revision) await apiPost("delete", { key, revision });
+  return previous;
 }
 
 /**
- * Opens the event stream for what is shown now, in place of the one before.
- * `on(name, data)` gets its events, and also `lost` and `refused`.
+ * Opens the event stream, replacing the current stream if its parameters differ.
+ * `listener(name, data)` receives the server's events, and also `disconnected` and `unauthorized`.
  */
-export function listen(parameters, on) {
-  const same = wanted && source && JSON.stringify(wanted.parameters) === JSON.stringify(parameters);
-  wanted = { parameters, on };
-  if (!same) connect();
+export function subscribe(parameters, listener) {
+  const query = String(new URLSearchParams(parameters));
+  const isOpen = eventSource && subscription?.query === query;
+  subscription = { query, listener };
+  if (!isOpen) openStream();
 }
 
-/** Ends the event stream. */
-export function stop() {
-  wanted = null;
-  close();
+export function unsubscribe() {
+  subscription = null;
+  closeStream();
 }
 
-/** Joins the parts of a long list, and gives nothing before the last one: half a list would look as if boards were lost. */
-function joiner() {
+/** Collects a list that arrives in several events. Returns null until the last, so that no partial list is rendered. */
+function listAssembler() {
   let [all, items] = [false, []];
   return (data) => {
     if (!data.items) return data;
     all = all || data.all;
     items.push(...data.items);
     if (data.more) return null;
-    const whole = { all, items };
+    const complete = { all, items };
     [all, items] = [false, []];
-    return whole;
+    return complete;
   };
 }
 
-function connect() {
-  close();
-  if (!wanted || document.hidden) return;
-  const stream = new EventSource(`/page/events?${new URLSearchParams(wanted.parameters)}`);
-  source = stream;
-  heard = Date.now();
-  const join = { devices: joiner(), services: joiner() };
-  const names = ["hello", "boards", "devices", "services", "keys", "denied", "trouble", "troubles", "offline", "alive"];
-  for (const name of names) {
+function openStream() {
+  closeStream();
+  if (!subscription || document.hidden) return;
+  const stream = new EventSource(`/page/events?${subscription.query}`);
+  eventSource = stream;
+  lastEventMs = Date.now();
+  for (const name of ["hello", "boards", "devices", "services", "keys", "denied", "failure", "tasks", "offline", "alive"]) {
+    const assemble = listAssembler();
     stream.addEventListener(name, (event) => {
-      heard = Date.now();
-      const read = JSON.parse(event.data);
-      const data = join[name] ? join[name](read) : read;
-      if (!data) return;
-      if (name === "hello") {
-        token = data.token;
-        hello = data;
-      }
-      wanted.on(name, data);
+      lastEventMs = Date.now();
+      const data = assemble(JSON.parse(event.data));
+      if (name === "hello") session = data;
+      if (data) subscription.listener(name, data);
     });
   }
-  stream.onerror = () => lost(stream);
+  stream.onerror = () => handleDisconnect(stream);
 }
 
-function close() {
-  clearTimeout(retry);
-  if (source) source.close();
-  source = null;
+function closeStream() {
+  clearTimeout(retryTimer);
+  eventSource?.close();
+  eventSource = null;
 }
 
-async function lost(stream) {
-  if (source !== stream) return;
-  close();
-  const { on } = wanted;
-  on("lost", {});
-  retry = setTimeout(connect, RETRY_MS);
-  // An event stream does not say why it was refused.
+async function handleDisconnect(stream) {
+  if (eventSource !== stream) return;
+  closeStream();
+  const { listener } = subscription;
+  listener("disconnected", {});
+  retryTimer = setTimeout(openStream, RETRY_MS);
+  // EventSource does not expose the HTTP status, so find it out with an ordinary request.
   try {
-    await get("board");
+    await apiGet("board");
   } catch (error) {
     if (error.status === 401) {
-      clearTimeout(retry);
-      wanted = null;
-      on("refused", { why: error.message });
-    } else if (error.status) on("trouble", { why: error.message });
+      unsubscribe();
+      listener("unauthorized", error);
+    } else if (error.status) listener("failure", error);
   }
 }
 
 setInterval(() => {
-  if (source && Date.now() - heard > SILENCE_MS) lost(source);
+  if (eventSource && Date.now() - lastEventMs > IDLE_TIMEOUT_MS) handleDisconnect(eventSource);
 }, 2000);
 
-// A page in the background costs the board nothing.
-document.addEventListener("visibilitychange", () => (document.hidden ? close() : connect()));
+// A background tab closes its stream, so that it causes no work on the board.
+document.addEventListener("visibilitychange", openStream);

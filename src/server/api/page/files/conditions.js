@@ -1,0 +1,34 @@
+// Renders conditions: the problems and notices that `solder status` reports.
+
+import { bidi, el, icon, isolate, prose } from "./dom.js";
+import { capitalize } from "./format.js";
+
+/** Most codes read well as a title, such as `disk-full`. These are the exceptions. */
+const CONDITION_TITLES = {
+  __proto__: null,
+  "alarm-nospace": "Database quota exceeded",
+  "alarm-corrupt": "Data is corrupt",
+  "card-wear": "SD card wear",
+  "force-new-cluster-set": "Recovery flag still set",
+  "not-replaced": "Board not replaced",
+  "other-data-dir": "Second data directory",
+  "sending-store": "Sending a snapshot",
+  forming: "Cluster is forming",
+  other: "Needs attention",
+};
+
+const conditionTitle = (code) => CONDITION_TITLES[code] || capitalize(code.replaceAll("-", " ").replace(/\b(https?|mqtt|url)\b/g, (word) => word.toUpperCase()));
+
+const asSentence = (text) => prose(capitalize(text).replace(/[^.?!]$/, "$&."));
+
+function conditionBox(code, severity, title, details, advice) {
+  const heading = el("h3", {}, title, el("span", { class: "pill" }, capitalize(severity)));
+  return el("div", { class: "condition", "data-code": code, "data-severity": severity }, icon(severity), heading, el("p", {}, details), advice && el("p", {}, advice));
+}
+
+export const conditionView = ({ code, severity, details, fix }) => conditionBox(code, severity, conditionTitle(code), asSentence(details), fix && asSentence(fix));
+
+/** A failed `solder render` or mirror. Any client can write the message, so backticks in it do not mark commands. */
+export const taskFailureView = ({ host, task, why }) => conditionBox("task-failed", "error", bidi`Task failed: ${task}`, isolate(why), bidi`Check the command’s log on ${host}.`);
+
+export const conditionAdvice = ({ fix }) => asSentence(fix);

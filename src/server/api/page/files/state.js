@@ -1,0 +1,165 @@
+// The state of boards, devices and services. Only events from the server change it: there are no optimistic updates.
+
+import { bidi } from "./dom.js";
+import { byText, capitalize } from "./format.js";
+
+export const model = {
+  /** By member ID. */
+  boards: new Map(),
+  cluster: { conditions: [], hasLeader: true },
+  /** By `board/name`. */
+  devices: new Map(),
+  /** The simulated lines of each board. */
+  lines: new Map(),
+  /** By service, then by board. */
+  services: new Map(),
+  /** The services of offline boards. Their keys expire, so `services` may not have them. */
+  offline: [],
+  /** Failed rendered files and mirrors. */
+  taskFailures: [],
+  /** The time of the last event, while the connection is lost. */
+  disconnectedAt: null,
+  /** The error for each section that this browser may not read. */
+  denied: {},
+};
+
+const EVENT_HANDLERS = {
+  __proto__: null,
+  boards({ cluster, ids, changed }) {
+    model.cluster = cluster;
+    for (const board of changed) {
+      // A new leader does not know yet which boards are online, so keep the previous state.
+      if (board.state === "awaited") board.state = model.boards.get(board.id)?.state ?? board.state;
+      model.boards.set(board.id, board);
+    }
+    for (const id of model.boards.keys()) if (!ids.includes(id)) model.boards.delete(id);
+  },
+
+  devices({ all, items }) {
+    if (all) {
+      model.devices.clear();
+      model.lines.clear();
+    }
+    for (const { board, name, device, lines } of items) {
+      const id = `${board}/${name}`;
+      if (lines) model.lines.set(board, lines);
+      else if (device) model.devices.set(id, parseDevice(id, board, name, device));
+      else model.devices.delete(id);
+    }
+  },
+
+  services({ all, items }) {
+    if (all) model.services.clear();
+    for (const { service, board, instance } of items) {
+      if (!model.services.has(service)) model.services.set(service, new Map());
+      const boards = model.services.get(service);
+      if (instance) boards.set(board, instance);
+      else boards.delete(board);
+      if (!boards.size) model.services.delete(service);
+    }
+  },
+
+  offline(all) {
+    model.offline = all;
+  },
+
+  tasks(all) {
+    model.taskFailures = all;
+  },
+
+  denied({ show, why }) {
+    model.denied[show] = why;
+  },
+};
+
+export const applyEvent = (name, data) => EVENT_HANDLERS[name]?.(data);
+
+/** Adds the fields that the UI displays. Without a label, a device has its configured name, and its board is its room. */
+function parseDevice(id, board, key, device) {
+  const { name, room, picture, favourite } = device.label || {};
+  const number = parseFloat(device.state);
+  // When a device's program fails, the state stays known, and the error is the reason why `wanted` was not reached.
+  const isStuck = device.health === "healthy" && device.reason && device.reason === device.wanted?.why;
+  return {
+    reason: "",
+    unit: "",
+    by: "",
+    wires: {},
+    ...device,
+    id,
+    board,
+    key,
+    health: isStuck ? "failed" : device.health,
+    name: name || capitalize(key),
+    room: room || capitalize(board),
+    picture: picture || "",
+    favourite: Boolean(favourite) && device.kind === "output",
+    since: device.since ? new Date(device.since) : null,
+    isKnown: device.state !== "unknown",
+    isOn: device.kind !== "sensor" && (device.state === "on" || (device.state.endsWith("%") && number > 0)),
+    level: device.state === "on" ? 100 : number || 0,
+  };
+}
+
+export const allDevices = () => [...model.devices.values()];
+
+export const deviceName = (id) => model.devices.get(id)?.name || id;
+
+/** The labels for on and off, by the device's icon. */
+const STATE_LABELS = { __proto__: null, blinds: ["Down", "Up"], door: ["Open", "Closed"], motion: ["Motion", "No motion"], button: ["Pressed", "Released"] };
+
+/** `On`, `60 %` or `Closed`. */
+export function stateLabel({ picture, state }) {
+  const [on, off] = STATE_LABELS[picture] || ["On", "Off"];
+  const labels = { on, "100%": on, off, "0%": off, unknown: "Unknown" };
+  return labels[state] || state.replace("%", " %");
+}
+
+/** Only devices that use power while they are on are highlighted. Lowered blinds are not. */
+export const usesPower = ({ kind, picture }) => kind === "output" && !STATE_LABELS[picture];
+
+export const allBoards = () => [...model.boards.values()].sort(byText(({ name }) => name));
+
+export const boardNames = (state) => allBoards().filter((board) => board.state === state).map(({ name }) => name);
+
+/** The server calls an offline board `away`. */
+export const isOffline = (name) => [...model.boards.values()].some((board) => board.name === name && board.state === "away");
+
+/** Whether a device's state may be out of date. Its report outlives an offline board by a minute, so check the board too. */
+export const isOutdated = (device) => Boolean(model.disconnectedAt) || device.health === "away" || isOffline(device.board);
+
+/** Counts the voters. `spare` is how many more can fail, and is negative without a quorum. */
+export function quorum() {
+  const voters = allBoards().filter(({ role }) => role !== "learner");
+  const online = voters.filter(({ state }) => state !== "away");
+  const needed = Math.floor(voters.length / 2) + 1;
+  // A stale board still votes, but it cannot replace a board that fails.
+  const current = online.filter(({ isStale }) => !isStale).length;
+  return { voters: voters.length, online: online.length, needed, spare: online.length < needed ? online.length - needed : Math.max(current - needed, 0) };
+}
+
+export const findCondition = (code) => model.cluster.conditions.find((condition) => condition.code === code);
+
+export const hasQuorum = () => model.cluster.hasLeader && quorum().spare >= 0 && !findCondition("no-quorum");
+
+/** By service, then by board. Includes the services of offline boards. */
+export function allServices() {
+  const all = new Map(model.services);
+  for (const { service, board, instance } of model.offline) all.set(service, new Map([[board, instance], ...(all.get(service) || [])]));
+  return all;
+}
+
+export const isInstanceUp = ([board, { healthy }]) => healthy && !isOffline(board);
+
+export const isServiceUp = (instances) => [...instances].some(isInstanceUp);
+
+/** Describes what caused a device's state. `by` is the cause as stored in the device's report and history. */
+export function describeCause(by, board) {
+  if (!by || by === "the start of its board") return "";
+  if (by === "rule longest-on") return "at its longest-on limit";
+  if (by === "rule failsafe") return bidi`because ${board} was cut off`;
+  const [, kind, id] = by.match(/^(access|user|wire from|threshold on|interlock with) (.+)/s) || [];
+  if (!kind || kind === "access" || kind === "user") return bidi`by ${id || by}`;
+  const name = model.devices.get(id.includes("/") ? id : `${board}/${id}`)?.name || id;
+  return kind === "interlock with" ? bidi`because ${name} turned on` : bidi`by ${name}`;
+}
