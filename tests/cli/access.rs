@@ -72,7 +72,7 @@ fn a_guest_commands_the_devices_of_its_room() {
     let (status, _, errors) = as_guest(&["snapshot", "save", "/nowhere/file"]);
     assert!(status != 0 && !errors.contains("saved"), "{errors}");
     let (status, output, errors) = board.run(&["access", "revoke", "guest"]);
-    assert_eq!((status, output.as_str()), (0, "access guest revoked\n"), "{errors}");
+    assert_eq!((status, output.as_str()), (0, "access token guest revoked\n"), "{errors}");
     assert!(errors.contains("  kitchen/GPIO4 kitchen/GPIO17\n"), "{errors}");
 }
 
@@ -118,7 +118,7 @@ fn one_guest_does_not_fill_the_store() {
     let value = vec![b'x'; 1 << 20];
     let put = |key: &str| board.feed(&["--endpoints", &url, "put", key], &value).2;
     let refused = (0..64).find_map(|_| Some(put("diary")).filter(|errors| !errors.is_empty()));
-    assert!(refused.as_ref().is_some_and(|errors| errors.contains("nine tenths")), "{refused:?}");
+    assert!(refused.as_ref().is_some_and(|errors| errors.contains("90% of its quota")), "{refused:?}");
     assert!(put("devices/kitchen/GPIO17/set").contains("at most 256 bytes"));
     for command in
         [&["gpio", "set", "kitchen/GPIO17", "on"][..], &["put", "devices/kitchen/GPIO17/set", "off"]]

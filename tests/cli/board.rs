@@ -5,6 +5,8 @@ use std::{
     process::{Command, Stdio},
 };
 
+use serde_json::Value;
+
 use crate::support::{runner, server::Server};
 
 /// Status, standard output, standard error.
@@ -48,6 +50,15 @@ impl Board {
         let (status, output, errors) = self.run(arguments);
         assert_eq!((status, output.as_str()), (1, ""), "{arguments:?}: {errors}");
         errors
+    }
+
+    /// The details of the condition with this code, if `solder status` reports it.
+    pub(crate) fn condition(&self, code: &str) -> Option<String> {
+        let (_, output, errors) = self.run(&["status", "-w", "json"]);
+        let status: Value = serde_json::from_str(&output).unwrap_or_else(|_| panic!("{output}{errors}"));
+        let found =
+            status["conditions"].as_array().expect("a list").iter().find(|one| one["code"] == code)?;
+        Some(found["details"].as_str().expect("a string").to_owned())
     }
 
     pub(crate) fn revision(&self) -> i64 {

@@ -14,7 +14,8 @@ fn conditional_puts() {
     let board = Board::new();
     assert_eq!(board.ok(&["put", "k", "1", "--if-absent"]), "OK\n");
     let revision = board.revision();
-    let since = format!("Error: nothing was changed: \"k\" has the value \"1\" since revision {revision}\n");
+    let since =
+        format!("Error: nothing was changed: \"k\" has the value \"1\", written at revision {revision}\n");
     assert_eq!(board.refused(&["put", "k", "2", "--if-absent"]), since);
     assert_eq!(board.refused(&["put", "k", "2", "--if-value", "0"]), since);
     assert_eq!(board.refused(&["del", "k", "--if-rev", "1"]), since);
@@ -162,7 +163,7 @@ fn a_snapshot_is_saved_whole() {
     let mut bytes = fs::read(&file).expect("it can be read");
     bytes[20] ^= 1;
     fs::write(&file, bytes).expect("it can be written");
-    assert!(board.refused(&["snapshot", "status", name]).contains("is no whole snapshot"));
+    assert!(board.refused(&["snapshot", "status", name]).contains("is not a valid snapshot"));
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn a_directory_without_data_is_not_touched() {
     let nowhere = home.path().join("nowhere");
     for dir in [&nowhere, home.path()] {
         let refused = board.refused(&["defrag", "--data-dir", text(dir)]);
-        assert!(refused.contains("is it a data directory?"), "{refused}");
+        assert!(refused.contains("no store found"), "{refused}");
     }
     assert_eq!(names(home.path()), Vec::<String>::new());
 }
@@ -100,7 +100,10 @@ fn a_snapshot_that_does_not_fit_makes_no_directory() {
     for spare_bytes in [2 * MIB, 7 * MIB] {
         disk.fill(spare_bytes);
         let refused = board.refused(&restore);
-        assert!(refused.to_lowercase().contains("no space left") || refused.contains("no room"), "{refused}");
+        assert!(
+            refused.to_lowercase().contains("no space left") || refused.contains("out of space"),
+            "{refused}"
+        );
         assert!(refused.contains(text(disk.path())), "which disk it is: {refused}");
         assert_eq!(names(disk.path()), ["ballast"]);
         disk.free();
@@ -121,14 +124,14 @@ fn defragmenting_a_full_disk_is_refused_and_changes_nothing() {
     board.0.start();
     disk.fill(MIB);
     let (status, _, errors) = board.run(&["defrag"]);
-    assert!(status == 1 && errors.contains("are free: free some space"), "{errors}");
+    assert!(status == 1 && errors.contains("Free some space"), "{errors}");
     let copy: PathBuf = board.0.data_dir().join("db/data.mdb.copy");
     assert!(!copy.exists());
     assert_eq!(board.ok(&["get", "k39", "--keys-only"]), "k39\n\n", "reads go on");
     board.0.terminate();
     let dir = board.0.data_dir();
     let refused = board.refused(&["defrag", "--data-dir", text(&dir)]);
-    assert!(refused.contains("are free: free some space") && !copy.exists(), "{refused}");
+    assert!(refused.contains("Free some space") && !copy.exists(), "{refused}");
     disk.free();
     board.ok(&["defrag", "--data-dir", text(&dir)]);
     board.0.start();

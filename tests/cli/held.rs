@@ -43,7 +43,6 @@ fn a_refused_board_waits_and_says_what_to_do() {
     let answer = connection.call(&Request::get("/readyz")).expect("an answer");
     assert!(answer.status == 503 && answer.text().contains("solder member add"), "{}", answer.text());
     assert!(refused.terminate().success());
-    let errors =
-        refused.log_text().lines().filter(|line| line.contains("; the next try is in 1 min")).count();
+    let errors = refused.log_text().lines().filter(|line| line.contains("retries in 1 min")).count();
     assert_eq!(errors, 1, "{}", refused.log_text());
 }

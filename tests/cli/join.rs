@@ -114,7 +114,7 @@ fn join_leaves_the_settings_as_they_were_if_the_url_is_refused() {
     let (status, output, errors) = service.join("", &[URL]);
     assert_eq!(
         (status, output.as_str(), errors.as_str()),
-        (1, "", "Error: it has ended\nThe settings are as they were before\n")
+        (1, "", "Error: it has ended\nThe settings are unchanged\n")
     );
     assert_eq!((service.read("solder.toml"), service.read("restarts")), (before, "x\nx\n".into()));
 }
@@ -124,9 +124,9 @@ fn join_does_not_restart_a_service_that_could_not_start() {
     let service = Service::new("", "initial-cluster = \"a=http://10.0.0.1:2380\"\nname = \"a\"\n");
     let before = service.read("solder.toml");
     for (url, expected) in [
-        (URL, "both --discovery and --initial-cluster"),
-        ("http://x", "give the URL that `solder invite`"),
-        ("mdns", "`mdns` names no cluster"),
+        (URL, "either --discovery or --initial-cluster"),
+        ("http://x", "URL from `solder invite`"),
+        ("mdns", "`mdns` does not identify a cluster"),
     ] {
         let (status, _, errors) = service.join(url, &["-"]);
         assert!(status == 1 && errors.contains(expected), "{errors}");
@@ -142,7 +142,7 @@ fn join_in_the_place_of_another_board() {
     let service = Service::new("ActiveState=active\nSubState=running\n", settings);
     let (status, output, errors) = service.join("", &["--replace", "attic", URL]);
     assert!(status == 1 && output.contains(" is a member of the cluster: "), "{output}{errors}");
-    assert!(errors.contains("attic is not replaced: this board was a member before"), "{errors}");
+    assert!(errors.contains("attic was not replaced, because this board was already a member"), "{errors}");
     assert!(
         service.read("solder.toml").contains("\nreplace = \"attic\"\n"),
         "{}",
@@ -170,15 +170,12 @@ fn join_without_the_data_that_a_board_has() {
     let service = start("ActiveState=active\nSubState=running\n");
     let (status, output, errors) = service.join("", &["--fresh", URL]);
     assert!(status == 0 && output.contains(" is a member of the cluster: "), "{errors}");
-    assert!(
-        errors.starts_with("The data that this board had is in ") && errors.contains("/data.old-"),
-        "{errors}"
-    );
+    assert!(errors.starts_with("This board's old data is in ") && errors.contains("/data.old-"), "{errors}");
     assert_eq!((service.dir.path().join("data/mine").exists(), aside(&service)), (false, 1));
 
     let service = start("ActiveState=activating\nSubState=auto-restart\nStatusText=it has ended\n");
     let (status, _, errors) = service.join("", &["--fresh", URL]);
-    let expected = "Error: it has ended\nThe settings and the data are as they were before\n";
+    let expected = "Error: it has ended\nThe settings and the data are unchanged\n";
     assert_eq!((status, errors.as_str()), (1, expected));
     assert_eq!((service.read("data/mine").as_str(), aside(&service)), ("x", 0));
 }

@@ -185,15 +185,15 @@ fn a_command_is_told_to_end_when_the_lock_is_lost() {
     board.ok(&["lease", "revoke", &lease]);
     let (status, output, errors) = holder.end();
     assert_eq!((status, output.as_str()), (1, "told\n"), "{errors}");
-    assert!(errors.starts_with("Error: session expired: others can have the lock soon"), "{errors}");
+    assert!(errors.starts_with("Error: session expired. Stopping the command"), "{errors}");
     let mut holder = Running::start(board.command(&["lock", "--ttl", "2s", "door"]));
     let lease = holder.line().trim_end().strip_prefix("door/").expect("a key").to_owned();
     board.ok(&["lease", "revoke", &lease]);
     holder.line();
-    assert_eq!(holder.end(), (1, String::new(), format!("Error: session expired: {LOST}\n")));
+    assert_eq!(holder.end(), (1, String::new(), format!("Error: session expired. {LOST}\n")));
 }
 
-const LOST: &str = "the lease has ended or could not be renewed, so others can have their turn soon";
+const LOST: &str = "The lease was lost or could not be renewed, so another client may take over soon";
 
 /// Its end tells a script that another candidate can lead. Nothing is left to give back.
 #[test]
@@ -203,7 +203,7 @@ fn a_leader_whose_board_is_gone_ends_without_waiting_for_it() {
     assert!(leader.line().starts_with("pump/"));
     assert_eq!((leader.line(), leader.line()), ("hall\n".into(), "2\n".into()));
     drop(board);
-    assert_eq!(leader.end(), (1, String::new(), format!("Error: session expired: {LOST}\n")));
+    assert_eq!(leader.end(), (1, String::new(), format!("Error: session expired. {LOST}\n")));
 }
 
 /// The first holder has lost the lock, and does not know it yet.
@@ -215,7 +215,7 @@ fn a_write_with_the_lock_is_refused_without_it() {
     let (status, output, errors) = board.run(&["lock", "door", "--", "sh", "-c", script, binary]);
     assert!(status == 1 && output.starts_with("OK\nlease "), "{status} {output} {errors}");
     assert!(
-        errors.contains("nothing was changed: the lock \"door/") && errors.contains("is lost"),
+        errors.contains("nothing was changed: the lock \"door/") && errors.contains("was lost"),
         "{errors}"
     );
     assert_eq!(board.ok(&["get", "k"]), "k\n1\n");

@@ -91,21 +91,23 @@ fn a_mirror_continues_and_after_a_compaction_sends_what_differs() {
     compact(&source);
     let again = mirror(&source, &target);
     again.says("1 written, 1 deleted");
-    assert_has(&again.errors(), "keeps keys that other clients wrote there (1, such as \"s/own\")");
+    assert_has(&again.errors(), "other clients wrote (1, such as \"s/own\")");
     assert_eq!(values(&target), "s/b 2 s/c 1 s/own stays ");
     drop(source);
-    again.until(|| target.run(&["status"]).1.contains("the mirror of \"s/\" is interrupted"));
+    again.until(|| {
+        target.condition("task-failed").is_some_and(|details| details.contains("mirror of \"s/\""))
+    });
 }
 
 #[test]
-fn a_prefix_has_one_home() {
+fn a_prefix_has_one_source() {
     let (mut source, target) = (Board::new(), Board::new());
     source.ok(&["put", "s/a", "1"]);
     target.ok(&["put", "s/own", "2"]);
     let (from, back) = (url(&source), url(&target));
     let once = |more: &[&'static str]| [&["mirror", &from, "--once", "--prefix=s/"], more].concat();
     assert_has(&source.refused(&once(&["--overwrite"])), "are the same cluster");
-    assert_has(&target.refused(&once(&[])), "has keys already");
+    assert_has(&target.refused(&once(&[])), "already has keys");
     for side in [&source, &target] {
         side.ok(&["put", "s/both", "3"]);
     }
@@ -116,9 +118,9 @@ fn a_prefix_has_one_home() {
     assert_has(&target.ok(&once(&["--overwrite"])), "0 written, 1 deleted");
     assert_has(
         &source.refused(&["mirror", &back, "--once", "--prefix=s/deeper/", "--overwrite"]),
-        "a prefix has one home",
+        "only one source",
     );
-    assert_has(&target.refused(&once(&["--to", "--overwrite"])), "a prefix has one home");
+    assert_has(&target.refused(&once(&["--to", "--overwrite"])), "only one source");
     assert_has(&target.refused(&["mirror", &from, "--once", "--overwrite"]), "from another mirror");
     // A new card with the same settings must not empty the only copy, even once its revision is as high.
     source.0.kill();
@@ -154,7 +156,10 @@ fn an_access_to_the_prefix_is_enough_in_both_directions() {
     own.ok(&["mirror", "--to", &access, "--once", "--prefix=s/out/"]);
     own.ok(&["mirror", &access, "--once", "--prefix=s/in/"]);
     assert_eq!([values(&own), values(&other)], ["s/in/b 2 s/out/a 1 "; 2]);
-    assert_has(&own.refused(&["mirror", &access, "--once", "--prefix=s/out/", "--overwrite"]), "one home");
+    assert_has(
+        &own.refused(&["mirror", &access, "--once", "--prefix=s/out/", "--overwrite"]),
+        "only one source",
+    );
     let denied = own.refused(&["mirror", &access, "--once", "--prefix=t/"]);
     assert!(denied.contains("permission denied") && !denied.contains("/access/"), "{denied}");
 }

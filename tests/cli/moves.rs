@@ -40,8 +40,8 @@ fn a_refused_connection_is_named_with_advice() {
     let (one, other) = (nobody(), nobody());
     let output = run(&[one.clone(), other.clone()], &["put", "k", "v"]);
     let expected = format!(
-        "Error: cannot connect to {one} (connection refused), {other} (connection refused): is a server running there? \
-         `solder serve` starts one\n"
+        "Error: cannot connect to {one} (connection refused), {other} (connection refused): check that a server is running \
+         there, or start one with `solder serve`\n"
     );
     assert_eq!((errors(&output), output.status.code()), (expected, Some(1)));
 }
@@ -63,7 +63,7 @@ fn an_answer_is_not_attributed_to_another_member() {
     let told = String::from_utf8_lossy(&output.stdout);
     assert_eq!((told.lines().count(), output.status.code()), (1, Some(1)), "{told}{}", errors(&output));
     assert!(
-        errors(&output).starts_with("shed (b) was not asked: it serves only clients on the board itself"),
+        errors(&output).starts_with("shed (b) was skipped, because it serves only local clients"),
         "{}",
         errors(&output)
     );
@@ -93,11 +93,7 @@ fn a_read_is_repeated_at_another_endpoint() {
 fn a_write_with_an_unknown_outcome_is_not_repeated() {
     let (breaks, other) = (Scripted::new(vec![Reply::Nothing]), Scripted::new(vec![]));
     let output = run(&[breaks.address.to_string(), other.address.to_string()], &["put", "k", "v"]);
-    assert!(
-        errors(&output).ends_with("whether the request took effect is not known\n"),
-        "{}",
-        errors(&output)
-    );
+    assert!(errors(&output).ends_with("may or may not have taken effect\n"), "{}", errors(&output));
     assert_eq!(output.status.code(), Some(1));
     assert_eq!((breaks.asked().len(), other.asked().len()), (1, 0));
 }
@@ -201,7 +197,7 @@ fn flags_of_missing_features_are_explained() {
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
         errors(&output)
     };
-    assert!(complaint(&["get", "k", "--insecure-transport"]).contains("write http:// or https://"));
+    assert!(complaint(&["get", "k", "--insecure-transport"]).contains("http:// or https://"));
     assert!(complaint(&["--auth-jwt-token", "x", "get", "k"]).contains("solder login"));
     assert!(complaint(&["get", "k", "--bogus"]).contains("--bogus"));
 }

@@ -26,7 +26,7 @@ fn jobs_are_taken_in_order_and_leave_nothing() {
     assert_eq!(board.feed(&["queue", "put", "q"], b"thi\0rd").0, 0);
     assert_eq!(
         board.ok(&["queue", "list"]),
-        "QUEUE  WAITING  TAKEN  FAILED  IDLE TAKERS\nq      3        0      0       0\n"
+        "QUEUE  WAITING  TAKEN  FAILED  IDLE WORKERS\nq      3        0      0       0\n"
     );
     assert_eq!(board.ok(&["queue", "take", "q"]), "first\n");
     assert_eq!(
@@ -34,7 +34,7 @@ fn jobs_are_taken_in_order_and_leave_nothing() {
         "second 1\n"
     );
     assert_eq!(board.ok(&["queue", "take", "q", "--", "cat"]), "thi\0rd");
-    assert_has(&board.refused(&["queue", "take", "q", "--wait=200ms"]), "got no job of q within 200ms");
+    assert_has(&board.refused(&["queue", "take", "q", "--wait=200ms"]), "no job from q within 200ms");
     assert_eq!(board.ok(&["get", "--prefix", ""]), "");
 }
 
@@ -45,15 +45,16 @@ fn a_job_that_never_works_is_moved_to_the_failed_jobs() {
     let take = |command| board.refused(&["queue", "take", "q", "--tries=2", "--", command]);
     assert_has(&take("/no/such/program"), "no such file");
     assert_eq!(jobs(&board), json!([["bad", "waiting", 0]]));
-    assert_has(&take("false"), "failed in try 1 (exit status 1): it comes back in 2s");
-    assert_has(&take("false"), "failed in try 2 (exit status 1): it was moved to the failed jobs");
+    assert_has(&take("false"), "try 1 (exit status 1). Retrying in 2s");
+    assert_has(&take("false"), "try 2 (exit status 1). It was moved to the failed jobs");
     assert_eq!(jobs(&board), json!([["bad", "failed", 2]]));
     assert_eq!(board.ok(&["queue", "retry", "q"]), "1 job is back in q\n");
     // A job that kills its takers ends there too.
     let flags = ["queue", "take", "q", "--tries=1"];
     board.command(&flags).args(["--", "sh", "-c", "kill -9 $PPID"]).output().expect("it starts");
-    Running::start(board.command(&flags).arg("--forever"))
-        .says("(its worker died or lost the connection): it was moved");
+    let worker = Running::start(board.command(&flags).arg("--forever"));
+    worker.until(|| jobs(&board) == json!([["bad", "failed", 1]]));
+    worker.says("its worker died");
 }
 
 #[test]
@@ -118,7 +119,7 @@ fn a_taker_that_is_stopped_or_cut_off_gives_its_job_up() {
     assert_eq!(jobs(&board), json!([["long", "waiting", 0]]));
     let taker = start("--ttl=3s");
     board.0.signal(Signal::STOP);
-    taker.says("is left to other takers");
+    taker.says("left the job to other workers");
     board.0.signal(Signal::CONT);
     taker.until(|| taker.errors().matches("begun").count() > 1);
 }

@@ -44,6 +44,10 @@ fn status(board: &Service) -> Value {
     serde_json::from_str(&board.run(&["status", "-w", "json"]).1).unwrap_or_default()
 }
 
+fn condition<'a>(status: &'a Value, code: &str) -> Option<&'a Value> {
+    status["conditions"].as_array()?.iter().find(|one| one["code"] == code)
+}
+
 /// Waits until `status` reports no problem, and returns its output. A board that has just started may be catching up.
 fn healthy_status(board: &Service) -> String {
     until_ok(TIMEOUT, || match board.run(&["status"]) {
@@ -54,7 +58,8 @@ fn healthy_status(board: &Service) -> String {
 
 fn wait_for(board: &Service, code: &str) {
     until_ok(TIMEOUT, || {
-        Some(status(board)["conditions"].to_string()).filter(|all| !all.contains(code)).map_or(Ok(()), Err)
+        let status = status(board);
+        if condition(&status, code).is_some() { Ok(()) } else { Err(status["conditions"].to_string()) }
     });
 }
 
@@ -81,10 +86,8 @@ fn recover(board: &Service) -> String {
 fn the_second_of_two_boards_continues_and_the_first_rejoins() {
     let [kitchen, hall] = cluster(["kitchen", "hall"]);
     let text = healthy_status(&hall);
-    assert!(
-        text.contains("Writes stop if kitchen fails") && text.contains("Any always-on machine"),
-        "{text}"
-    );
+    assert!(text.contains("stop if kitchen fails") && text.contains("always-on machine"), "{text}");
+    wait_for(&hall, "no-failover");
     refused(&hall, &["recover", "--yes"], "still has a quorum");
     for (key, value) in [("k", "v"), ("devices/kitchen/pump/set", "on"), ("devices/kitchen/fan/set", "off")] {
         hall.ok(&["put", key, value]);
@@ -96,7 +99,7 @@ fn the_second_of_two_boards_continues_and_the_first_rejoins() {
 
     // A start that fails is rolled back.
     fs::write(hall.path("broken"), "").expect("space");
-    refused(&hall, &["recover", "--yes"], "Nothing was recovered: the data is as it was before");
+    refused(&hall, &["recover", "--yes"], "Nothing was recovered. The data is unchanged");
     assert_eq!(hall.aside(), Vec::<PathBuf>::new());
     wait_for(&hall, "no-quorum");
 
@@ -158,6 +161,7 @@ fn a_board_whose_service_is_down_does_not_suggest_a_second_server() {
     let service = Service::start();
     fs::write(service.path("broken"), "").expect("space");
     service.systemctl("restart");
+    wait_for(&service, "server-down");
     for command in [&["status"][..], &["get", "k"], &["service", "add", "web"], &["endpoint", "health"]] {
         let (_, _, errors) = service.run(command);
         assert!(

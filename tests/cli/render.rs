@@ -191,12 +191,14 @@ fn a_failed_reload_is_undone_shown_and_tried_again() {
     render.says("was written and reloaded");
     site.write("broken", "");
     site.put("port", "81");
-    render.until(
-        || matches!(site.board.run(&["status"]), (1, text, _) if text.contains("(exit status 3): no socket")),
-    );
+    let failure = || site.board.condition("task-failed");
+    render.until(|| {
+        failure().is_some_and(|details| details.contains("(exit status 3): no socket"))
+            && site.board.run(&["status"]).0 == 1
+    });
     render.until(|| site.read("out") == "80");
     fs::remove_file(site.path("broken")).expect("it is there");
-    render.until(|| site.read("loaded") == "81" && !site.board.run(&["status"]).1.contains("no socket"));
+    render.until(|| site.read("loaded") == "81" && failure().is_none());
     site.board.0.kill();
     site.board.0.start();
     (82..100).for_each(|port| site.put("port", &port.to_string()));
@@ -230,7 +232,7 @@ fn a_check_guards_the_file_and_its_mode_owner_and_link_stay() {
     assert_eq!([site.read("real"), site.read("loaded")], ["old", ""]);
     let lock = fs::File::open(site.folder.path()).expect("a folder");
     rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockShared).expect("it is free");
-    assert_has(&once(&["true", "--time-limit=100ms"]).expect_err("refused"), "has locked the folder");
+    assert_has(&once(&["true", "--time-limit=100ms"]).expect_err("refused"), "has locked the directory");
     drop(lock);
     site.write("arguments", "solder render in.j2 out\n--once --check 'true'\n");
     site.run(&["render", "@arguments"]).expect("accepted");
@@ -316,7 +318,7 @@ fn a_watch_retries_each_key_with_its_newest_value() {
         );
         for (key, value) in [("k1", "1"), ("k2", "2"), ("k1", "3")] {
             site.put(key, value);
-            watch.says(&format!("(exit status {value}): \"{key}\" is tried again"));
+            watch.says(&format!("(exit status {value}). Retrying \"{key}\""));
         }
         fs::remove_file(site.path("broken")).expect("it is there");
         watch.until(|| [site.read("k1"), site.read("k2")] == ["3\n", "2\n"]);

@@ -42,13 +42,13 @@ fn a_restore_that_fails_changes_nothing() {
     fs::write(service.path("cut"), &cut[..cut.len() - 1]).expect("room");
     let restarts = || fs::read_to_string(service.path("restarts")).expect("readable").lines().count();
     let (status, output, errors) = service.run(&["restore", service.path("cut").to_str().expect("text")]);
-    assert!(status == 1 && output.is_empty() && errors.contains("is no whole snapshot"), "{errors}");
+    assert!(status == 1 && output.is_empty() && errors.contains("is not a valid snapshot"), "{errors}");
     assert_eq!(restarts(), 1, "the service was not touched");
 
     fs::write(service.path("broken"), "").expect("room");
     let (status, output, errors) = service.run(&["restore", file]);
     assert_eq!((status, output.as_str()), (1, ""), "{errors}");
-    assert!(errors.contains("it is broken\nNothing was restored: the data is as it was before"), "{errors}");
+    assert!(errors.contains("it is broken\nNothing was restored. The data is unchanged"), "{errors}");
     assert_eq!(service.ok(&["get", "a", "--print-value-only"]), "after\n");
     assert_eq!(service.aside(), Vec::<PathBuf>::new());
 }

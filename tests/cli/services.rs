@@ -9,7 +9,7 @@ use std::{
 use super::{board::Board, lamp::PATIENCE};
 use crate::support::{
     server::{Server, free_address},
-    wait::until_ok,
+    wait::{until, until_ok},
 };
 
 fn board() -> Board {
@@ -35,21 +35,26 @@ fn a_service_outlives_its_board() {
     assert!(place.ends_with(&format!(":{port}\n")), "{place}");
     board.0.kill();
     board.0.start();
-    let listed = wait_for_output(&board, &["service", "list"], |_, output| output.contains("healthy"));
+    wait_for_output(&board, &["service", "resolve", "web"], |status, _| status == 0);
+    let listed = board.ok(&["service", "list"]);
     let json = board.ok(&["service", "list", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["web"].as_object().map(serde_json::Map::len), Some(1), "{json}");
-    assert!(listed.contains("v2,blue") && listed.contains(place.trim_end()), "{listed}");
+    assert!(
+        listed.contains(" healthy") && listed.contains("v2,blue") && listed.contains(place.trim_end()),
+        "{listed}"
+    );
 
     let overview = board.ok(&["status"]);
     assert!(overview.starts_with("1 board: ") && overview.contains("\n1 service: good\n"), "{overview}");
     let removed = board.ok(&["service", "rm", "web"]);
-    assert!(removed.contains("web is no longer served here"), "{removed}");
+    assert!(removed.contains("web is no longer registered"), "{removed}");
     wait_for_output(&board, &["service", "resolve", "web"], |status, _| status != 0);
     let (status, _, errors) = board.run(&["service", "rm", "web"]);
-    assert!(status != 0 && errors.contains("serves no web"), "{errors}");
+    assert!(status != 0 && errors.contains("no service web"), "{errors}");
     board.0.kill();
-    assert!(board.refused(&["service", "add", "web"]).contains("is a server running there?"));
+    assert!(board.condition("server-down").is_some());
+    assert!(board.refused(&["service", "add", "web"]).contains("`solder serve`"));
 }
 
 #[test]
@@ -57,8 +62,9 @@ fn the_status_tells_what_has_failed() {
     let board = board();
     let closed = free_address();
     board.run(&["service", "add", "web", "--port", &closed.port().to_string()]);
-    let overview =
-        wait_for_output(&board, &["status"], |status, output| status == 1 && output.contains("refused"));
+    until("the check fails", || board.condition("service-down").is_some_and(|why| why.contains("refused")));
+    let (status, overview, _) = board.run(&["status"]);
+    assert_eq!(status, 1, "{overview}");
     assert!(overview.contains("\n1 service: 1 down\n\nerror [service-down] web on "), "{overview}");
     let (status, json, _) = board.run(&["status", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
@@ -86,8 +92,8 @@ fn a_wrong_description_is_refused_before_the_command_starts() {
     let board = board();
     for (flags, expected) in [
         (["job", "--port", "99999"], "port: 99999 is too large"),
-        (["my job", "--port", "80"], "use letters, digits and '-'"),
-        (["job", "--interval", "1m"], "leave out --interval"),
+        (["my job", "--port", "80"], "letters, digits and '-'"),
+        (["job", "--interval", "1m"], "Omit --interval"),
     ] {
         let command = [&["service", "run"][..], &flags, &["--", "echo", "started"]].concat();
         let (status, output, errors) = board.run(&command);
@@ -106,7 +112,7 @@ fn a_command_leaves_a_service_of_the_same_name() {
         .expect("it starts");
     let mut told = String::new();
     BufReader::new(running.stderr.take().expect("piped")).read_line(&mut told).expect("text");
-    assert!(told.contains("serves web already") && told.contains("runs all the same"), "{told}");
+    assert!(told.contains("already has a service web") && told.contains("keeps running"), "{told}");
     running.wait().expect("it ends");
     assert!(board.ok(&["service", "resolve", "web"]).ends_with(":4711\n"));
 }

@@ -64,7 +64,7 @@ fn a_board_uses_its_profile() {
     }
     let (status, _, errors) = board.run(&["serve", "--board=rpi-zero2w"]);
     assert_eq!(status, 1);
-    assert!(errors.contains("did you mean `rpi-zero-2w`? (known: rpi-zero-w, "), "{errors}");
+    assert!(errors.contains("did you mean `rpi-zero-2w`? (valid values: rpi-zero-w, "), "{errors}");
 }
 
 /// With etcdutl's flags.
@@ -86,10 +86,13 @@ fn a_snapshot_is_restored_under_another_name() {
     let one = "--initial-cluster=m1=http://10.0.0.1:2380";
     for (flags, complaint) in [
         (&["--initial-cluster=m2=http://a:1"][..], "couldn't find local name \"m1\""),
-        (&[one, "--initial-advertise-peer-urls=http://10.0.0.2:2380"], "its URLs are not those of"),
+        (
+            &[one, "--initial-advertise-peer-urls=http://10.0.0.2:2380"],
+            "do not match --initial-advertise-peer-urls",
+        ),
         (&["--initial-advertise-peer-urls=ten"], "--initial-advertise-peer-urls"),
         (&["--board=rpi-zero2w"], "did you mean `rpi-zero-2w`"),
-        (&["--wal-dir=x"], "the log is in the data directory"),
+        (&["--wal-dir=x"], "WAL is always in the data directory"),
     ] {
         let (success, errors) = restore(flags);
         assert!(!success && errors.contains(complaint), "{flags:?}: {errors}");

@@ -62,14 +62,14 @@ fn the_progress_of_a_snapshot_appears_on_a_terminal() {
     let lines: Vec<&str> = told.split('\r').collect();
     assert!(lines.contains(&"snapshot: 6.0 kB of 9.0 kB \x1b[K"), "{lines:?}");
     let error = lines.iter().find(|line| line.contains("Error: ")).expect("it failed");
-    assert!(error.starts_with("\x1b[KError: the snapshot is broken"), "on a clean line: {lines:?}");
+    assert!(error.starts_with("\x1b[KError: the snapshot is corrupt"), "on a clean line: {lines:?}");
 }
 
 #[test]
 fn no_progress_appears_in_a_pipe() {
     let output = save(Stdio::piped());
     let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.starts_with("Error: the snapshot is broken") && told.lines().count() == 1, "{told}");
+    assert!(told.starts_with("Error: the snapshot is corrupt") && told.lines().count() == 1, "{told}");
     assert_eq!(output.stdout, b"");
 }
 
@@ -132,7 +132,7 @@ fn deleting_everything_is_confirmed_on_a_terminal() {
     board.ok(&["put", "a", "1"]);
     board.ok(&["put", "b", "1"]);
     let shown = on_terminal(&board, &["del", "", "--prefix"], "\n");
-    assert!(shown.contains("This deletes all 2 keys of the store. Go on? [y/N]"), "{shown}");
+    assert!(shown.contains("This deletes all 2 keys in the store. Continue? [y/N]"), "{shown}");
     assert!(shown.contains("Error: nothing was deleted"), "{shown}");
     assert_eq!(board.ok(&["get", "", "--prefix", "--keys-only"]), "a\n\nb\n\n");
     let shown = on_terminal(&board, &["del", "a", "--prefix"], "");

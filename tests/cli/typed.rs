@@ -38,12 +38,12 @@ fn times_and_enum_values_in_any_form() {
     assert!(told.contains("2000"), "{told}");
     assert_eq!(board.ok(&["get", "brief", "--keys-only=yes", "--consistency", "S"]), "brief\n\n");
     for (arguments, expected) in [
-        (&["put", "k", "v", "--ttl", "1,5h"][..], "'--ttl <TIME>': \"1,5h\" has a comma"),
+        (&["put", "k", "v", "--ttl", "1,5h"][..], "'--ttl <TIME>': \"1,5h\" has an ambiguous comma"),
         (
             &["get", "k", "--limit", "99999999999999999999"],
             "'--limit <N>': 99999999999999999999 is too large",
         ),
-        (&["invite", "--uses", "-1"], "'--uses <N>': -1 is too small, the least is 0"),
+        (&["invite", "--uses", "-1"], "'--uses <N>': -1 is too small. The minimum is 0"),
         (&["cluster", "set", "--size", "many"], "'--size <N>': \"many\" is not a whole number from 1 to 9"),
     ] {
         let (status, _, errors) = board.run(arguments);
@@ -57,7 +57,7 @@ fn a_url_for_joining_needs_no_flag() {
     let url = "http://127.0.0.1:1/0123456789abcdef0123456789abcdef#short";
     for arguments in [&["serve", url][..], &["--discovery", url], &["serve", "--name", "x", url]] {
         let (status, _, errors) = board.run(arguments);
-        let expected = "solder: --discovery: what follows # is not 32 hexadecimal digits: ";
+        let expected = "solder: --discovery: the URL's secret (after #) is not 32 hexadecimal digits";
         assert!(status == 1 && errors.starts_with(expected), "{arguments:?}: {errors}");
     }
     let (status, _, errors) = board.run(&["join", &format!("<{url}>")]);
@@ -99,20 +99,20 @@ fn words_that_are_read_or_refused_with_the_right_ones() {
     }
     board.ok(&["get", "k", "--consistency", "Serializable", "--sort-by", "“key”"]);
     for (arguments, expected) in [
-        (&["get", "k", "--order", "desc"][..], "bad sort order desc: write ASCEND or DESCEND"),
-        (&["get", "k", "-w", "yaml"], "unsupported output format: write simple, json, table or fields"),
-        (&["get", "k", "--command-timeout", "0"], "it is no time at all: write for example 10s"),
-        (&["put", "k", "v", "--ttl", "0"], "it is no time at all: write for example 10s"),
+        (&["get", "k", "--order", "desc"][..], "bad sort order desc. Use ASCEND or DESCEND"),
+        (&["get", "k", "-w", "yaml"], "unsupported output format. Use simple, json, table or fields"),
+        (&["get", "k", "--command-timeout", "0"], "greater than zero, for example 10s"),
+        (&["put", "k", "v", "--ttl", "0"], "greater than zero, for example 10s"),
         (&["get", "k", "--endpoints", "2379"], "\"2379\" is not an endpoint: write host:port"),
-        (&["snapshot", "save", "/"], "/ is a directory: name a file in it, such as /solder.snapshot"),
-        (&["member", "update", "none", "--peer-urls", "127.0.0.1:1"], "no member is called \"none\""),
+        (&["snapshot", "save", "/"], "/ is a directory. Pass a file name, such as /solder.snapshot"),
+        (&["member", "update", "none", "--peer-urls", "127.0.0.1:1"], "no member is named \"none\""),
         (
             &["member", "add", "n", "--peer-urls", "127.0.0.1:1"],
-            "colon: write for example http://192.168.1.20:2380",
+            "colon. Use a URL such as http://192.168.1.20:2380",
         ),
         (
             &["check-config", "--discovery", "~/none"],
-            "--discovery: \"~/none\" is no URL, and there is no such file",
+            "--discovery: \"~/none\" is neither a URL nor an existing file",
         ),
         (&["join"], "\n  solder serve --discovery 'URL'\n"),
     ] {
@@ -148,7 +148,7 @@ fn settings_that_looked_right_and_did_nothing() {
         ("cors = HTTP://Lamp:3000/\n", "cors = [\"HTTP://Lamp:3000/\"]"),
         (
             "host-whitelist = *.local\n",
-            "line 1: host-whitelist: \"*.local\" stands for no host: patterns are not known here",
+            "line 1: host-whitelist: \"*.local\" matches no host, because patterns",
         ),
     ] {
         std::fs::write(path, text).expect("room");
@@ -169,7 +169,7 @@ fn an_empty_prefix_is_no_limit_for_an_access() {
     let board = Board::new();
     let (status, output, errors) = board.run(&["access", "new", "phone", "--prefix", ""]);
     assert_eq!((status, output.as_str()), (128, ""));
-    assert!(errors.contains("--prefix is empty, so the access would have no limits"), "{errors}");
+    assert!(errors.contains("--prefix is empty, so the token could access all keys"), "{errors}");
     board.ok(&["put", "k", "v"]);
     assert_eq!(board.ok(&["del", "", "--prefix"]), "1\n", "scripts are not asked");
 }
@@ -193,7 +193,7 @@ fn a_value_that_is_too_large_is_called_so() {
     let (status, _, errors) = board.feed(&["put", "k"], value.as_bytes());
     assert_eq!(status, 1);
     // The answer may arrive before all is sent.
-    let is_known = errors.contains("the value has 12 MB, and a request at most 1.6 MB");
+    let is_known = errors.contains("too large (12 MB). The limit for a request is 1.6 MB");
     assert!(is_known || errors.contains("request is too large"), "{errors}");
 }
 
@@ -203,9 +203,6 @@ fn variables_of_etcd_are_named() {
     let mut command = board.command(&["check-config"]);
     command.env("ETCD_NAME", "hall").env("ETCD_UNSUPPORTED_ARCH", "arm64").env("ETCDCTL_ENDPOINTS", "x");
     let told = String::from_utf8_lossy(&command.output().expect("it ends").stdout).into_owned();
-    assert!(
-        told.contains("# warning: ETCD_NAME is not read: the variable is called SOLDER_NAME here"),
-        "{told}"
-    );
+    assert!(told.contains("# warning: ETCD_NAME is ignored. Use SOLDER_NAME"), "{told}");
     assert_eq!(told.matches("# warning: ").count(), 1, "{told}");
 }

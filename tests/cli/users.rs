@@ -42,7 +42,7 @@ fn a_user_sees_what_its_roles_permit() {
     );
     assert_eq!(board.ok(&["--user", "alice:a", "get", "hall/lamp"]), "hall/lamp\non\n");
     assert_eq!(board.ok(&["--user=alice", "--password=a", "put", "hall/lamp", "off"]), "OK\n");
-    let denied = "Error: etcdserver: permission denied: the roles of the user alice do not permit ";
+    let denied = "Error: etcdserver: permission denied: the roles of user alice do not permit ";
     for (command, what) in [
         (&["get", "attic/lamp"][..], "reading \"attic/lamp\""),
         (&["put", "attic/lamp", "off"], "writing \"attic/lamp\""),
@@ -59,9 +59,9 @@ fn a_user_sees_what_its_roles_permit() {
     let lease = lease.split(' ').nth(1).expect("an ID");
     board.ok(&["--user", "root:r", "put", "attic/hidden", "1", "--lease", lease]);
     let refused = board.refused(&["--user", "alice:a", "lease", "revoke", lease]);
-    assert!(refused.contains("do not permit the use of all keys of the lease"), "{refused}");
+    assert!(refused.contains("do not permit access to all keys of the lease"), "{refused}");
     assert!(!refused.contains("hidden"), "{refused}");
-    assert!(board.refused(&["--user", "alice:a", "user", "list"]).contains("this needs the role root"));
+    assert!(board.refused(&["--user", "alice:a", "user", "list"]).contains("needs the root role"));
     assert_eq!(board.ok(&["--user", "root:r", "user", "list"]), "alice\nroot\n");
 
     // Without a terminal, a password is read from standard input, here from a file of another system.
@@ -103,7 +103,7 @@ fn a_lost_password_of_root_is_set_anew_on_the_board() {
     assert!(!data_dir.join("console").exists());
     assert!(board.refused(&["--user", "root:r", "user", "list"]).contains("authentication failed"));
     assert_eq!(board.ok(&["--user", "root:new", "user", "list"]), "alice\nroot\n");
-    assert!(board.0.log_tail().contains("the password of the user root was changed"));
+    assert!(board.0.log_tail().contains("root user's password was changed"));
     // The digits are for this call alone.
     std::fs::write(data_dir.join("console"), "0".repeat(32)).expect("room");
     let header = format!("Console {}", "0".repeat(32));
@@ -155,10 +155,13 @@ fn a_permission_for_a_pattern_or_a_directory_is_doubted() {
     for (keys, doubt) in [
         (
             &["attic/*"][..],
-            "\"attic/*\" is no pattern: the star is a part of the key. For all keys that begin with \"attic/\", write: 'attic/' --prefix",
+            "the * in \"attic/*\" is part of the key, not a wildcard. For all keys that start with \"attic/\", use 'attic/' --prefix",
         ),
-        (&["attic/*", "--prefix"], "\"attic/*\" is no pattern"),
-        (&["attic/"], "this permits the key \"attic/\" alone. For all keys that begin with it, add --prefix"),
+        (&["attic/*", "--prefix"], "the * in \"attic/*\" is part of the key"),
+        (
+            &["attic/"],
+            "this permission covers only the key \"attic/\". For all keys that start with it, add --prefix",
+        ),
         (&["attic/", "--prefix"], ""),
         (&["attic/lamp"], ""),
         (&["attic/", "attic0"], ""),
@@ -191,21 +194,21 @@ fn refusals_say_what_helps() {
         ("user revoke-role root hall", "role is not granted to the user: `solder user get NAME`"),
         (
             "role revoke-permission hall hall/",
-            "permission is not granted to the role: the keys must be exactly",
+            "permission is not granted to the role: pass exactly the key or range",
         ),
-        ("role grant-permission hall read b a", "invalid auth management: this range has no keys"),
+        ("role grant-permission hall read b a", "invalid auth management: the range is empty"),
     ] {
         let told = refused(command);
         assert!(told.contains(advice), "{command}: {told}");
     }
     let (status, _, told) = board.run(&["role", "grant-permission", "hall", "rw", "hall/"]);
-    assert!(status == 128 && told.contains("invalid permission type: rw: write read, write or"), "{told}");
+    assert!(status == 128 && told.contains("invalid permission type: rw. Use read, write or"), "{told}");
     board.ok(&["user", "grant-role", "root", "root"]);
     board.ok(&["auth", "enable"]);
     let told = board.refused(&["--user", "root:r", "user", "delete", "root"]);
     assert!(told.contains("the user root and its role are needed while"), "{told}");
     let (status, _, told) = board.run(&["watch", "hall/lamp"]);
-    assert!(status == 5 && told.contains("canceled by the server: log in with --user"), "{told}");
+    assert!(status == 5 && told.contains("canceled by the server. Log in with --user"), "{told}");
 }
 
 #[test]
@@ -213,7 +216,7 @@ fn a_user_whose_name_has_a_colon() {
     let board = empty();
     let (status, output, errors) = board.run(&["user", "add", "alice:a", "--new-user-password", "a"]);
     assert_eq!((status, output.as_str()), (0, "User alice:a created\n"), "{errors}");
-    assert!(errors.starts_with("Warning: the user is called \"alice:a\", but --user"), "{errors}");
+    assert!(errors.starts_with("Warning: the user name \"alice:a\" contains a colon, so --user"), "{errors}");
     let (status, output, errors) = board.run(&["user", "add", "alice:a"]);
     assert_eq!((status, output.as_str(), errors.as_str()), (0, "User alice created\n", ""));
 }

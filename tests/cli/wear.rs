@@ -3,6 +3,7 @@
 use std::os::unix::fs::symlink;
 
 use super::{
+    board::Board,
     moves::solder,
     scripted::{Reply, Scripted},
 };
@@ -26,7 +27,8 @@ fn blocks_are_counted() {
     const PUTS: u64 = 200;
     let server = Server::fresh();
     let Some(before) = written(&server) else {
-        assert!(server.log_text().contains("in memory"), "{}", server.log_tail());
+        let board = Board(server);
+        assert!(board.condition("storage-unsafe").is_some(), "{}", board.0.log_tail());
         skip::unsupported("the temporary directory is in memory, so writes are not counted");
         return;
     };

@@ -36,17 +36,20 @@ fn a_device_has_a_table_in_the_file() {
     for (text, expected) in [
         (
             "[devices.lamp]\ninitial = on",
-            "line 2: device lamp: it has no line: write for example line = \"GPIO17\"",
+            "line 2: device lamp: `line` is missing. Example: line = \"GPIO17\"",
         ),
-        ("[devices.lamp]\nline = pin6", "line 2: device lamp: line: pin 6 is no line: it is power or ground"),
+        (
+            "[devices.lamp]\nline = pin6",
+            "line 2: device lamp: line: pin 6 is not a GPIO line. It is a power or ground pin",
+        ),
         (
             "[devices.lamp]\nline = GPIO1\nlongest_on = 5",
             "line 3: device lamp: unknown key `longest_on`: did you mean `longest-on`?",
         ),
         (
             "[devices.lamp]\nline = GPIO1\nlisten-client-urls = 'x'",
-            "line 3: device lamp: unknown key `listen-client-urls`: it is a setting of the board, and what stands below a [..] belongs to \
-             that: move the line above the first [..]",
+            "line 3: device lamp: unknown key `listen-client-urls`. `listen-client-urls` is a board setting and cannot be \
+             inside a table. Move the line above the first [table]",
         ),
         (
             "[devices.lamp]\nline = GPIO1\ninitial = dim",
@@ -54,31 +57,28 @@ fn a_device_has_a_table_in_the_file() {
         ),
         (
             "[devices.lamp]\nline = GPIO1\ndebounce = 5\ninitial = on",
-            "`debounce` is for inputs, and `initial` for outputs",
+            "`debounce` is for inputs, but `initial` is for outputs",
         ),
-        ("[devices.lamp]\nline = GPIO1\ndirection = input\ninitial = on", "an input has no `initial`"),
+        ("[devices.lamp]\nline = GPIO1\ndirection = input\ninitial = on", "an input cannot have `initial`"),
         (
             "[devices.lamp]\nline = GPIO1\nfailsafe = on\nlongest-on = 1h",
-            "with a longest time on cannot have an 'on'",
+            "with `longest-on` cannot have 'on'",
         ),
         (
             "[devices.lamp]\nline = GPIO1\ndirection = output\nfailsafe-after = 1h",
-            "`failsafe-after` needs a `failsafe`",
+            "`failsafe-after` requires `failsafe`",
         ),
-        ("[devices.'a/b']\nline = GPIO1", "cannot be the name of a device"),
+        ("[devices.'a/b']\nline = GPIO1", "is not a valid device name"),
         (
             "[devices.fan]\npwm = pwmchip0",
-            "line 2: device fan: pwm: \"pwmchip0\" is no channel: write CHIP:CHANNEL",
+            "line 2: device fan: pwm: \"pwmchip0\" is not a valid channel. Use CHIP:CHANNEL",
         ),
-        ("[devices.fan]\npwm = pwmchip0:0\nled = ACT", "it has both a `led` and a `pwm`"),
+        ("[devices.fan]\npwm = pwmchip0:0\nled = ACT", "`led` and `pwm` cannot be used together"),
         ("[devices.fan]\nled = ACT\ndrive = open-drain", "unknown key `drive`"),
-        (
-            "[devices.blinds]\ncommand = blinds",
-            "\"blinds\" has no folder: write for example /usr/local/bin/blinds",
-        ),
-        ("[devices.blinds]\ncommand = /bin/x | /bin/y", "\"|\" is for a shell"),
-        ("[devices.blinds]\ncommand = ''", "it names no program"),
-        ("[devices.blinds]\ncommand = /bin/x\ntime-limit = 0", "a time limit has some length"),
+        ("[devices.blinds]\ncommand = blinds", "\"blinds\" has no directory. Example: /usr/local/bin/blinds"),
+        ("[devices.blinds]\ncommand = /bin/x | /bin/y", "\"|\" is shell syntax"),
+        ("[devices.blinds]\ncommand = ''", "no program is specified"),
+        ("[devices.blinds]\ncommand = /bin/x\ntime-limit = 0", "`time-limit` must be greater than zero"),
     ] {
         let error = devices(text).expect_err(text);
         assert!(error.contains(expected), "{error}");
@@ -119,10 +119,10 @@ fn devices_that_cannot_work_as_written_are_warned_of() {
          [devices.'old fan']\npwm = pwmchip0:1\n[devices.cooler]\ncommand = /bin/heater",
     );
     let expected = [
-        "device lamp: initial: its line can only be on or off, so 50% is on",
-        "device lamp: failsafe: its line can only be on or off, so 40% is on",
-        "devices fan and old fan have the same line, pwmchip0:1: only one can work",
-        "devices lamp and pump have the same line, GPIO17: only one can work",
+        "device lamp: initial: the line can only be on or off, so 50% is treated as on",
+        "device lamp: failsafe: the line can only be on or off, so 40% is treated as on",
+        "devices fan and old fan have the same line, pwmchip0:1. Only one of them can work",
+        "devices lamp and pump have the same line, GPIO17. Only one of them can work",
     ];
     assert_eq!(found.warnings, expected);
     let devices = found.devices.expect("six devices").devices;
@@ -144,7 +144,7 @@ fn an_interlock_group_shares_its_pause_and_ignores_letter_case() {
         resolve(&format!("--config-file {}", file(&directory, text)), &machine("")).expect("accepted");
     assert_eq!(
         found.warnings,
-        ["device typo: no other output has interlock = \"moter\", so it protects nothing"]
+        ["device typo: no other output has interlock = \"moter\", so the interlock has no effect"]
     );
     let devices = found.devices.expect("three devices").devices;
     let [up, down] = ["up", "down"].map(|name| devices[name].rules.interlock.clone().expect("an interlock"));
@@ -168,10 +168,10 @@ fn check_config_tells_what_this_machine_does_not_have() {
     );
     let (settings, faults) = told.split_once("\n# This machine\n").unwrap_or_else(|| panic!("{told}"));
     for fault in [
-        "device act: there is no LED \"no such LED\": this board has ",
-        "device blinds: /none/blinds cannot be run: No such file",
-        "device fan: there is no PWM chip \"pwmchip99\": this board has ",
-        "device warm: /none/warm cannot be read: No such file",
+        "device act: there is no LED \"no such LED\". This board has ",
+        "device blinds: cannot run /none/blinds: No such file",
+        "device fan: there is no PWM chip \"pwmchip99\". This board has ",
+        "device warm: cannot read /none/warm: No such file",
     ] {
         assert!(faults.contains(&format!("# warning: {fault}")), "{fault}: {faults}");
     }
@@ -203,7 +203,7 @@ fn which_boards_have_devices() {
     ] {
         assert_eq!(chips(line), expected, "{line}");
     }
-    assert!(refusal("--gpio real").contains("write auto, off or for example simulated:GPIO22=GPIO27"));
+    assert!(refusal("--gpio real").contains("auto, off or a simulation such as simulated:GPIO22=GPIO27"));
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn where_programs_and_brokers_are() {
     assert_eq!(pigpio("--pigpio 8890"), "127.0.0.1:8890");
     assert_eq!(pigpio("--pigpio 0.0.0.0:8888 --pigpio-allow 10.0.0.7"), "0.0.0.0:8888");
     assert!(refusal("--pigpio 0.0.0.0:8888").contains("--pigpio-allow"));
-    assert!(refusal("--pigpio here").contains("write for example 127.0.0.1:8888"));
+    assert!(refusal("--pigpio here").contains("Example: 127.0.0.1:8888"));
     let broker = |line: &str| settings(line).mqtt.expect("a broker");
     let plain = broker("--mqtt mqtt://10.0.0.5");
     assert_eq!((&*plain.host, plain.port, plain.user), ("10.0.0.5", 1883, None));
@@ -242,7 +242,7 @@ fn where_programs_and_brokers_are() {
     assert_eq!((&*secured.host, secured.port), ("fe80::1", 8884));
     assert_eq!(secured.tls, Tls::Ca("/etc/solder/broker-ca.crt".into()));
     // Else the password would go out unencrypted.
-    assert!(refusal("--mqtt mqtt://broker --mqtt-ca ca.crt").contains("begin with mqtts://"));
+    assert!(refusal("--mqtt mqtt://broker --mqtt-ca ca.crt").contains("Use an mqtts:// URL"));
     assert!(refusal("--mqtt http://broker").contains("does not begin with mqtt://"));
 }
 
@@ -255,7 +255,7 @@ fn a_time_that_was_meant_in_milliseconds() {
         let line = format!("--config-file {}", file(&directory, &text));
         resolve(&line, &machine("")).expect("readable").warnings
     };
-    let expected = "line 3: device bell: debounce = 20 is 20 seconds: for milliseconds write \"20ms\"";
+    let expected = "line 3: device bell: debounce = 20 means 20 seconds. For milliseconds, write \"20ms\"";
     assert_eq!(warnings("20"), [expected]);
     for clear in ["20ms", "0.02", "'2 s'"] {
         assert_eq!(warnings(clear), [""; 0], "{clear}");

@@ -219,7 +219,7 @@ fn values_in_the_forms_that_users_type() {
     assert_eq!((settings.data_dir.as_path(), settings.name.as_str()), (Path::new("/home/ann/solder"), "a"));
     assert_eq!(resolve("--data-dir=~/d", &home).expect("fine").data_dir, Path::new("/home/ann/d"));
     let error = resolve("--data-dir=~bob/d", &home).expect_err("another user's");
-    assert!(error.starts_with("--data-dir: ~bob/d: only ~/ and $HOME/ are known here"), "{error}");
+    assert!(error.starts_with("--data-dir: ~bob/d: only ~/ and $HOME/ are expanded"), "{error}");
 }
 
 /// The same file, as various editors save it.
@@ -250,9 +250,7 @@ fn settings_files_of_various_editors() {
     }
     let error = read(b"\nname = \"K\xfcche\"\n").expect_err("cp1252");
     assert!(
-        error.ends_with(
-            "line 2: what follows \"name = \\\"K\" is not UTF-8: save the file in the encoding UTF-8"
-        ),
+        error.ends_with("line 2: invalid UTF-8 after \"name = \\\"K\". Save the file as UTF-8"),
         "{error}"
     );
 }
@@ -285,7 +283,7 @@ fn data_in_a_folder_named_tilde_is_found() {
         assert_ne!(fresh.data_dir, settings.data_dir);
         assert_eq!(settings.data_dir, directory.path().join(before));
         assert!(
-            settings.warnings[0].contains("as an earlier version read this setting"),
+            settings.warnings[0].contains("an older version resolved this setting"),
             "{:?}",
             settings.warnings
         );
@@ -357,11 +355,11 @@ fn quota_and_map() {
     let too_much = HostInfo { word_bits: 32, ..machine("") };
     assert_eq!(
         resolve("--quota-backend-bytes=2147483648", &too_much).expect_err("32 bits"),
-        "--quota-backend-bytes: 2147483648 is more than half of the database's map: the most is 536870912"
+        "--quota-backend-bytes: 2147483648 is more than half of db-map-bytes. The maximum is 536870912"
     );
     assert_eq!(
         resolve("--db-map-bytes=2GiB", &too_much).expect_err("32 bits"),
-        "--db-map-bytes: 2147483648 is too large, this board's words can take 1073741824"
+        "--db-map-bytes: 2147483648 is too large for this board's address space. The maximum is 1073741824"
     );
 }
 
@@ -369,87 +367,93 @@ fn quota_and_map() {
 fn invalid_settings_and_their_messages() {
     for (line, expected) in [
         ("--name=", "--name: a member needs a name"),
-        ("--name=a/b", "--name: \"a/b\" has a '/' in it"),
+        ("--name=a/b", "--name: \"a/b\" must not contain '/'"),
         ("--data-dir=", "--data-dir: empty"),
         ("--config-file=", "--config-file: empty"),
-        ("--listen-client-urls=", "--listen-client-urls: no URL: clients could not be served"),
+        ("--listen-client-urls=", "--listen-client-urls: at least one URL is required to serve clients"),
         (
             "--listen-client-urls=foo",
             "--listen-client-urls: URL scheme must be http or https: foo: write for example http://192.168.1.20:2379",
         ),
         (
             "--listen-client-urls=http://a.example:1",
-            "--listen-client-urls: expected IP in URL for binding (http://a.example:1): write an address of this board, or 0.0.0.0 for all",
+            "--listen-client-urls: expected IP in URL for binding (http://a.example:1): use one of this board's addresses, or 0.0.0.0 for all",
         ),
         (
             "--listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:1",
-            "--listen-client-urls: http://127.0.0.1:1 is named twice",
+            "--listen-client-urls: http://127.0.0.1:1 is listed twice",
         ),
         (
             "--listen-metrics-urls=https://127.0.0.1:1",
-            "--listen-metrics-urls: these addresses serve plain HTTP alone: use http: https://127.0.0.1:1",
+            "--listen-metrics-urls: https://127.0.0.1:1 uses TLS, but metrics URLs only support plain HTTP. Use http://",
         ),
-        ("--initial-advertise-peer-urls=", "--initial-advertise-peer-urls: no URL"),
+        ("--initial-advertise-peer-urls=", "--initial-advertise-peer-urls: at least one URL is required"),
         (
             "--initial-cluster=default=http://localhost:2380,b=http://localhost:2380",
-            "--initial-cluster: http://localhost:2380 is named twice",
+            "--initial-cluster: http://localhost:2380 is listed twice",
         ),
         (
             "--initial-advertise-peer-urls=http://0.0.0.0:1",
-            "--initial-advertise-peer-urls: http://0.0.0.0:1 is not an address at which other members can connect",
+            "--initial-advertise-peer-urls: other members cannot connect to http://0.0.0.0:1. Use a specific address",
         ),
         (
             "--listen-peer-urls=https://10.0.0.7:2380",
-            "https://10.0.0.7:2380 needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file: TLS peers authenticate \
+            "https://10.0.0.7:2380 needs --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, because TLS peers authenticate \
              each other",
         ),
         (
             "--initial-cluster=b=http://b:1",
-            "--initial-cluster: couldn't find local name \"default\" in the initial cluster configuration: --name is to be one of b",
+            "--initial-cluster: couldn't find local name \"default\" in the initial cluster configuration. --name must be one of b",
         ),
         (
             "--initial-cluster=default=http://a:1 --initial-advertise-peer-urls=http://b:1",
-            "--initial-cluster: its URLs are not those of --initial-advertise-peer-urls",
+            "--initial-cluster: this member's URLs do not match --initial-advertise-peer-urls",
         ),
         ("--initial-cluster=x", "--initial-cluster: \"x\" does not have the form NAME=URL"),
-        ("--initial-cluster-state=old", "--initial-cluster-state: \"old\" is none of new, existing"),
-        ("--heartbeat-interval=0", "--heartbeat-interval: 0 is too small, the least is 1"),
-        ("--heartbeat-interval=1.5ms", "--heartbeat-interval: \"1.5ms\" is no whole number of milliseconds"),
+        ("--initial-cluster-state=old", "--initial-cluster-state: \"old\" is not one of new, existing"),
+        ("--heartbeat-interval=0", "--heartbeat-interval: 0 is too small. The minimum is 1"),
+        (
+            "--heartbeat-interval=1.5ms",
+            "--heartbeat-interval: \"1.5ms\" is not a whole number of milliseconds",
+        ),
         (
             "--heartbeat-interval=201",
             "--election-timeout[1000ms] should be at least as 5 times as --heartbeat-interval[201ms]",
         ),
-        ("--election-timeout=50001", "--election-timeout: 50001 is too large, the most is 50000"),
+        ("--election-timeout=50001", "--election-timeout: 50001 is too large. The maximum is 50000"),
         (
             "--quota-backend-bytes=1,5GB",
-            "--quota-backend-bytes: \"1,5GB\" has a comma, which may mean two things: write for example 64MB or 1.5GB",
+            "--quota-backend-bytes: \"1,5GB\" has an ambiguous comma: write for example 64MB or 1.5GB",
         ),
-        ("--auto-compaction-mode=x", "--auto-compaction-mode: \"x\" is none of periodic, revision"),
+        ("--auto-compaction-mode=x", "--auto-compaction-mode: \"x\" is not one of periodic, revision"),
         (
             "--auto-compaction-retention=-1h",
             "--auto-compaction-retention: \"-1h\" is negative: write for example 500ms, 10s, 1h30m or 2 days",
         ),
         (
             "--auto-compaction-mode=revision --auto-compaction-retention=1h",
-            "--auto-compaction-retention: \"1h\" is not a whole number like 10: give a number of revisions",
+            "--auto-compaction-retention: \"1h\" is not a whole number like 10. Specify a number of revisions",
         ),
-        ("--max-request-bytes=2MiB", "--max-request-bytes: 2097152 is too large, the most is 1572864"),
-        ("--max-txn-ops=129", "--max-txn-ops: 129 is too large, the most is 128"),
-        ("--cors=a.example", "--cors: \"a.example\" is not an origin like http://host:port, nor *"),
-        ("--log-level=trace", "--log-level: \"trace\" is none of debug, info, warn, error, panic, fatal"),
-        ("--log-format=xml", "--log-format: \"xml\" is none of console, text, json"),
+        ("--max-request-bytes=2MiB", "--max-request-bytes: 2097152 is too large. The maximum is 1572864"),
+        ("--max-txn-ops=129", "--max-txn-ops: 129 is too large. The maximum is 128"),
+        (
+            "--cors=a.example",
+            "--cors: \"a.example\" is not a valid origin. Use the form http://host:port, or *",
+        ),
+        ("--log-level=trace", "--log-level: \"trace\" is not one of debug, info, warn, error, panic, fatal"),
+        ("--log-format=xml", "--log-format: \"xml\" is not one of console, text, json"),
         (
             "--flush-interval=5x",
             "--flush-interval: \"5x\" is not a duration: write for example 500ms, 10s, 1h30m or 2 days",
         ),
-        ("--flush-interval=1ms", "--flush-interval: 1ms is too short, the least is 10ms"),
-        ("--pending-bytes-max=100KiB", "--pending-bytes-max: 102400 is too small, the least is 262144"),
-        ("--wal-segment-bytes=1MiB", "--wal-segment-bytes: 1048576 is too small, the least is 2097152"),
-        ("--wal-segment-bytes=2097153", "--wal-segment-bytes: 2097153 is no multiple of 4096"),
+        ("--flush-interval=1ms", "--flush-interval: 1ms is too short. The minimum is 10ms"),
+        ("--pending-bytes-max=100KiB", "--pending-bytes-max: 102400 is too small. The minimum is 262144"),
+        ("--wal-segment-bytes=1MiB", "--wal-segment-bytes: 1048576 is too small. The minimum is 2097152"),
+        ("--wal-segment-bytes=2097153", "--wal-segment-bytes: 2097153 is not a multiple of 4096"),
         ("--strict-reconfig-check=perhaps", "--strict-reconfig-check: \"perhaps\" is neither true nor false"),
         (
             "--board=rpi-4",
-            "--board: there is no board \"rpi-4\": did you mean `rpi-4b`? (known: rpi-zero-w, rpi-zero-2w, rpi-3b, \
+            "--board: unknown board profile \"rpi-4\": did you mean `rpi-4b`? (valid values: rpi-zero-w, rpi-zero-2w, rpi-3b, \
              rpi-4b, rpi-5, generic-armv7, generic-arm64, x86, auto, none, or the path of a file)",
         ),
         (
@@ -458,27 +462,27 @@ fn invalid_settings_and_their_messages() {
         ),
         (
             "--config-file=none.toml",
-            "/srv/none.toml: cannot read the configuration file: No such file or directory (os error 2)",
+            "/srv/none.toml: cannot read the config file: No such file or directory (os error 2)",
         ),
         (
             "--discovery=http://x",
-            "--discovery: its token is not 32 hexadecimal digits: give the URL that `solder invite` or `solder discovery new` \
-             has printed, all of it, in quotes",
+            "--discovery: the URL's token is not 32 hexadecimal digits. Copy the whole URL from `solder invite` or \
+             `solder discovery new`, and put it in quotes",
         ),
         (
             "--discovery=http://h/0123456789abcdef0123456789abcdef --initial-cluster h8=http://h:2380",
-            "both --discovery and --initial-cluster: multiple discovery or bootstrap flags are set, choose one",
+            "multiple discovery or bootstrap flags are set. Choose either --discovery or --initial-cluster",
         ),
         (
             "--discovery-srv=x",
-            "--discovery-srv: boards find each other by --discovery, or are named in --initial-cluster: leave it out",
+            "--discovery-srv: Solder finds members with --discovery or --initial-cluster. Remove this setting",
         ),
-        ("--cert-file=x", "--key-file, which belongs to --cert-file, is missing"),
-        ("--key-file=x", "--cert-file, to which --key-file belongs, is missing"),
-        ("--client-cert-auth", "--cert-file, which --client-cert-auth needs, is missing"),
+        ("--cert-file=x", "--key-file is missing. --cert-file requires it"),
+        ("--key-file=x", "--cert-file is missing. --key-file requires it"),
+        ("--client-cert-auth", "--cert-file is missing. --client-cert-auth requires it"),
         (
             "--cert-file=x --key-file=y --client-cert-auth",
-            "--trusted-ca-file, whose clients --client-cert-auth admits, is missing",
+            "--trusted-ca-file is missing. --client-cert-auth requires it",
         ),
         (
             "--auto-tls",
@@ -486,19 +490,19 @@ fn invalid_settings_and_their_messages() {
         ),
         (
             "--peer-client-cert-auth",
-            "--peer-cert-file is missing: --peer-cert-file, --peer-key-file, --peer-trusted-ca-file belong together",
+            "--peer-cert-file is missing. Set all of --peer-cert-file, --peer-key-file, --peer-trusted-ca-file",
         ),
         (
             "--unsafe-no-fsync",
-            "--unsafe-no-fsync: Solder never answers before a write is on stable storage: leave it out",
+            "--unsafe-no-fsync: Solder always syncs a write to disk before acknowledging it. Remove this setting",
         ),
         (
             "--wal-dir=/x",
-            "--wal-dir: the log is in the data directory: mount or link another disk at its wal/ instead",
+            "--wal-dir: the WAL is always in the data directory. To use another disk, mount or link it at wal/ in that directory",
         ),
         (
             "--auth-token=jwt",
-            "--auth-token: sign-method is missing: use ES256, or RS, PS, HS with 256, 384 or 512, or ES384",
+            "--auth-token: sign-method is missing. Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512",
         ),
         ("--enable-v2=x", "--enable-v2: \"x\" is neither true nor false"),
     ] {
@@ -529,12 +533,12 @@ fn unused_settings_are_accepted_with_a_warning() {
         settings.warnings,
         [
             "SOLDER_DATADIR is unknown: did you mean SOLDER_DATA_DIR?",
-            "--snapshot-count is ignored: there are no snapshot files between log and database",
-            "SOLDER_MAX_WALS is ignored: the log's files are reused",
-            "--pre-vote is ignored: it is always on",
-            "--raft-read-timeout is ignored: broken connections are noticed in 5 s",
-            "--logger is ignored: the log goes to standard error, one line an event",
-            "--experimental-compaction-batch-limit is ignored: see flush-pages-max",
+            "--snapshot-count is ignored: Solder flushes the WAL directly to the database, without snapshot files",
+            "SOLDER_MAX_WALS is ignored: Solder reuses its WAL files",
+            "--pre-vote is ignored: pre-vote is always on",
+            "--raft-read-timeout is ignored: Solder detects broken connections within 5 s",
+            "--logger is ignored: Solder logs to standard error, one line per event",
+            "--experimental-compaction-batch-limit is ignored: use --flush-pages-max instead",
         ]
     );
 }
@@ -546,27 +550,27 @@ fn errors_name_the_place() {
         ("\nmax-txn-ops = 'x'", "PATH: line 2: max-txn-ops: \"x\" is not a whole number from 1 to 128"),
         ("data_dir = '/x'", "PATH: line 1: unknown key `data_dir`: did you mean `data-dir`?"),
         ("zzz = 1", "PATH: line 1: unknown key `zzz`"),
-        ("config-file = 'x'", "PATH: line 1: a configuration file cannot name another one"),
+        ("config-file = 'x'", "PATH: line 1: `config-file` cannot be set in a config file"),
         (
             "auto-tls = true",
             "PATH: line 1: auto-tls: Solder does not support this TLS setting. Remove it only if you do not rely on it",
         ),
         (
             "name = ",
-            "PATH: line 1: string values must be quoted, expected literal string: write for example name = \"kitchen\"",
+            "PATH: line 1: string values must be quoted, expected literal string. Example: name = \"kitchen\"",
         ),
-        ("board = 'rpi'", "PATH: line 1: board: there is no board \"rpi\" (known: "),
+        ("board = 'rpi'", "PATH: line 1: board: unknown board profile \"rpi\" (valid values: "),
     ] {
         let path = file(&directory, text);
         let error = refusal(&format!("--config-file {path}"));
         let expected = expected.replace("PATH", &path);
         assert!(
-            error == expected || (expected.ends_with("(known: ") && error.starts_with(&expected)),
+            error == expected || (expected.ends_with("(valid values: ") && error.starts_with(&expected)),
             "{error}"
         );
     }
     let error = resolve("", &machine("SOLDER_LOG_LEVEL=x")).expect_err("no level");
-    assert_eq!(error, "SOLDER_LOG_LEVEL: \"x\" is none of debug, info, warn, error, panic, fatal");
+    assert_eq!(error, "SOLDER_LOG_LEVEL: \"x\" is not one of debug, info, warn, error, panic, fatal");
 }
 
 /// For every profile and both word sizes: the resulting settings, and a report that is a valid file with the same settings.
@@ -625,10 +629,10 @@ fn a_custom_profile() {
     );
     assert_eq!(settings.board, Some(path));
     let path = file(&directory, "data-dir = 'x'");
-    let expected = format!("--board: {path}: line 1: `data-dir` is not for a board profile");
+    let expected = format!("--board: {path}: line 1: `data-dir` is not allowed in a board profile");
     assert_eq!(refusal(&format!("--board {path}")), expected);
     let path = file(&directory, "max-connections = 0");
-    let expected = format!("board {path}: max-connections: 0 is too small, the least is 1");
+    let expected = format!("board {path}: max-connections: 0 is too small. The minimum is 1");
     assert_eq!(refusal(&format!("--board {path}")), expected);
 }
 

@@ -32,25 +32,25 @@ fn a_service_has_a_table_in_the_file() {
     assert_eq!((instance("web").port, &*instance("shop").meta["path"], found.len()), (0, "/shop", 2));
     let checked = config::check(&flags(&format!("--config-file {}", file(&directory, text))), &machine(""))
         .expect("valid");
-    assert!(checked.contains("# default, which is 127.0.0.1:8600 here"), "{checked}");
+    assert!(checked.contains("# default: 127.0.0.1:8600 on this board"), "{checked}");
     assert_eq!(services(&checked), Ok(found));
 
     for (text, expected) in [
-        ("[service.web]\nport = 80\n[service.Web]\nport = 81", "another table describes web already"),
-        ("[service.a_b]", "line 1: service a_b: \"a_b\" cannot be a name"),
-        ("[service.web]\nprot = 80", "line 2: service web: prot: there is no such key: there are port, udp"),
-        ("[service.web]\ntag = v2", "line 2: service web: tag: there is no such key: did you mean `tags`?"),
+        ("[service.web]\nport = 80\n[service.Web]\nport = 81", "another table already defines web"),
+        ("[service.a_b]", "line 1: service a_b: \"a_b\" is not a valid name"),
+        ("[service.web]\nprot = 80", "line 2: service web: prot: unknown key. Valid keys are port, udp"),
+        ("[service.web]\ntag = v2", "line 2: service web: tag: unknown key: did you mean `tags`?"),
         ("[service.web]\nport = 0", "line 2: service web: port: 0 is too small"),
-        ("[service.a_b]\nport = 1", "line 2: service a_b: \"a_b\" cannot be a name"),
+        ("[service.a_b]\nport = 1", "line 2: service a_b: \"a_b\" is not a valid name"),
         (
             "[service.web]\nport = 1\ncheck-command = check",
-            "line 3: service web: check-command: \"check\" has no folder",
+            "line 3: service web: check-command: \"check\" has no directory",
         ),
         (
             "[service.web]\ncheck-command = ~/bin/check -x",
-            "check-command: \"~/bin/check\" is no whole path: write for example /usr/local/bin/check",
+            "check-command: \"~/bin/check\" is not an absolute path. Example: /usr/local/bin/check",
         ),
-        ("[service]\nweb = 80", "line 2: web stands alone: write [service.web]"),
+        ("[service]\nweb = 80", "line 2: web must be a table. Write [service.web]"),
     ] {
         let error = services(text).expect_err(text);
         assert!(error.contains(expected), "{error}");
@@ -77,5 +77,5 @@ fn where_names_are_answered() {
     ] {
         assert_eq!(dns(line), expected, "{line}");
     }
-    assert!(refusal("--dns here").contains("write for example 127.0.0.1:8600, or off"));
+    assert!(refusal("--dns here").contains("such as 127.0.0.1:8600, or off"));
 }

@@ -71,6 +71,7 @@ check_cluster() {
 }
 
 recover() {
+    soon "[no-quorum]" "$1" solder status
     soon "sudo solder recover" "$1" solder status
     expect "tokens are still valid: laptop" "$1" solder recover --yes
     expect yes $laptop solder get checked
@@ -80,7 +81,8 @@ recover() {
 
 say "-- the first of two boards is lost, and gets a new SD card"
 new_cluster $kitchen $hall
-expect "Writes stop if $kitchen fails" $hall solder status
+expect "stop if $kitchen fails" $hall solder status
+soon "[no-failover]" $hall solder status
 "$host" rm $kitchen
 recover $hall
 new_board $kitchen
@@ -116,6 +118,7 @@ check_cluster
 
 say "-- the service fails"
 on $hall sh -c 'cp /etc/solder/solder.toml /root; echo "[[" >>/etc/solder/solder.toml; ! systemctl restart solder 2>/dev/null'
+soon '"code":"server-down"' $hall solder status -w json
 soon "solder.toml" $hall solder status
 [[ $(on $hall solder status 2>&1) != *"solder serve"* ]] || fail "status suggests a second server"
 on $hall sh -c 'cp /root/solder.toml /etc/solder; systemctl restart solder'

@@ -76,7 +76,8 @@ echo 'values that the checks refuse'
 put site/port 99999
 put balancer/port 99999
 put hosts/printer 10.0.0.999
-for file in web.site haproxy.cfg; do eventually "$file stays as it was" "$solder" status; done
+for file in web.site haproxy.cfg; do eventually "$file was left unchanged" "$solder" status; done
+eventually '"code":"task-failed"' "$solder" status -w json
 eventually 'in the key "hosts/printer" is not an IP address' "$solder" status
 for port in 8000 8100; do eventually shed page "$port"; done
 eventually 10.0.0.9 address printer.lan
