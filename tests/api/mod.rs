@@ -4,4 +4,5 @@ mod conformance;
 mod differential;
 mod gateway;
 mod http;
+mod openapi;
 mod overload;

@@ -1,6 +1,9 @@
 //! A small blocking HTTP/1.1 client with what these tests need.
+//!
+//! It panics if a response of Solder contradicts the OpenAPI description: see `openapi_check`.
 
 use std::{
+    collections::VecDeque,
     io::{self, BufRead, BufReader, Read, Write},
     net::{Shutdown, SocketAddr, TcpStream},
     time::Duration,
@@ -9,12 +12,20 @@ use std::{
 use rustix::net::{self, AddressFamily, SocketType, sockopt::set_socket_recv_buffer_size};
 use serde_json::Value;
 
+use super::openapi_check::{self, ExpectedBody, Operation};
+
 /// Longer than any answer takes, except for one that is meant to wait.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A connection that is kept open for the next request.
 pub struct Connection {
     reader: BufReader<TcpStream>,
+    /// False once the test has sent or read raw bytes, because responses can then no longer be matched to requests.
+    is_checked: bool,
+    /// The requests that have no response yet. `None` stands for a request that is not described.
+    pending: VecDeque<Option<Operation>>,
+    /// The description of the body that is being received.
+    expected: Option<ExpectedBody>,
 }
 
 #[derive(Clone, Debug)]
@@ -70,7 +81,12 @@ impl Connection {
 
     fn over(socket: TcpStream) -> io::Result<Connection> {
         socket.set_nodelay(true)?;
-        let mut connection = Connection { reader: BufReader::new(socket) };
+        let mut connection = Connection {
+            reader: BufReader::new(socket),
+            is_checked: openapi_check::is_enabled(),
+            pending: VecDeque::new(),
+            expected: None,
+        };
         connection.set_patience(PATIENCE)?;
         Ok(connection)
     }
@@ -85,6 +101,30 @@ impl Connection {
         self.reader.get_ref()
     }
 
+    /// Turns off the OpenAPI check, for a mock server or an older version of Solder.
+    pub fn unchecked(self) -> Connection {
+        Connection { is_checked: false, ..self }
+    }
+
+    fn expect_response(&mut self, method: &str, path: &str) {
+        if self.is_checked {
+            self.pending.push_back(Operation::find(method, path));
+        }
+    }
+
+    fn check_head(&mut self, status: u16, headers: &[(String, String)]) {
+        let operation = self.pending.pop_front().flatten();
+        let operation = operation.filter(|_| self.is_checked && !openapi_check::is_from_etcd(headers));
+        self.expected = operation.and_then(|operation| or_panic(operation.check_head(status, headers)));
+    }
+
+    /// Checks a whole body, or one line of a stream.
+    fn check_body(&self, body: &[u8]) {
+        if let Some(expected) = self.expected {
+            or_panic(expected.check(body));
+        }
+    }
+
     pub fn call(&mut self, request: &Request<'_>) -> io::Result<Answer> {
         self.write_request(request)?;
         self.read_response(request.method == "HEAD")
@@ -92,6 +132,7 @@ impl Connection {
 
     pub fn write_request(&mut self, request: &Request<'_>) -> io::Result<()> {
         let address = self.socket().peer_addr()?;
+        self.expect_response(request.method, request.path);
         let mut bytes =
             format!("{} {} HTTP/1.1\r\nHost: {address}\r\n", request.method, request.path).into_bytes();
         for (name, value) in request.headers {
@@ -130,6 +171,9 @@ impl Connection {
                 self.reader.read_to_end(&mut answer.body)?;
             }
         }
+        if !empty {
+            self.check_body(&answer.body);
+        }
         Ok(answer)
     }
 
@@ -150,6 +194,7 @@ impl Connection {
                 headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
             }
             if status != 100 {
+                self.check_head(status, &headers);
                 return Ok((status, headers));
             }
         }
@@ -190,12 +235,11 @@ impl Connection {
     pub fn request(&mut self, method: &str, path: &str, headers: &[&str], body: &[u8]) {
         let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
         let length = body.len();
-        self.write(
-            format!(
-                "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n"
-            )
-            .as_bytes(),
+        let head = format!(
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {length}\r\n\r\n"
         );
+        self.expect_response(method, path);
+        self.socket().write_all(head.as_bytes()).expect("the server reads");
         // A server that rejects a large body does not wait for all of it.
         let _ = self.socket().write_all(body);
     }
@@ -219,6 +263,7 @@ impl Connection {
     }
 
     pub fn write(&mut self, bytes: &[u8]) {
+        self.is_checked = false;
         self.socket().write_all(bytes).expect("the server reads");
     }
 
@@ -230,6 +275,7 @@ impl Connection {
             chunks += 1;
         }
         assert_eq!(line.iter().position(|&byte| byte == b'\n'), Some(line.len() - 1), "one line a message");
+        self.check_body(&line);
         (serde_json::from_slice(&line).unwrap(), chunks)
     }
 
@@ -237,6 +283,7 @@ impl Connection {
     pub fn message(&mut self) -> Value {
         let chunk = self.chunk().expect("the stream goes on");
         assert_eq!(chunk.iter().position(|&byte| byte == b'\n'), Some(chunk.len() - 1), "one line a chunk");
+        self.check_body(&chunk);
         serde_json::from_slice(&chunk).unwrap()
     }
 
@@ -256,6 +303,7 @@ impl Connection {
     }
 
     pub fn read_exact(&mut self, bytes: &mut [u8]) {
+        self.is_checked = false;
         self.reader.read_exact(bytes).expect("the server sends more");
     }
 
@@ -344,6 +392,12 @@ fn framing(headers: &[(String, String)]) -> io::Result<Framing> {
     }
 }
 
+fn or_panic<T>(checked: Result<T, String>) -> T {
+    checked.unwrap_or_else(|problem| {
+        panic!("{problem}\nThe response contradicts the OpenAPI description. Fix the server or tests/support/openapi*.rs.")
+    })
+}
+
 fn broken(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
@@ -397,6 +451,7 @@ impl Stream {
                 let line = line.trim_ascii();
                 if !line.is_empty() {
                     self.messages += 1;
+                    self.connection.check_body(line);
                     return Ok(Some(line.to_vec()));
                 }
             } else if self.ended {

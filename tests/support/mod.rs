@@ -8,7 +8,7 @@
 //!              \--> http::Stream        an answer that does not end, chunk by chunk
 //! ```
 //!
-//! Except for `sim_disk`, nothing in this module depends on Solder's implementation. `SOLDER_UNDER_TEST=/usr/bin/etcd` runs the same tests against etcd;
+//! Except for `sim_disk` and `openapi`, nothing in this module depends on Solder's implementation. `SOLDER_UNDER_TEST=/usr/bin/etcd` runs the same tests against etcd;
 //! a failure there is a fault of the test.
 
 pub mod certificates;
@@ -21,6 +21,9 @@ pub mod golden;
 pub mod hold;
 pub mod http;
 pub mod net;
+pub mod openapi;
+pub mod openapi_check;
+mod openapi_rest;
 pub mod runner;
 pub mod seeds;
 pub mod server;

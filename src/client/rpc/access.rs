@@ -12,6 +12,7 @@ calls! {
 }
 
 message! {
+    /// Creates an access token.
     pub struct AccessNewRequest {
         name: String = 1,
         read_only: bool = 2,
@@ -31,6 +32,7 @@ message! {
         page: String = 4,
     }
 
+    /// Lists the access tokens.
     pub struct AccessListRequest {}
 
     /// An access token that is still valid. Its secret is returned only when the token is created.
@@ -55,6 +57,8 @@ message! {
         header: Option<ResponseHeader> = 1,
     }
 
+    /// Revokes an access token.
+    ///
     /// The current form of `AccessRevokeRequest`. It is a separate type, because adding a field would break programs
     /// that name every field of the old type. `AccessEndResponse` exists for the same reason.
     pub struct AccessEndRequest {

@@ -25,10 +25,13 @@ calls! {
 }
 
 message! {
+    /// Enables authentication with users and roles.
     pub struct AuthEnableRequest {}
 
+    /// Disables authentication with users and roles.
     pub struct AuthDisableRequest {}
 
+    /// Returns whether authentication is enabled.
     pub struct AuthStatusRequest {}
 
     pub struct AuthStatusResponse {
@@ -37,6 +40,7 @@ message! {
         auth_revision: u64 = 3 "authRevision",
     }
 
+    /// Exchanges a name and password for a login token.
     pub struct AuthenticateRequest {
         name: String = 1,
         password: String = 2,
@@ -56,12 +60,14 @@ message! {
         no_password: bool = 1,
     }
 
+    /// Adds a user.
     pub struct AuthUserAddRequest {
         name: String = 1,
         password: String = 2,
         options: Option<UserAddOptions> = 3,
     }
 
+    /// Returns the roles of a user.
     pub struct AuthUserGetRequest {
         name: String = 1,
     }
@@ -71,6 +77,7 @@ message! {
         roles: Vec<String> = 2,
     }
 
+    /// Lists the users.
     pub struct AuthUserListRequest {}
 
     pub struct AuthUserListResponse {
@@ -78,29 +85,35 @@ message! {
         users: Vec<String> = 2,
     }
 
+    /// Deletes a user.
     pub struct AuthUserDeleteRequest {
         name: String = 1,
     }
 
+    /// Changes the password of a user.
     pub struct AuthUserChangePasswordRequest {
         name: String = 1,
         password: String = 2,
     }
 
+    /// Grants a role to a user.
     pub struct AuthUserGrantRoleRequest {
         user: String = 1,
         role: String = 2,
     }
 
+    /// Revokes a role from a user.
     pub struct AuthUserRevokeRoleRequest {
         name: String = 1,
         role: String = 2,
     }
 
+    /// Adds a role.
     pub struct AuthRoleAddRequest {
         name: String = 1,
     }
 
+    /// Returns the permissions of a role.
     pub struct AuthRoleGetRequest {
         role: String = 1,
     }
@@ -116,6 +129,7 @@ message! {
         perm: Vec<Permission> = 2,
     }
 
+    /// Lists the roles.
     pub struct AuthRoleListRequest {}
 
     pub struct AuthRoleListResponse {
@@ -123,15 +137,18 @@ message! {
         roles: Vec<String> = 2,
     }
 
+    /// Deletes a role.
     pub struct AuthRoleDeleteRequest {
         role: String = 1,
     }
 
+    /// Permits a role to read or write a key or range.
     pub struct AuthRoleGrantPermissionRequest {
         name: String = 1,
         perm: Option<Permission> = 2,
     }
 
+    /// Revokes the permission of a role for a key or range.
     pub struct AuthRoleRevokePermissionRequest {
         role: String = 1,
         key: Bytes = 2,

@@ -25,6 +25,8 @@ message! {
         is_learner: bool = 5 "isLearner",
     }
 
+    /// A member of the cluster.
+    ///
     /// The current form of `Member` in `/v3/cluster/member/list`. It is a separate type, because adding a field would
     /// break programs that name every field of `Member`.
     pub struct KnownMember {
@@ -42,6 +44,7 @@ message! {
         members: Vec<KnownMember> = 2,
     }
 
+    /// Adds a member to the cluster.
     pub struct MemberAddRequest {
         peer_urls: Vec<String> = 1 "peerURLs",
         is_learner: bool = 2 "isLearner",
@@ -62,6 +65,8 @@ message! {
         members: Vec<Member> = 2,
     }
 
+    /// Removes a member from the cluster.
+    ///
     /// The current form of `MemberRemoveRequest`. It is a separate type for the same reason as `KnownMember`.
     pub struct MemberEndRequest {
         id: u64 = 1 "ID",
@@ -80,6 +85,7 @@ message! {
         accesses: Vec<String> = 1003,
     }
 
+    /// Changes the peer URLs of a member.
     pub struct MemberUpdateRequest {
         id: u64 = 1 "ID",
         peer_urls: Vec<String> = 2 "peerURLs",
@@ -90,6 +96,7 @@ message! {
         members: Vec<Member> = 2,
     }
 
+    /// Lists the members of the cluster.
     pub struct MemberListRequest {
         linearizable: bool = 1,
     }
@@ -99,6 +106,7 @@ message! {
         members: Vec<Member> = 2,
     }
 
+    /// Turns a learner into a voter.
     pub struct MemberPromoteRequest {
         id: u64 = 1 "ID",
     }

@@ -1,8 +1,8 @@
 //! The enums of the API. In JSON they are written as names, and read as names or numbers.
 
-use super::Form;
 use super::proto::{Malformed, Wire};
 use super::scalar::{self, Number, Scalar};
+use super::{Form, schema::Schema};
 
 /// Declares API enums. An unknown number is kept as `Unknown`, and the receiver of the message decides what it means.
 macro_rules! enumeration {
@@ -48,6 +48,7 @@ macro_rules! enumeration {
 
         impl Scalar for $Name {
             const KIND: &'static str = "enum";
+            const SCHEMA: Schema = Schema::Enum(&[$zero, $($name,)*]);
 
             /// As in etcd's gateway, an unknown name is zero.
             fn from_text(text: &str) -> Option<$Name> {

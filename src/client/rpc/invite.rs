@@ -9,6 +9,7 @@ calls! {
 }
 
 message! {
+    /// Creates an invitation.
     pub struct InviteRequest {
         /// The lifetime in seconds. 0 means that the invitation never expires.
         ttl: i64 = 1 "TTL",
@@ -28,6 +29,7 @@ message! {
         near_url: String = 5 "nearURL",
     }
 
+    /// Lists the invitations.
     pub struct InviteListRequest {}
 
     /// An invitation that is still valid. Its secret is returned only when the invitation is created.
@@ -45,6 +47,7 @@ message! {
         invites: Vec<InviteStatus> = 2,
     }
 
+    /// Revokes an invitation.
     pub struct InviteRevokeRequest {
         id: String = 1,
     }

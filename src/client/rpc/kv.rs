@@ -16,6 +16,7 @@ calls! {
 }
 
 message! {
+    /// Identifies the member that responded, and the store's revision at that time.
     pub struct ResponseHeader {
         cluster_id: u64 = 1,
         member_id: u64 = 2,
@@ -27,8 +28,10 @@ message! {
         key: Bytes = 1,
         create_revision: i64 = 2,
         mod_revision: i64 = 3,
+        /// The number of writes since the key was created.
         version: i64 = 4,
         value: Bytes = 5,
+        /// The ID of the lease that the key expires with. 0 means none.
         lease: i64 = 6,
     }
 }
@@ -103,13 +106,18 @@ fn member_base64(out: &mut Vec<u8>, key: &str, bytes: &[u8]) {
 }
 
 message! {
+    /// Reads a key or a range of keys.
     pub struct RangeRequest {
         key: Bytes = 1,
+        /// The end of the range, exclusive. Empty selects only `key`. One zero byte selects all keys from `key` on.
         range_end: Bytes = 2,
+        /// The maximum number of keys to return. 0 means no limit.
         limit: i64 = 3,
+        /// The revision to read at. 0 means the latest.
         revision: i64 = 4,
         sort_order: SortOrder = 5,
         sort_target: SortTarget = 6,
+        /// Reads this member's copy without contacting the leader. The result may be stale.
         serializable: bool = 7,
         keys_only: bool = 8,
         count_only: bool = 9,
@@ -122,16 +130,23 @@ message! {
     pub struct RangeResponse {
         header: Option<ResponseHeader> = 1,
         kvs: Vec<KeyValue> = 2,
+        /// True if `limit` cut the result short.
         more: bool = 3,
+        /// The number of keys in the range, regardless of `limit`.
         count: i64 = 4,
     }
 
+    /// Stores a value under a key.
     pub struct PutRequest {
         key: Bytes = 1,
         value: Bytes = 2,
+        /// The ID of the lease that the key expires with. 0 means none.
         lease: i64 = 3,
+        /// Also returns the previous value.
         prev_kv: bool = 4,
+        /// Keeps the key's current value.
         ignore_value: bool = 5,
+        /// Keeps the key's current lease.
         ignore_lease: bool = 6,
     }
 
@@ -140,9 +155,12 @@ message! {
         prev_kv: Option<KeyValue> = 2,
     }
 
+    /// Deletes a key or a range of keys.
     pub struct DeleteRangeRequest {
         key: Bytes = 1,
+        /// The end of the range, as in `RangeRequest`.
         range_end: Bytes = 2,
+        /// Also returns the deleted keys and values.
         prev_kv: bool = 3,
     }
 
@@ -173,6 +191,7 @@ oneof! {
 }
 
 message! {
+    /// Runs a transaction: the operations in `success` if all comparisons hold, and otherwise those in `failure`.
     pub struct TxnRequest {
         compare: Vec<Compare> = 1,
         success: Vec<RequestOp> = 2,
@@ -207,6 +226,7 @@ oneof! {
 }
 
 message! {
+    /// Discards the history before a revision.
     pub struct CompactionRequest {
         revision: i64 = 1,
         physical: bool = 2,

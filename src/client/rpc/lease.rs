@@ -16,8 +16,11 @@ calls! { streams:
 }
 
 message! {
+    /// Creates a lease. Keys that use the lease are deleted when it expires.
     pub struct LeaseGrantRequest {
+        /// The lifetime in seconds.
         ttl: i64 = 1 "TTL",
+        /// 0 lets the cluster choose the ID.
         id: i64 = 2 "ID",
     }
 
@@ -28,6 +31,7 @@ message! {
         error: String = 4,
     }
 
+    /// Ends a lease and deletes its keys.
     pub struct LeaseRevokeRequest {
         id: i64 = 1 "ID",
     }
@@ -36,6 +40,7 @@ message! {
         header: Option<ResponseHeader> = 1,
     }
 
+    /// Renews a lease.
     pub struct LeaseKeepAliveRequest {
         id: i64 = 1 "ID",
     }
@@ -46,6 +51,7 @@ message! {
         ttl: i64 = 3 "TTL",
     }
 
+    /// Returns the remaining lifetime of a lease, and optionally its keys.
     pub struct LeaseTimeToLiveRequest {
         id: i64 = 1 "ID",
         keys: bool = 2,
@@ -59,6 +65,7 @@ message! {
         keys: Vec<Bytes> = 5,
     }
 
+    /// Lists all leases.
     pub struct LeaseLeasesRequest {}
 
     pub struct LeaseStatus {

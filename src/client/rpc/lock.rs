@@ -18,6 +18,7 @@ calls! { streams:
 }
 
 message! {
+    /// Waits for a lock and acquires it. The lock is held until it is unlocked or its lease ends.
     pub struct LockRequest {
         name: Bytes = 1,
         lease: i64 = 2,
@@ -28,6 +29,7 @@ message! {
         key: Bytes = 2,
     }
 
+    /// Releases a lock, given the key that acquiring it returned.
     pub struct UnlockRequest {
         key: Bytes = 1,
     }
@@ -36,6 +38,7 @@ message! {
         header: Option<ResponseHeader> = 1,
     }
 
+    /// Enters an election, and waits until this candidate is the leader.
     pub struct CampaignRequest {
         name: Bytes = 1,
         lease: i64 = 2,
@@ -56,6 +59,7 @@ message! {
         lease: i64 = 4,
     }
 
+    /// Changes the value of an election's leader.
     pub struct ProclaimRequest {
         leader: Option<LeaderKey> = 1,
         value: Bytes = 2,
@@ -65,6 +69,7 @@ message! {
         header: Option<ResponseHeader> = 1,
     }
 
+    /// Asks for the leader of an election.
     pub struct LeaderRequest {
         name: Bytes = 1,
     }
@@ -74,6 +79,7 @@ message! {
         kv: Option<KeyValue> = 2,
     }
 
+    /// Gives up the leadership of an election.
     pub struct ResignRequest {
         leader: Option<LeaderKey> = 1,
     }

@@ -19,6 +19,7 @@ calls! { streams:
 }
 
 message! {
+    /// Lists, raises or clears alarms.
     pub struct AlarmRequest {
         action: AlarmAction = 1,
         member_id: u64 = 2 "memberID",
@@ -35,6 +36,7 @@ message! {
         alarms: Vec<AlarmMember> = 2,
     }
 
+    /// Returns the status of the member that receives the request.
     pub struct StatusRequest {}
 
     pub struct StatusResponse {
@@ -74,12 +76,14 @@ impl StatusResponse {
 }
 
 message! {
+    /// Defragments the database of the member that receives the request.
     pub struct DefragmentRequest {}
 
     pub struct DefragmentResponse {
         header: Option<ResponseHeader> = 1,
     }
 
+    /// Returns a hash of this member's store.
     pub struct HashRequest {}
 
     pub struct HashResponse {
@@ -87,6 +91,7 @@ message! {
         hash: u32 = 2,
     }
 
+    /// Returns a hash of the keys and their history up to a revision.
     pub struct HashKVRequest {
         revision: i64 = 1,
     }
@@ -99,6 +104,8 @@ message! {
 
     pub struct SnapshotRequest {}
 
+    /// Downloads a snapshot of the store.
+    ///
     /// Like `SnapshotRequest`, but the snapshot includes the cluster's invitations if `authority` is a valid proof from
     /// `CaBackup::proof`. Solder extension.
     pub struct FullSnapshotRequest {
@@ -111,6 +118,7 @@ message! {
         blob: Bytes = 3,
     }
 
+    /// Transfers the leadership to another voter.
     pub struct MoveLeaderRequest {
         target_id: u64 = 1 "targetID",
     }
@@ -119,6 +127,7 @@ message! {
         header: Option<ResponseHeader> = 1,
     }
 
+    /// etcd's request to validate, start or cancel a downgrade of the cluster.
     pub struct DowngradeRequest {
         action: DowngradeAction = 1,
         version: String = 2,

@@ -7,6 +7,7 @@ use serde::Deserializer;
 use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
+use super::schema::Schema;
 use super::write;
 
 /// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
@@ -89,6 +90,11 @@ pub trait Value: Sized {
 
     /// Writes the value in its protobuf form, even if it is zero.
     fn put_wire(&self, _number: u32, _out: &mut Writer) {}
+
+    #[doc(hidden)]
+    fn api_schema() -> Schema {
+        Schema::Opaque
+    }
 }
 
 /// One field of a message, or a oneof that stands for several fields.
@@ -108,6 +114,8 @@ pub(crate) trait Field {
     fn merge_numbered(&mut self, own: u32, number: u32, wire: Wire<'_>) -> Result<bool, Malformed>;
 
     fn put_numbered(&self, own: u32, out: &mut Writer);
+
+    fn field_schema() -> Schema;
 }
 
 /// Tracks which fields of a JSON object have been read, to detect duplicates. Each name is compared with the fields in
@@ -192,6 +200,10 @@ impl<T: Value> Field for T {
             self.put_wire(own, out);
         }
     }
+
+    fn field_schema() -> Schema {
+        T::api_schema()
+    }
 }
 
 /// Reads a `Value` where serde needs a seed.
@@ -229,6 +241,10 @@ impl<M: Message + Value> Value for Option<M> {
         if let Some(message) = self {
             message.put_wire(number, out);
         }
+    }
+
+    fn api_schema() -> Schema {
+        M::api_schema()
     }
 }
 
@@ -297,6 +313,10 @@ impl<T: Value + Default> Value for Vec<T> {
         }
         self.iter().for_each(|item| item.put_wire(number, out));
     }
+
+    fn api_schema() -> Schema {
+        Schema::List(T::api_schema)
+    }
 }
 
 struct ListVisitor<T>(PhantomData<T>);
@@ -353,9 +373,35 @@ impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
 #[serde(transparent)]
 struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
 
+/// The text of an attribute that is a line of a doc comment. Empty for any other attribute.
+macro_rules! doc_line {
+    (doc = $text:literal) => {
+        concat!($text, "\n")
+    };
+    ($($other:tt)*) => {
+        ""
+    };
+}
+
+/// Builds an `ObjectSchema`. The attributes of the type and of each field are in brackets.
+macro_rules! object_schema {
+    ($Name:ident $([$($doc:tt)*])*, $is_oneof:literal, $($name:expr => $Type:ty, $([$($about:tt)*])*;)*) => {
+        $crate::rpc::schema::ObjectSchema {
+            name: stringify!($Name),
+            doc: concat!($(doc_line!($($doc)*)),*),
+            is_oneof: $is_oneof,
+            fields: &[$($crate::rpc::schema::FieldSchema {
+                name: $name,
+                doc: concat!($(doc_line!($($about)*)),*),
+                schema: <$Type as $crate::rpc::message::Field>::field_schema,
+            },)*],
+        }
+    };
+}
+
 /// Makes a type that is a `Message` also a `Value`.
 macro_rules! message_value {
-    ($Name:ty) => {
+    ($Name:ty, $schema:expr) => {
         const _: () = {
             use serde::Deserializer;
             use $crate::rpc::message::{Form, Message, MessageVisitor, Value};
@@ -386,6 +432,10 @@ macro_rules! message_value {
                 fn put_wire(&self, number: u32, out: &mut Writer) {
                     out.nested(number, &|out| Message::put_fields(self, out));
                 }
+
+                fn api_schema() -> $crate::rpc::schema::Schema {
+                    $crate::rpc::schema::Schema::Object($schema)
+                }
             }
         };
     };
@@ -403,15 +453,16 @@ macro_rules! proto_name {
 
 /// Declares message structs. Each field has its protobuf number, followed by its proto name if that differs from the
 /// Rust name: `= 1 "ID"`. Fields that Solder adds to etcd's messages are numbered from 1001. A oneof field has the
-/// number 0, because its variants have their own numbers.
+/// number 0, because its variants have their own numbers. The first paragraph of each doc comment appears in
+/// `docs/openapi.json`.
 macro_rules! message {
     ($(
-        $(#[$doc:meta])*
-        pub struct $Name:ident { $($(#[$about:meta])* $field:ident: $Type:ty = $number:literal $($proto:literal)?,)* }
+        $(#[$($doc:tt)*])*
+        pub struct $Name:ident { $($(#[$($about:tt)*])* $field:ident: $Type:ty = $number:literal $($proto:literal)?,)* }
     )*) => {$(
-        $(#[$doc])*
+        $(#[$($doc)*])*
         #[derive(Clone, Debug, Default, PartialEq)]
-        pub struct $Name { $($(#[$about])* pub $field: $Type,)* }
+        pub struct $Name { $($(#[$($about)*])* pub $field: $Type,)* }
 
         #[allow(unused_imports, reason = "a message may have no fields")]
         const _: () = {
@@ -444,7 +495,9 @@ macro_rules! message {
             }
         };
 
-        message_value!($Name);
+        message_value!($Name, object_schema!(
+            $Name $([$($doc)*])*, false, $(proto_name!($field $($proto)?) => $Type, $([$($about)*])*;)*
+        ));
     )*};
 }
 
@@ -452,10 +505,10 @@ macro_rules! message {
 /// the oneof is the whole message, and `part` if it is one field among others.
 macro_rules! oneof {
     (
-        $(#[$doc:meta])*
+        $(#[$($doc:tt)*])*
         $kind:ident enum $Name:ident { $($Variant:ident($Type:ty) = $number:literal $proto:literal,)* }
     ) => {
-        $(#[$doc])*
+        $(#[$($doc)*])*
         #[derive(Clone, Debug, Default, PartialEq)]
         pub enum $Name {
             #[default]
@@ -526,12 +579,12 @@ macro_rules! oneof {
             }
         };
 
-        oneof!(@$kind $Name);
+        oneof!(@$kind $Name, object_schema!($Name $([$($doc)*])*, true, $($proto => $Type,;)*));
     };
-    (@message $Name:ident) => {
-        message_value!($Name);
+    (@message $Name:ident, $schema:expr) => {
+        message_value!($Name, $schema);
     };
-    (@part $Name:ident) => {
+    (@part $Name:ident, $schema:expr) => {
         const _: () = {
             use serde::de::MapAccess;
             use $crate::rpc::message::{Field, Form, Message, SeenFields};
@@ -558,6 +611,10 @@ macro_rules! oneof {
 
                 fn put_numbered(&self, _: u32, out: &mut Writer) {
                     Message::put_fields(self, out);
+                }
+
+                fn field_schema() -> $crate::rpc::schema::Schema {
+                    $crate::rpc::schema::Schema::Inline($schema)
                 }
             }
         };

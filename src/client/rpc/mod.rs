@@ -44,6 +44,8 @@ mod number;
 pub mod proto;
 mod read;
 mod scalar;
+#[doc(hidden)]
+pub mod schema;
 #[cfg(test)]
 mod tests;
 mod watch;

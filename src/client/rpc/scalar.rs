@@ -5,7 +5,7 @@ use std::{fmt, marker::PhantomData};
 use serde::de::{Deserializer, Error, Visitor};
 
 use super::proto::{Malformed, Wire, Writer};
-use super::{Form, Value};
+use super::{Form, Value, schema::Schema};
 
 /// A JSON number as serde_json reports it.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +19,8 @@ pub(super) enum Number {
 pub(super) trait Scalar: Default + PartialEq {
     /// The protobuf name of the type, for error messages.
     const KIND: &'static str;
+
+    const SCHEMA: Schema = Schema::Scalar(Self::KIND);
 
     fn from_text(_: &str) -> Option<Self> {
         None
@@ -80,6 +82,10 @@ impl<T: Scalar> Value for T {
 
     fn put_wire(&self, number: u32, out: &mut Writer) {
         out.field(number, self.wire());
+    }
+
+    fn api_schema() -> Schema {
+        T::SCHEMA
     }
 }
 

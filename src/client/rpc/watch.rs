@@ -9,6 +9,7 @@ calls! { streams:
 }
 
 oneof! {
+    /// Creates or cancels a watch on a key or range, or requests a progress notification.
     message enum WatchRequest {
         Create(WatchCreateRequest) = 1 "create_request",
         Cancel(WatchCancelRequest) = 2 "cancel_request",
@@ -20,6 +21,7 @@ message! {
     pub struct WatchCreateRequest {
         key: Bytes = 1,
         range_end: Bytes = 2,
+        /// The first revision to report. 0 starts with the next change.
         start_revision: i64 = 3,
         progress_notify: bool = 4,
         filters: Vec<FilterType> = 5,

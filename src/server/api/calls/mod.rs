@@ -38,7 +38,7 @@ use crate::api::Api;
 use crate::api::auth::{Caller, Needs, UserRule};
 use crate::api::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult, Responder, StreamingCall};
 use crate::http::Closed;
-use solder_client::rpc::{self, Call, StreamCall, Target};
+use solder_client::rpc::{self, Call, StreamCall, Target, Value, schema::Schema};
 use solder_node::auth::Need;
 
 /// The handler of a unary call.
@@ -160,7 +160,18 @@ impl Endpoint {
     }
 }
 
-static CALLS: &[Endpoint] = &[
+/// Declares `CALLS`, and `SCHEMAS` with the request and response schemas of the same rows. The schemas are not part of
+/// `Endpoint`, so that the linker can omit them from the binary.
+macro_rules! call_table {
+    ($($kind:ident::<$Request:ty>() $(.$option:ident($($argument:expr)?))*,)*) => {
+        static CALLS: &[Endpoint] = &[$($kind::<$Request>()$(.$option($($argument)?))*,)*];
+        static SCHEMAS: &[[fn() -> Schema; 2]] = &[$([<$Request>::api_schema, call_table!(@$kind $Request)],)*];
+    };
+    (@unary $Request:ty) => { <$Request as Call>::Response::api_schema };
+    (@stream $Request:ty) => { <$Request as StreamCall>::Response::api_schema };
+}
+
+call_table! {
     // A linearizable read waits until this member has applied all acknowledged writes.
     unary::<rpc::RangeRequest>().on_learners().long_running(),
     unary::<rpc::PutRequest>(),
@@ -226,7 +237,7 @@ static CALLS: &[Endpoint] = &[
     unary::<rpc::AuthRoleRevokePermissionRequest>(),
     unary::<rpc::HealthCheckRequest>().on_learners(),
     stream::<rpc::HealthCheckRequest>().on_learners(),
-];
+}
 
 pub(crate) fn find(path: &str) -> Option<&'static Endpoint> {
     CALLS.iter().find(|endpoint| endpoint.target.path == path || endpoint.alias == Some(path))
@@ -244,12 +255,16 @@ pub struct CallInfo {
     pub old_path: Option<&'static str>,
     /// The permissions that an empty request needs, for access tokens and for users.
     pub needs: String,
+    pub request: Schema,
+    pub response: Schema,
 }
 
 pub fn calls() -> impl Iterator<Item = CallInfo> {
-    CALLS.iter().map(|endpoint| CallInfo {
+    CALLS.iter().zip(SCHEMAS).map(|(endpoint, [request, response])| CallInfo {
         target: endpoint.target,
         old_path: endpoint.alias,
         needs: (endpoint.needs)().to_string(),
+        request: request(),
+        response: response(),
     })
 }
