@@ -99,10 +99,7 @@ fn learners_beyond_the_limit_are_refused() {
     site.boards[0].signal(Signal::CONT);
     let (mut serve, refused) = what_became(&mut site, &[1, 2, 3, 4]);
     assert_eq!((serve.len(), refused.len()), (2, 2), "{refused:?}\n{}", site.log_tails());
-    assert!(
-        refused.iter().all(|line| line.contains("as many learners as --max-learners allows")),
-        "{refused:?}"
-    );
+    assert!(refused.iter().all(|line| line.contains("--max-learners limit")), "{refused:?}");
     let said = site.command(0, &["invite", "--list"]);
     assert!(said.output.contains("2 of 4"), "{said:?}");
     serve.insert(0, 0);
@@ -166,7 +163,7 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     site.boards[1].kill();
     site.serve(1, &["--force-new-cluster"]);
     site.wait_until_serving(1);
-    site.wait_for_log(1, "making a new CA");
+    site.wait_for_log(1, "creating a new CA");
     assert_ne!(site.status_in_time(1).cluster, was);
     let url = site.invite(1, &[]);
     site.join(2, &url);
@@ -175,7 +172,7 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
         old.replace(&site.net().address(0, 2380).to_string(), &site.net().address(1, 2380).to_string());
     site.serve(3, &["--discovery", &elsewhere]);
     let line = how_it_ended(&mut site, 3);
-    assert!(line.contains("is not of the cluster that the URL is for"), "{line}");
+    assert!(line.contains("does not belong to the URL's cluster"), "{line}");
     site.wipe(3);
     is_one_cluster(&site, &[1, 2], 1, &book);
     // A restart makes no difference.

@@ -35,7 +35,7 @@ fn a_member_that_lost_its_data_is_refused() {
     let (id, before) = (id_of(&site, 1), ids(&site, 0));
     site.boards[1].kill();
     site.lose_data(1);
-    ends_with(&mut site, 1, &[&format!("{id:x}"), "has lost its data", "whole data directory"]);
+    ends_with(&mut site, 1, &[&format!("{id:x}"), "lost its data", "whole data directory"]);
     assert_eq!(ids(&site, 0), before);
     site.wipe(1);
     site.join(1, &url);
@@ -59,12 +59,12 @@ fn a_removed_board_with_its_old_key_is_refused() {
     // it asks for admission.
     ends_with(&mut site, 1, &["removed"]);
     site.lose_data(1);
-    let words = [&*format!("{id:x}"), "was removed", "clear the whole data directory", "another invitation"];
+    let words = [&*format!("{id:x}"), "was removed", "clear the whole data directory", "new invitation"];
     ends_with(&mut site, 1, &words);
     assert_eq!(ids(&site, 0).len(), 1, "a removed board was admitted again");
     // With a new key it counts as a new board, but the invitation was for one board only.
     site.wipe(1);
-    ends_with(&mut site, 1, &["as many boards as it is for", "solder invite"]);
+    ends_with(&mut site, 1, &["is used up.", "solder invite"]);
     let again = site.invite(0, &["--uses=1"]);
     site.join(1, &again);
     assert_ne!(id_of(&site, 1), id);
@@ -78,12 +78,12 @@ fn a_founder_that_lost_its_data_founds_no_second_cluster() {
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url, REPLACE_AFTER]);
-    site.wait_for_log(0, "this board founds the cluster, which waits for 3 boards");
+    site.wait_for_log(0, "creating the cluster, which waits for 3 boards");
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     site.boards[0].kill();
     site.lose_data(0);
-    ends_with(&mut site, 0, &["founded the cluster", "has lost its data", "solder invite"]);
+    ends_with(&mut site, 0, &["already created the cluster", "lost its data", "solder invite"]);
     // The advice in the line works. The others have received the CA's key about when they became voters.
     site.wipe(0);
     let url = site.invite(1, &[]);

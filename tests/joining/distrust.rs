@@ -25,7 +25,7 @@ fn hosts_of_another_cluster_do_not_end_the_search() {
         format!("https://{}/join/{rest}", hosts.join(","))
     };
     let (strangers, mixed) = (hosts(&[1, 2]), hosts(&[1, 0, 2]));
-    let words = ["is not of the cluster that the URL is for", "solder invite"];
+    let words = ["does not belong to the URL's cluster", "solder invite"];
     is_refused(&mut site, 3, &["--discovery", &strangers], &words);
     site.net().unplug(0);
     site.serve(3, &["--discovery", &mixed]);

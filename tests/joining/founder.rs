@@ -31,7 +31,7 @@ fn dies(is_there: impl Fn(&Site, &str) -> bool) {
     assert!(put.is_err(), "boards that wait for their founder have accepted a write");
     site.boards[0].launch();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
-    assert!([1, 2].iter().all(|place| !site.boards[*place].log_text().contains("founds the cluster")));
+    assert!([1, 2].iter().all(|place| !site.boards[*place].log_text().contains("is creating the cluster")));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn the_founder_dies_after_it_has_registered() {
 
 #[test]
 fn the_founder_dies_after_it_has_founded_the_cluster() {
-    dies(|site, _| site.boards[0].log_text().contains("this board founds the cluster"));
+    dies(|site, _| site.boards[0].log_text().contains("is creating the cluster"));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn the_founder_dies_after_it_has_admitted_all() {
     let url = site.new_token(3);
     site.all().into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
-    let founds = |place: &usize| site.boards[*place].log_text().contains("this board founds the cluster");
+    let founds = |place: &usize| site.boards[*place].log_text().contains("is creating the cluster");
     let founder = site.all().into_iter().find(founds).expect("one has founded it");
     let (other, third) = ((founder + 1) % 3, (founder + 2) % 3);
     let id = site.status_in_time(third).id;
@@ -97,7 +97,7 @@ fn the_founder_gets_another_address() {
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "this board founds the cluster");
+    site.wait_for_log(0, "is creating the cluster");
     move_to(&mut site, 0, Ipv4Addr::new(10, 77, 0, 101));
     tell_names(&site);
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
@@ -112,18 +112,18 @@ fn the_founder_loses_its_disk() {
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "this board founds the cluster");
+    site.wait_for_log(0, "is creating the cluster");
     site.boards[0].kill();
     site.wipe(0);
     site.serve(1, &["--discovery", &url]);
-    site.wait_for_log(1, "waiting for board n1, which founds this cluster");
+    site.wait_for_log(1, "waiting for board n1");
     site.boards[0].launch();
-    site.wait_for_log(0, "had this board's address and another key");
+    site.wait_for_log(0, "this board's address and a different key");
     site.serve(2, &["--discovery", &url]);
-    site.wait_for_log(2, "make a new token with `solder discovery new` for all boards");
+    site.wait_for_log(2, "If its data is lost, run `solder discovery new`");
     for place in site.all() {
         assert!(site.boards[place].ended().is_none(), "{}", site.log_tails());
-        let founded = site.boards[place].log_text().matches("this board founds the cluster").count();
+        let founded = site.boards[place].log_text().matches("is creating the cluster").count();
         assert_eq!(founded, usize::from(place == 0), "{}", site.log_tails());
     }
     let anew = site.new_token(3);
@@ -141,7 +141,7 @@ fn without_the_third(boards: usize) -> Option<(Site, String)> {
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "this board founds the cluster");
+    site.wait_for_log(0, "is creating the cluster");
     site.boards[0].kill();
     for place in [1, 2] {
         site.serve(place, &["--discovery", &url]);
@@ -218,7 +218,7 @@ fn a_copied_card_gets_a_key_of_its_own() {
     let url = site.new_token(3);
     site.kill_service();
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "cannot reach the discovery service");
     site.boards[0].kill();
     [1, 2].into_iter().for_each(|place| copy_card(&site, 0, place));
     site.start_service();
@@ -247,7 +247,7 @@ fn a_copied_key_is_refused() {
     let url = site.new_token(2);
     site.kill_service();
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "cannot reach the discovery service");
     site.boards[0].kill();
     std::fs::remove_file(site.boards[0].data_dir().join("tls/origin.toml")).expect("it was written");
     copy_card(&site, 0, 1);
@@ -256,7 +256,7 @@ fn a_copied_key_is_refused() {
     is_registered(&site, &url, 1);
     site.serve(1, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 1);
-    assert!(line.contains("this card is a copy of that one's") && line.contains(&name(0)), "{line}");
+    assert!(line.contains("copy of that board's disk") && line.contains(&name(0)), "{line}");
     site.wipe(1);
     site.boards[1].launch();
     is_one_cluster(&site, &site.all(), 1, &Book::new());

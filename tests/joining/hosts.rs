@@ -74,7 +74,7 @@ fn strangers_that_register_are_not_counted() {
     register(&site, &url, "8e9e05c52164694d");
     register(&site, &url, &"0123456789abcdef".repeat(3));
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "2 others have registered with this token");
+    site.wait_for_log(0, "2 other boards have registered");
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     assert_eq!(site.registered(&url), 5);
@@ -89,7 +89,10 @@ fn a_token_that_strangers_have_filled_up() {
     (0..17).for_each(|number| register(&site, &url, &format!("{number:016x}")));
     site.serve(0, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 0);
-    assert!(line.contains("17 others have registered") && line.contains("make a new token"), "{line}");
+    assert!(
+        line.contains("17 other boards have registered") && line.contains("create a new token"),
+        "{line}"
+    );
 }
 
 /// A board that has data ignores the URL, and says why.
@@ -104,7 +107,7 @@ fn a_board_with_data_ignores_the_url() {
     site.join(2, &urls[0]);
     site.boards[2].kill();
     site.join(2, &urls[1]);
-    site.wait_for_log(2, "has the data of another cluster");
+    site.boards[2].wait_for_condition("discovery-ignored");
     site.boards[2].kill();
     site.wipe(2);
     // The system's unit starts a board like this before there is a URL.
@@ -114,7 +117,8 @@ fn a_board_with_data_ignores_the_url() {
     assert_eq!(said.status, 0, "{said:?}");
     site.boards[2].kill();
     site.join(2, &urls[0]);
-    site.wait_for_log(2, "clients have written keys there");
+    let ignored = site.boards[2].wait_for_condition("discovery-ignored");
+    assert!(ignored["details"].to_string().contains("written keys"), "{ignored}");
     let said = site.command(2, &["endpoint", "status"]);
     assert!(said.errors.contains("--discovery is ignored"), "{said:?}");
     assert_eq!(site.command(2, &["get", "kept", "--print-value-only"]).output.trim(), "1");

@@ -42,7 +42,7 @@ fn commands_find_a_board_that_does_not_serve_loopback() {
     let health = site.command(0, &["endpoint", "health", "--cluster"]);
     assert_eq!((health.status, health.output.lines().count()), (1, 1), "{health:?}");
     assert!(health.output.starts_with(&format!("http://{address} is healthy")), "{health:?}");
-    assert!(health.errors.contains("serves only clients on the board itself"), "{health:?}");
+    assert!(health.errors.contains("serves only local clients"), "{health:?}");
     site.boards[1].kill();
     let removed = site.command(0, &["member", "remove", "shed"]);
     assert_eq!(removed.status, 0, "{removed:?}");
@@ -76,9 +76,9 @@ fn boards_come(boards: usize, together: bool) {
         assert!(url.starts_with(&format!("https://{host}")), "{url} begins elsewhere than at {host}");
     }
     let why = match boards {
-        2 => "learner: with 2 voters the cluster would tolerate no more failures than with 1",
+        2 => "learner: with 2 voters",
         3 => "voter: one of 3",
-        _ => "learner: the cluster has all 5 voters that it may have",
+        _ => "learner: the cluster has its maximum of 5 voters",
     };
     let listed = listed_with(&site, boards - 1, why);
     assert!(site.all().iter().all(|place| listed.contains(&name(*place))), "{listed}");

@@ -57,7 +57,7 @@ fn an_invitation_fails_cleanly_if_the_port_is_taken() {
     for _ in 0..2 {
         let said = site.command(0, &["invite"]);
         assert!(said.status != 0 && said.output.is_empty(), "{said:?}");
-        assert!(said.errors.contains(":2380") && said.errors.contains("nothing was changed"), "{said:?}");
+        assert!(said.errors.contains(":2380") && said.errors.contains("Nothing was changed"), "{said:?}");
         assert_eq!(said.errors.trim().lines().count(), 1, "{said:?}");
         // Nothing is half done: the board has no keys, there is no invitation, and it still serves peers only on loopback.
         assert!(!site.boards[0].data_dir().join("tls").exists());

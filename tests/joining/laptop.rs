@@ -34,7 +34,7 @@ fn a_laptop_uses_three_boards() {
     // The fingerprint of another CA: the boards are strangers then, and get no secret.
     let other = format!("{}{}", &url[..url.len() - 4], if url.ends_with("0000") { "1111" } else { "0000" });
     let refused = site.typed(LAPTOP, &other, &["login"]);
-    assert!(refused.status != 0 && refused.errors.contains("of another CA"), "{refused:?}");
+    assert!(refused.status != 0 && refused.errors.contains("from another CA"), "{refused:?}");
     let nothing = site.command(LAPTOP, &["get", "a"]);
     assert_ne!(nothing.status, 0, "it has no access yet: {nothing:?}");
 
@@ -103,11 +103,11 @@ fn a_phone_goes_on_at_another_board() {
     site.boards[0].kill();
     let (board, code) = pages[0]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
     let (other, _) = pages[1]["url"].as_str().and_then(|url| url.split_once("/#")).expect("a code");
-    assert!(log_in(&site, other, code).contains("was used already"), "it is for one board");
+    assert!(log_in(&site, other, code).contains("already used"), "it is for one board");
     assert_eq!(log_in(&site, board, code), r#"{"access":"phone"}"#);
     let told = ask(&site, &format!("{board}/page/board"), None);
     assert!(told.contains("\"version\""), "{told}");
-    assert!(log_in(&site, board, code).contains("was used already"), "it works once");
+    assert!(log_in(&site, board, code).contains("already used"), "it works once");
     // Nobody else may leave a credential there.
     let left = ask(&site, &format!("{board}/page/keep"), Some(r#"{"token":"x.00"}"#));
     assert!(left.contains("only another board"), "{left}");
@@ -173,10 +173,10 @@ fn a_stolen_board_cannot_join_again(site: &Site, left: usize) {
     let (stolen, invitations) = (id(left), || site.command(0, &["invite", "--list"]).output);
     assert!(!invitations().is_empty());
     let removal = site.command(0, &["member", "remove", &name(left)]);
-    assert!(removal.status == 0 && removal.errors.contains("can still join"), "{removal:?}");
+    assert!(removal.status == 0 && removal.errors.contains("can still rejoin"), "{removal:?}");
     assert!(!invitations().is_empty());
     let removal = site.command(0, &["member", "remove", &format!("{stolen:x}"), "--stolen"]);
-    assert!(removal.status == 0 && removal.errors.contains("ended the invitations"), "{removal:?}");
+    assert!(removal.status == 0 && removal.errors.contains("revoked the invitations"), "{removal:?}");
     assert_eq!(invitations(), "");
 }
 
@@ -193,7 +193,7 @@ fn a_stolen_voter_ends_the_ca() {
         own["url"].as_str().filter(|url| !url.is_empty()).map(pin)
     };
     let removal = site.command(0, &["member", "remove", &name(2), "--stolen"]);
-    assert!(removal.status == 0 && removal.errors.contains("need a new access: laptop"), "{removal:?}");
+    assert!(removal.status == 0 && removal.errors.contains("new access tokens: laptop"), "{removal:?}");
     // All have taken it over, and can sign with it: any of them may be lost.
     let keys = |place: usize| site.boards[place].data_dir().join("tls/https-ca.key").exists();
     until("there is a new CA", || {

@@ -122,7 +122,7 @@ fn a_board_that_lost_its_disk_comes_back_by_itself() {
     // A wrong attempt to connect under the old id must not cause any trouble.
     for place in [2, 3] {
         let said = site.boards[place].log_text();
-        assert!(!said.contains("ended before it was accepted"), "{said}");
+        assert!(!said.contains("peer handshake with"), "{said}");
     }
 }
 
@@ -225,7 +225,7 @@ fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
     site.start_service();
     let url = site.new_token(3);
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "this board founds the cluster, which waits for 3 boards");
+    site.wait_for_log(0, "creating the cluster, which waits for 3 boards");
     [1, 2].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     // The others receive the CA's key about when they become voters.
@@ -235,7 +235,7 @@ fn the_founder_that_lost_its_disk_comes_back_by_the_same_url() {
     site.boards[0].launch();
     is_one_cluster(&site, &site.all(), 3, &Book::new());
     assert_eq!(
-        site.boards[0].log_text().matches("founds the cluster").count(),
+        site.boards[0].log_text().matches("is creating the cluster").count(),
         1,
         "the board has founded a second cluster"
     );

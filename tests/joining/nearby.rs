@@ -37,7 +37,7 @@ fn boards_find_each_other_by_multicast() {
     let url = format!("mdns:///join/{rest}");
     // The first board does not answer by mDNS until it is started with the URL, too. Until then, the others wait.
     site.serve(2, &["--discovery", &url]);
-    site.wait_for_log(2, "no member in this network answers by mDNS");
+    site.wait_for_log(2, "responds to mDNS queries");
     site.boards[0].kill();
     site.serve(0, &["--discovery", &url]);
     [1, 3].into_iter().for_each(|place| site.serve(place, &["--discovery", &url]));
@@ -59,7 +59,7 @@ fn a_neighbour_of_another_cluster_is_not_joined() {
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     site.serve(2, &["--discovery", &format!("mdns:///join/{rest}")]);
     // Any device can answer by mDNS, so an answer from the wrong cluster is no reason to give up.
-    site.wait_for_log(2, "is not of the cluster that the URL is for");
+    site.wait_for_log(2, "does not belong to the URL's cluster");
     site.boards[0].kill();
     site.serve(0, &["--discovery", "mdns"]);
     site.wait_until_serving(2);
@@ -103,8 +103,6 @@ fn members_without_names_find_each_other_after_a_move() {
 /// meant.
 #[test]
 fn a_board_that_starts_alone_names_the_cluster_nearby() {
-    const WORDS: &str =
-        "this board begins alone; members of a cluster are in this network, at 10.77.0.1:2380";
     let Some(mut site) = Site::build(2) else { return };
     let mut book = Book::new();
     let _ = first_board(&mut site, &["--discovery", "mdns"], &mut book);
@@ -112,13 +110,15 @@ fn a_board_that_starts_alone_names_the_cluster_nearby() {
     ask(&site, 0, &[SERVICE], &format!("_solder._tcp.local PTR {}._solder._tcp.local", name(0)));
     site.serve(1, &["--discovery", "mdns"]);
     site.wait_until_serving(1);
-    site.wait_for_log(1, WORDS);
-    assert!(!site.boards[0].log_text().contains("begins alone"), "{}", site.log_tails());
+    let nearby = site.boards[1].wait_for_condition("other-cluster-nearby");
+    let details = nearby["details"].as_str().expect("details");
+    assert!(details.contains("10.77.0.1:2380"), "{details}");
+    assert!(site.boards[0].conditions("other-cluster-nearby").is_empty(), "{}", site.log_tails());
     // The line is logged only at the first start, when the user can still change the choice without losing data.
     site.boards[1].kill();
     site.boards[1].launch();
     site.wait_until_serving(1);
-    assert_eq!(site.boards[1].log_text().matches(WORDS).count(), 1, "{}", site.log_tails());
+    assert_eq!(site.boards[1].log_text().matches(details).count(), 1, "{}", site.log_tails());
 }
 
 #[test]
@@ -303,9 +303,10 @@ fn avahi_answers_for_its_board() {
     let Some(mut avahi) = Avahi::start(&mut site, 0) else { return };
     let mut book = Book::new();
     let _ = first_board(&mut site, &["--discovery", "mdns"], &mut book);
-    site.wait_for_log(0, "as \"n1\", through avahi");
+    site.wait_for_log(0, "as \"n1\" through avahi");
     site.serve(1, &["--discovery", "mdns", "--name", "n1"]);
-    site.wait_for_log(1, "members of a cluster are in this network, at 10.77.0.1:2380");
+    let nearby = site.boards[1].wait_for_condition("other-cluster-nearby");
+    assert!(nearby["details"].to_string().contains("10.77.0.1:2380"), "{nearby}");
     ask(&site, 1, &[SERVICE], "_solder._tcp.local PTR n1 (2)._solder._tcp.local");
     assert_eq!(ask(&site, 1, &[("n1.local", Rtype::A), SERVICES], LISTED).records, [LISTED]);
     ask(&site, 0, &[("n1.local", Rtype::A)], "n1.local A 10.77.0.1");
@@ -340,7 +341,7 @@ fn avahi_publishes_the_names_of_services() {
     add(&site, 1, "shop");
     ask(&site, 1, &[("shop.local", Rtype::A)], "shop.local A 10.77.0.2");
     add(&site, 0, "shop");
-    site.wait_for_log(0, "shop.local is not published for the service shop: 10.77.0.2 has this name already");
+    site.wait_for_log(0, "shop.local for the service shop: 10.77.0.2 already has");
     add(&site, 0, "n1");
-    site.wait_for_log(0, "n1.local leads to this board in any case");
+    site.wait_for_log(0, "n1.local already resolves");
 }

@@ -64,8 +64,8 @@ fn a_wrong_url_is_refused_with_a_reason() {
     let new = "solder invite";
     for (end_of, words) in [
         ("id", ["has no valid token", new]),
-        ("secret", ["the secret of the URL is not the token's", "copy the whole URL"]),
-        ("pin", ["is not of the cluster that the URL is for", new]),
+        ("secret", ["secret does not match", "Copy the whole URL"]),
+        ("pin", ["does not belong to the URL's cluster", new]),
     ] {
         is_refused(&mut site, 1, &["--discovery", &spoilt(&url, end_of)], &words);
     }
@@ -76,7 +76,7 @@ fn a_wrong_url_is_refused_with_a_reason() {
     let (host, _) = url.split_once("/join/").expect("an invitation");
     let (_, rest) = theirs.split_once("/join/").expect("an invitation");
     let mixed = format!("{host}/join/{rest}");
-    is_refused(&mut site, 1, &["--discovery", &mixed], &["is not of the cluster that the URL is for", new]);
+    is_refused(&mut site, 1, &["--discovery", &mixed], &["does not belong to the URL's cluster", new]);
     // Texts that are no valid URL.
     for (bad, word) in [
         ("https://10.77.0.1:2380/join/12", "--discovery"),
@@ -105,7 +105,7 @@ fn invitations_that_have_ended() {
 
     let once = site.invite(0, &["--uses=1"]);
     site.join(1, &once);
-    is_refused(&mut site, 2, &["--discovery", &once], &["as many boards as it is for", "solder invite"]);
+    is_refused(&mut site, 2, &["--discovery", &once], &["is used up.", "solder invite"]);
     // A board that was admitted with this invitation can use it again at any time.
     site.boards[1].kill();
     site.join(1, &once);
@@ -119,7 +119,7 @@ fn invitations_that_have_ended() {
     // An invitation that never expires, for an image. The command warns of the risk.
     let said = site.command(0, &["invite", "--ttl=0"]);
     let forever = said.output.trim().to_owned();
-    assert!(said.errors.contains("for ever") && said.errors.contains("--revoke"), "{said:?}");
+    assert!(said.errors.contains("never expires") && said.errors.contains("--revoke"), "{said:?}");
     assert!(site.command(0, &["invite", "--list"]).output.contains(id_in(&forever)));
     [2, 3].into_iter().for_each(|place| site.join(place, &forever));
     is_one_cluster(&site, &site.all(), 3, &book);
@@ -135,7 +135,7 @@ fn a_cluster_that_is_full() {
         &mut site,
         3,
         &["--discovery", &url],
-        &["as many learners as --max-learners allows", "--max-learners"],
+        &["--max-learners limit", "solder cluster set --max-learners"],
     );
     let said = site.command(0, &["cluster", "set", "--max-learners", "3"]);
     assert_eq!(said.status, 0, "{said:?}");
@@ -201,14 +201,14 @@ fn an_unreachable_service_is_waited_for_and_an_unknown_token_refused() {
     // A URL with a secret that differs from the one of the other boards.
     site.kill_service();
     site.serve(0, &["--discovery", &url]);
-    site.wait_for_log(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "cannot reach the discovery service");
     site.start_service();
     site.wait_until_serving(0);
     let (head, last) = url.split_at(url.len() - 1);
     let other = format!("{head}{}", if last == "0" { "1" } else { "0" });
     // The board says so, and does not found a second cluster.
     site.serve(1, &["--discovery", &other]);
-    site.wait_for_log(1, "with another secret than this board's URL has");
+    site.wait_for_log(1, "with a different secret");
     site.boards[1].kill();
     site.wipe(1);
     site.join(1, &url);
@@ -230,7 +230,7 @@ fn an_invitation_for_two_boards_admits_two_of_five() {
     });
     for place in site.all().into_iter().filter(|place| !in_it.contains(place)) {
         let said = site.boards[place].log_text();
-        assert!(said.contains("as many boards as it is for"), "{said}");
+        assert!(said.contains("is used up."), "{said}");
     }
     is_one_cluster(&site, &in_it, 3, &book);
 }
@@ -288,7 +288,7 @@ fn one_reachable_discovery_service_is_enough() {
     let unknown = format!("{start}/{}#{}", "0".repeat(32), "0".repeat(32));
     site.net().route_by_default(0);
     site.serve(0, &["--discovery", &unknown]);
-    site.wait_for_log(0, "the discovery service cannot be reached");
+    site.wait_for_log(0, "cannot reach the discovery service");
     site.boards[0].kill();
     site.wipe(0);
     let url = site.new_token(1);

@@ -90,7 +90,7 @@ fn keys_are_renewed_while_clients_write() {
     fs::rename(&tls, &good).expect("room");
     copy(&stolen, &tls);
     site.boards[1].launch();
-    let refused = "has not shown the key that the list of members has for it";
+    let refused = "neither that member's key";
     site.wait_for_log(1, refused);
     assert!(!site.serves(1));
     site.boards[1].kill();
@@ -185,7 +185,7 @@ fn a_lone_board_and_a_learner_renew_their_keys() {
     site.serve(0, &[]);
     site.wait_until_serving(0);
     let said = site.command(0, &["member", "renew-key"]);
-    assert!(said.status != 0 && said.errors.contains("no key of its own to renew"), "{said:?}");
+    assert!(said.status != 0 && said.errors.contains("member has no key to renew"), "{said:?}");
     site.boards[0].kill();
     let url = first_board(&mut site, &[], &mut book);
     renew(&site, 0);

@@ -48,7 +48,7 @@ fn a_new_board_takes_the_place_of_a_dead_one() {
     site.boards[1].kill();
     let flags = ["--discovery", &url, GPIO, "--replace=n2"];
     site.serve(3, &flags);
-    site.wait_for_log(3, "to take the place of n2");
+    site.wait_for_log(3, "to replace n2");
     // The power fails meanwhile.
     site.boards[3].kill();
     site.boards[3].launch();
@@ -80,10 +80,13 @@ fn neither_a_living_board_nor_none_is_replaced() {
     let url = first_board(&mut site, &["--voters=3", REPLACE_AFTER], &mut book);
     site.join(1, &url);
     site.serve(2, &["--discovery", &url, "--replace=n2"]);
-    site.wait_for_log(2, "n2 is not replaced: n2 runs");
+    // An older `solder join` matches the beginning of the details of both conditions.
+    let running = site.boards[2].wait_for_condition("not-replaced");
+    assert!(running["details"].to_string().contains("n2 is not replaced: n2 is running"), "{running}");
     site.wait_until_serving(2);
     site.serve(3, &["--discovery", &url, "--replace=attic"]);
-    site.wait_for_log(3, "no member was called attic");
+    let unknown = site.boards[3].wait_for_condition("not-replaced");
+    assert!(unknown["details"].to_string().contains("no member was called attic"), "{unknown}");
     site.wait_until_serving(3);
     is_one_cluster(&site, &site.all(), 3, &book);
     let joined = names(&site, 0);

@@ -46,16 +46,13 @@ fn a_restored_ca_keeps_old_urls_valid() {
     is_one_cluster(&site, &[0, 1], 1, &book);
     assert_eq!(fs::read_dir(&scratch).expect("a folder").count(), 0, "nothing was saved");
     let said = save(&site, 1, 1);
-    assert!(said.status != 0 && said.errors.contains("its voters have it"), "{said:?}");
+    assert!(said.status != 0 && said.errors.contains("Only the voters"), "{said:?}");
     // The data directory of another cluster.
     site.serve(3, &[]);
     site.wait_until_serving(3);
     site.invite(3, &[]);
     let said = save(&site, 0, 3);
-    assert!(
-        said.status != 0 && said.errors.contains("belongs to no member of the saved cluster"),
-        "{said:?}"
-    );
+    assert!(said.status != 0 && said.errors.contains("does not belong to a member"), "{said:?}");
     assert!(!Path::new(&copy).exists());
     site.boards[3].kill();
     // The CA's key is saved only if the command asks for it.
@@ -68,13 +65,13 @@ fn a_restored_ca_keeps_old_urls_valid() {
         "file.authority",
     );
     let said = ok(&site, 0, &["snapshot", "save", &file, &with(&site, 0)]);
-    assert!(said.contains("file.authority: keep this file secret"), "{said}");
+    assert!(said.contains("file.authority. Keep this file secret"), "{said}");
     let mode = fs::metadata(&copy).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     assert!(fs::read_to_string(&copy).expect("text").contains(key.trim()));
     let said = ok(&site, 0, &["snapshot", "status", &file]);
     let pin = url.rsplit('.').next().expect("a pin");
-    assert!(said.contains(&format!("has the CA of its cluster: SHA-256 {pin}")), "{said}");
+    assert!(said.contains(&format!("CA of the snapshot's cluster: SHA-256 {pin}")), "{said}");
     // All data is lost, except for the card of board 1.
     let old = site.status_in_time(0);
     let old_id = unsigned(&site.members(0)[0]["ID"]);
@@ -97,7 +94,7 @@ fn a_restored_ca_keeps_old_urls_valid() {
     site.invite(0, &[]);
     site.serve(2, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 2);
-    assert!(line.contains("is not of the cluster that the URL is for"), "{line}");
+    assert!(line.contains("does not belong to the URL's cluster"), "{line}");
     site.wipe(2);
     site.boards[0].kill();
     site.wipe(0);

@@ -46,12 +46,7 @@ fn a_refused_board_does_not_use_up_the_invitation() {
     site.join(1, &twice);
     assert_listed(&site, &twice, "1 of 2");
     for place in [2, 3] {
-        is_refused(
-            &mut site,
-            place,
-            &["--discovery", &twice],
-            &["as many learners as --max-learners allows"],
-        );
+        is_refused(&mut site, place, &["--discovery", &twice], &["--max-learners limit"]);
         is_refused(&mut site, place, &["--discovery", &twice, "--name=door"], &["\"door\" already"]);
     }
     assert_listed(&site, &twice, "1 of 2");
@@ -73,7 +68,7 @@ fn a_used_invitation_can_still_be_revoked() {
     site.join(1, &day);
     site.join(2, &forever);
     assert_listed(&site, &day, "24 h");
-    assert_listed(&site, &forever, "for ever");
+    assert_listed(&site, &forever, "forever");
     for url in [day, forever] {
         let id = id_in(&url);
         let said = site.command(0, &["invite", "--revoke", id]);
@@ -171,7 +166,7 @@ fn a_newcomer_that_asks_again_is_the_same_member() {
     let JoinResponse::Refused { why } = third.asks(&site) else {
         panic!("an invitation for two boards has admitted three")
     };
-    assert!(why.contains("as many boards as it is for"), "{why}");
+    assert!(why.contains("is used up."), "{why}");
 }
 
 /// A newcomer has proved only that it knows the secret, so its request is checked before anything is stored.
@@ -185,14 +180,14 @@ fn invalid_requests_of_a_newcomer_are_refused() {
     let at = |peer_url: &str, good: Newcomer| Newcomer { peer_url: peer_url.to_owned(), ..good };
     let again = || Newcomer::new(&scratch.path().join("one"), &url, "10.77.0.2:2380");
     for (bad, word) in [
-        (named("", again()), "is no name of a member"),
-        (named("a,b=http://c", again()), "is no name of a member"),
-        (named("a\nb", again()), "is no name of a member"),
-        (named(&"n".repeat(65), again()), "is no name of a member"),
-        (at("http://10.77.0.2:2380", again()), "are no peer URLs"),
-        (at("https://10.77.0.2:2380/x", again()), "are no peer URLs"),
-        (at("", again()), "are no peer URLs"),
-        (Newcomer { level: 1, ..again() }, "install the newer build on this board"),
+        (named("", again()), "invalid member name"),
+        (named("a,b=http://c", again()), "invalid member name"),
+        (named("a\nb", again()), "invalid member name"),
+        (named(&"n".repeat(65), again()), "invalid member name"),
+        (at("http://10.77.0.2:2380", again()), "invalid peer URLs"),
+        (at("https://10.77.0.2:2380/x", again()), "invalid peer URLs"),
+        (at("", again()), "invalid peer URLs"),
+        (Newcomer { level: 1, ..again() }, "Upgrade Solder on this board"),
     ] {
         let answer = bad.asks(&site);
         let JoinResponse::Refused { why } = &answer else { panic!("{answer:?}") };

@@ -14,6 +14,7 @@ use rustix::{
     net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt::set_socket_reuseaddr},
     process::{Pid, Signal, kill_process},
 };
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{
@@ -271,6 +272,22 @@ impl Server {
 
     pub fn client(&self) -> Client {
         Client::new(self.address).in_namespace(self.namespace.clone())
+    }
+
+    /// The conditions with this code that the server knows of locally. Repeats the request until it succeeds.
+    #[track_caller]
+    pub fn conditions(&self, code: &str) -> Vec<Value> {
+        assert!(solder::rpc::conditions::ALL.iter().any(|(name, _)| *name == code), "unknown code {code}");
+        let path = "/v3/maintenance/conditions";
+        let response = self.client().until(TIMEOUT, |client| client.call(path, &json!({})));
+        let all = response["conditions"].as_array().into_iter().flatten();
+        all.filter(|condition| condition["code"] == code).cloned().collect()
+    }
+
+    /// Waits for a condition with this code, and returns it.
+    #[track_caller]
+    pub fn wait_for_condition(&self, code: &str) -> Value {
+        until_ok(TIMEOUT, || self.conditions(code).pop().ok_or_else(|| format!("no condition {code}")))
     }
 
     pub fn home(&self) -> &Path {

@@ -39,16 +39,13 @@ fn an_odd_number_votes_and_dead_voters_are_replaced() {
     }
     let mut cluster = Cluster::of_one(&["--voters=3", "--replace-after=5s"]);
     let (second, second_id) = cluster.join_learner();
-    until("the reason is shown", || {
-        why(&cluster, second_id)
-            == "learner: with 2 voters the cluster would tolerate no more failures than with 1"
-    });
+    until("the reason is shown", || why(&cluster, second_id).starts_with("learner: with 2 voters"));
     assert_eq!(voters(&cluster, 0), 1);
     let (third, _) = cluster.join_learner();
     until("three vote", || voters(&cluster, 0) == 3);
     let (fourth, fourth_id) = cluster.join_learner();
     until("the reason is shown", || {
-        why(&cluster, fourth_id) == "learner: the cluster has all 3 voters that it may have"
+        why(&cluster, fourth_id) == "learner: the cluster has its maximum of 3 voters"
     });
     commands_tell(&cluster);
     // Any voter can be asked.
@@ -67,7 +64,7 @@ fn an_odd_number_votes_and_dead_voters_are_replaced() {
     assert_eq!(voters(&cluster, 0), 3);
     cluster.start(lost);
     until("the board logs its demotion", || {
-        cluster.log_tail(lost).contains("this board is a learner now: it was not reached for")
+        cluster.log_tail(lost).contains("this board is a learner now: it was unreachable for")
     });
     assert!(is_learner(&cluster, lost));
 
@@ -87,7 +84,7 @@ fn three_voters_and_a_learner() -> (Cluster, usize, u64) {
     cluster.join_learner();
     until("three vote", || voters(&cluster, 0) == 3);
     let (place, learner) = cluster.join_learner();
-    until("it has caught up", || why(&cluster, learner).contains("has all 3 voters"));
+    until("it has caught up", || why(&cluster, learner).contains("maximum of 3 voters"));
     (cluster, place, learner)
 }
 
@@ -105,7 +102,7 @@ fn learners_are_not_called_lost_for_lack_of_a_leader() {
     let mut whys = Vec::new();
     until("there is no leader", || {
         whys.push(why_at(&cluster, left, learner));
-        whys.last().is_some_and(|why| why == "learner: no answer yet: only a leader connects with it")
+        whys.last().is_some_and(|why| why.starts_with("learner: no answer yet: only a leader"))
     });
     assert!(!whys.iter().any(|why| why.contains("not reached")), "{whys:?}");
 }
@@ -145,7 +142,7 @@ fn commands_tell(cluster: &Cluster) {
     let list = ok(cluster, &["member", "list"]);
     let ends = |end: &str| list.lines().filter(|line| line.ends_with(end)).count();
     assert_eq!(
-        (ends(", voter: one of 3"), ends("Z, learner: the cluster has all 3 voters that it may have")),
+        (ends(", voter: one of 3"), ends("Z, learner: the cluster has its maximum of 3 voters")),
         (3, 1),
         "{list}"
     );

@@ -74,10 +74,7 @@ fn commands_ask_all_members() {
         ok(&cluster, &["move-leader", &format!("m{next}")]);
         assert_eq!(cluster.leader(), next);
         let (status, _, errors) = run(&cluster, &["move-leader", "m9"]);
-        assert!(
-            status == 128 && errors.contains("no member is called \"m9\": there are m"),
-            "{status} {errors}"
-        );
+        assert!(status == 128 && errors.contains("\"m9\". The members are m"), "{status} {errors}");
     }
     cluster.kill(lost);
     let (status, output, errors) = run(&cluster, &["endpoint", "health"]);

@@ -160,9 +160,8 @@ impl Rig {
         self.cluster.stop(2);
         full_disks::move_to(&self.cluster, 2, disk.path());
         full_disks::fill(&mut self.cluster, 2, disk);
-        let is_true = |rig: &Rig| {
-            rig.solder(0, &["status"]).1.starts_with("3 boards: no failover. Writes stop if m0 or m1 fails")
-        };
+        let is_true =
+            |rig: &Rig| rig.solder(0, &["status"]).1.contains("no failover: writes stop if m0 or m1 fails");
         until("the full board is not counted as a spare", || is_true(self));
         let metric = "solder_condition{code=\"disk-full\",severity=\"error\",subject=\"m2\"} 1";
         until("the metric is there", || {
@@ -348,12 +347,7 @@ fn a_member_that_cannot_reach_the_leader_promises_no_election() {
     let Some(cluster) = Cluster::in_namespaces(3).map(Cluster::bootstrap) else { return };
     let leader = cluster.leader();
     let cut = (leader + 1) % 3;
-    let has_condition = || {
-        post(cluster.address(cut), "/v3/maintenance/conditions", "{}")
-            .1
-            .to_string()
-            .contains("leader-unreachable")
-    };
+    let has_condition = || !cluster.server(cut).conditions("leader-unreachable").is_empty();
     cluster.net().cut_both(leader, cut);
     until("it reports the cause", has_condition);
     cluster.net().mend_all();

@@ -43,8 +43,10 @@ fn alarms(cluster: &Cluster, place: usize) -> Vec<(String, u64)> {
     answer["alarms"].as_array().into_iter().flatten().map(alarm).collect()
 }
 
-fn notes(cluster: &Cluster, place: usize) -> String {
-    post(cluster.address(place), "/v3/maintenance/status", "{}").1["notes"].to_string()
+/// Whether `member` reports that the disk of another member is full. The cluster then continues without that member.
+fn reports_full_disk(cluster: &Cluster, member: usize, full: usize) -> bool {
+    let name = format!("m{full}");
+    cluster.server(member).conditions("disk-full").iter().any(|condition| condition["subject"] == name)
 }
 
 fn put(cluster: &Cluster, place: usize) -> (u16, Value) {
@@ -87,24 +89,25 @@ fn the_others_go_on_without_a_member_whose_disk_is_full() {
     cluster.stop(full);
     move_to(&cluster, full, disk.path());
     fill(&mut cluster, full, &disk);
-    let is_spared = |cluster: &Cluster| {
-        let told = [other, third].map(|place| notes(cluster, place)).concat();
-        told.contains(&format!("the disk of {who} is full: the others go on without it"))
-    };
+    let is_spared =
+        |cluster: &Cluster| [other, third].iter().any(|member| reports_full_disk(cluster, *member, full));
     until("it is spared", || is_spared(&cluster));
     for _ in 0..100 {
         assert_eq!(put(&cluster, other).0, 200);
     }
     assert_eq!(alarms(&cluster, other), []);
     let why = refused(&cluster, full);
-    assert!(why.contains(&format!("(m{full}) is full")) && why.contains("ask another member"), "{why}");
+    assert!(why.contains(&format!("(m{full}) is full")) && why.contains("use another member"), "{why}");
 
     // Without the third one it is needed.
     let raised = [("NOSPACE".to_owned(), full_id)];
     cluster.stop(third);
     until("the alarm is raised", || alarms(&cluster, other) == raised);
     let why = refused(&cluster, other);
-    assert!(why.contains(&format!("alarm NOSPACE of {who}")) && why.contains("lifted by itself"), "{why}");
+    assert!(
+        why.contains(&format!("alarm NOSPACE on {who}")) && why.contains("clears automatically"),
+        "{why}"
+    );
     let (_, status) = post(cluster.address(other), "/v3/maintenance/status", "{}");
     assert_eq!(status["errors"][0], format!("memberID:{full_id} alarm:NOSPACE "));
     assert_eq!(post(cluster.address(full), "/v3/kv/deleterange", r#"{"key":"YQ=="}"#).1["deleted"], "1");
@@ -194,22 +197,24 @@ fn a_member_without_space_for_the_store_reports_it_and_continues_later() {
     }
     disk.fill(28 * MIB);
     let (learner, _) = cluster.launch_learner_on(Some(disk.path()));
-    until("it says so", || cluster.log_tail(learner).contains("this member has no room"));
+    // Only the condition of a blocked transfer suggests this flag.
+    let flag = "--db-map-bytes";
+    let is_blocked = || {
+        let conditions = cluster.server(learner).conditions("disk-full");
+        conditions.iter().any(|condition| condition["fix"].to_string().contains(flag))
+    };
+    until("the transfer is blocked", is_blocked);
     let log = cluster.log_tail(learner);
-    assert!(log.contains("is full: free some space") && log.contains("--db-map-bytes"), "{log}");
-    assert_eq!(log.matches("has no room for the cluster's store").count(), 1, "{log}");
+    assert!(log.contains("is full") && log.contains("free some space"), "{log}");
+    assert_eq!(log.matches(flag).count(), 1, "{log}");
     thread::sleep(Duration::from_millis(2500));
-    assert_eq!(
-        cluster.log_tail(learner).matches("has no room for the cluster's store").count(),
-        1,
-        "once is enough"
-    );
-    assert!(notes(&cluster, learner).contains("this member has no room"));
+    assert_eq!(cluster.log_tail(learner).matches(flag).count(), 1, "once is enough");
+    assert!(is_blocked());
     assert_eq!(put(&cluster, 0).0, 200, "a learner without space does not affect the others");
     disk.free();
     let last = r#"{"key":"azE5OQ==","serializable":true,"count_only":true}"#;
     until("it is filled", || post(cluster.address(learner), "/v3/kv/range", last).1["count"] == "1");
-    assert!(!notes(&cluster, learner).contains("has no room for the cluster's store"));
+    assert!(!is_blocked());
 }
 
 /// Three members. Member 0 leads, and member 2 has its data on `disk`.
@@ -230,7 +235,7 @@ fn fill_while_running(cluster: &Cluster, disk: &SmallDisk) {
     let value = "v".repeat(200_000);
     until("it is spared", || {
         cluster.put(0, "large", &value);
-        notes(cluster, 0).contains("the others go on without it")
+        reports_full_disk(cluster, 0, 2)
     });
 }
 
@@ -280,7 +285,7 @@ fn delete_when_needed(missed_mb: usize) {
     let mut cluster = with_small_disk(&disk, &[]);
     // No writes are needed to fill it, so the member misses only those below.
     fill(&mut cluster, 2, &disk);
-    until("it is spared", || notes(&cluster, 0).contains("the others go on without it"));
+    until("it is spared", || reports_full_disk(&cluster, 0, 2));
     (0..2 * missed_mb).for_each(|number| cluster.put(0, &format!("k{number}"), &"v".repeat(500_000)));
     cluster.kill(1);
     until("the alarm is reported", || alarms(&cluster, 0) == [("NOSPACE".to_owned(), cluster.id(2))]);

@@ -134,7 +134,9 @@ fn explains(cluster: &Cluster, text: &str) {
         let peer = cluster.peer(place).strip_prefix("http://").expect("a URL");
         format!("{name} ({peer}, connection refused, for ")
     };
-    let parts = ["no leader: 1 of 3 voters reachable (m0)", "need 2", "`solder get --consistency=s KEY`"];
+    assert_eq!(cluster.server(0).conditions("no-quorum").len(), 1);
+    let parts =
+        ["no leader: 1 of 3 voters reachable (m0)", "quorum of 2", "`solder get --consistency=s KEY`"];
     for part in parts.map(str::to_owned).into_iter().chain([missing("m1", 1), missing("m2", 2)]) {
         assert!(text.contains(&part), "{part:?} is missing in {text}");
     }
@@ -163,7 +165,7 @@ fn commands_explain(cluster: &Cluster) {
     assert_eq!(run(&["lease", "list"]).0, 0);
     let (status, list, errors) = run(&["member", "list"]);
     assert_eq!((status, list.lines().count()), (0, 3), "{errors}");
-    assert!(errors.starts_with("Warning: these are the members as this board itself knows them"), "{errors}");
+    assert!(errors.starts_with("Warning: showing this board's local view of the members"), "{errors}");
     explains(cluster, &errors);
     let (status, alarms, errors) = run(&["alarm", "list"]);
     assert_eq!((status, &*alarms), (0, ""), "{errors}");

@@ -35,7 +35,7 @@ fn an_older_card_is_refilled_and_counts_again() {
         value(&cluster, old) == "MQ==" && get(cluster.address(old), "/readyz").0 == 200
     });
     let log = fs::read_to_string(cluster.home(old).join("server.log")).expect("it has a log");
-    assert!(log.contains("the storage of this board went back in time"), "{log}");
+    assert!(log.contains("this board's storage was rolled back"), "{log}");
     // Now this member is needed for a majority.
     let leader = cluster.leader();
     let other = (0..3).find(|place| ![leader, old].contains(place)).expect("three");
@@ -89,8 +89,9 @@ fn a_majority_of_older_cards_needs_an_operator() {
         until("it names the newest board", || {
             let text = refused_put(&cluster, place);
             text.contains("no leader: 3 of 3 voters are reachable")
-                && text.contains("the storage of 2 of 3 voters went back in time (m1, m2)")
-                && text.contains("start m0 with --force-new-cluster")
+                && text.contains("2 of 3 voters was rolled back (m1, m2)")
+                && text.contains("`sudo solder recover` on m0")
+                && text.contains("--force-new-cluster")
         });
     }
     assert_eq!(value(&cluster, 0), "MQ==", "nothing is lost");
@@ -132,7 +133,7 @@ fn an_only_voter_that_is_older_than_its_learner_takes_no_writes() {
     // On a busy machine, the learner connects later than the board waits for it, and until then the board takes writes.
     until("the error names the member with newer data", || {
         let (_, _, text) = run_at(&cluster, 0..1, &["put", "b", "1", "--command-timeout=1s"]);
-        text.contains("it is the only voter: it takes no writes") && text.contains(" has newer data")
+        text.contains("only voter, m0, rejects writes") && text.contains(" has newer data")
     });
     assert_eq!(value(&cluster, learner), "Mg==", "no write of the older data reached the learner");
 }

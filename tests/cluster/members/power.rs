@@ -71,7 +71,7 @@ fn the_progress_of_a_start_is_reported() {
         json => json.to_string(),
     };
     let text = ready();
-    assert!(text.contains("starting: 0 of ") && text.contains("reads wait until all are"), "{text}");
+    assert!(text.contains("starting: replayed 0 of ") && text.contains("Reads wait"), "{text}");
     fs::remove_file(held).expect("it is there");
     assert_eq!(shown(&cluster, 0), (KEYS as i64, KEYS as i64 + 1), "keys, revision");
     assert!(!ready().contains("starting"), "{}", ready());

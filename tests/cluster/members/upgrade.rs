@@ -114,9 +114,8 @@ fn a_rolling_upgrade_under_load_and_back_before_it_is_complete() {
     cluster.start(2);
     cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
-    let reason = "the cluster uses feature level 5, and this build supports levels up to 4: install the build that the other \
-         members run";
-    assert!(words.contains(reason), "{words}");
+    let facts = ["feature level 5", "levels up to 4", "Install the version"];
+    assert!(facts.iter().all(|fact| words.contains(fact)), "{words}");
     cluster.client(0).put(b"x", b"2").expect("the others go on");
     cluster.set_environment(2, "SOLDER_TEST_LEVEL", "3");
     cluster.start(2);
@@ -143,6 +142,6 @@ fn an_older_build_ends_at_an_entry_that_it_does_not_know() {
     cluster.start(2);
     cluster.server_mut(2).wait_for_exit();
     let words = cluster.log_tail(2);
-    assert!(words.contains("install the build that the other members run"), "{words}");
+    assert!(words.contains("Install the version"), "{words}");
     cluster.client(0).put(b"x", b"1").expect("the others go on");
 }

@@ -75,7 +75,7 @@ fn each_kind_of_failure_is_reported() {
         let listener = RawListener::bind();
         let url = listener.url();
         let silent = trouble(url.clone(), Duration::from_millis(50)).await;
-        assert_eq!(silent, format!("{url}: no answer in 50ms"));
+        assert_eq!(silent, format!("{url}: no response within 50ms"));
         drop(listener);
         until("the port is closed", || std::net::TcpStream::connect(("127.0.0.7", url.port)).is_err());
         let gone = trouble(url.clone(), PATIENCE).await;
@@ -103,9 +103,9 @@ fn other_builds_are_distinguished_from_silence() {
             pause(Duration::from_millis(200)).await;
         });
         let old = trouble(url.clone(), PATIENCE).await;
-        assert!(old.contains("is its build older than this?"), "{old}");
+        assert!(old.contains("older version"), "{old}");
         let new = trouble(url, PATIENCE).await;
-        assert!(new.contains("speaks protocol versions 1 to 1"), "{new}");
+        assert!(new.contains("protocol versions 1 to 1"), "{new}");
         play.await;
     });
 }
@@ -126,9 +126,9 @@ fn the_size_of_answers_is_limited() {
             }
         });
         let long = trouble(url.clone(), PATIENCE).await;
-        assert!(long.contains("a frame of 4294967295 bytes, where 1048576 are allowed"), "{long}");
+        assert!(long.contains("4294967295 bytes (the limit is 1048576)"), "{long}");
         let none = trouble(url, PATIENCE).await;
-        assert!(none.contains("it is no list of members"), "{none}");
+        assert!(none.contains("not a member list"), "{none}");
         play.await;
     });
 }

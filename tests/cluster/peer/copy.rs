@@ -47,16 +47,16 @@ fn an_invalid_copy_is_explained() {
         assert!(told.lines().count() == 1 && told.contains("copy"), "{told}");
         told
     };
-    assert!(told("").contains("does not name its cluster"));
-    assert!(told(&good.replace("cluster: c1", "cluster: x")).contains("does not name its cluster"));
-    assert!(told(&good[..good.len() / 4]).contains("its certificate"));
-    assert!(told(&good[..good.len() - 40]).contains("its key"));
+    assert!(told("").contains("cluster ID is missing"));
+    assert!(told(&good.replace("cluster: c1", "cluster: x")).contains("cluster ID is missing"));
+    assert!(told(&good[..good.len() / 4]).contains("invalid certificate"));
+    assert!(told(&good[..good.len() - 40]).contains("invalid key"));
     let other = Homes::new();
     CaBackup::from_key_dir(&other.path("1"), CLUSTER).and_then(|(copy, _)| copy.write(&file)).expect("room");
     let other = fs::read_to_string(&file).expect("text");
     let key = "-----BEGIN PRIVATE KEY-----";
     let (certificate, _) = good.split_once(key).expect("PEM");
     let (_, others) = other.split_once(key).expect("PEM");
-    assert!(told(&format!("{certificate}{key}{others}")).contains("is not the key of"));
-    assert!(told(&"x".repeat(1 << 20)).contains("cannot be read"));
+    assert!(told(&format!("{certificate}{key}{others}")).contains("does not match"));
+    assert!(told(&"x".repeat(1 << 20)).contains("too large"));
 }

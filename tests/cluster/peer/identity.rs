@@ -40,7 +40,7 @@ fn a_board_keeps_its_identity() {
         board
             .issue_certificate(&board.public_key(), TWO)
             .expect_err("it has no authority")
-            .contains("only voters")
+            .contains("Only voters")
     );
     board.found_cluster().expect("room");
     let (pin, certificate) = (board.ca_fingerprint(), fs::read(folder.join("member.crt")).expect("a file"));
@@ -82,7 +82,7 @@ fn joining_boards_keep_only_certificates_for_their_key() {
         (two.ca_fingerprint(), two.has_certificate(), two.has_ca_key()),
         (founder.ca_fingerprint(), true, false)
     );
-    assert!(two.found_cluster().expect_err("it is another's").contains("another board founded"));
+    assert!(two.found_cluster().expect_err("it is another's").contains("another board created"));
     // The board's data was cleared, and it joins another cluster.
     two.install_certificates(&stranger.founder().ca().expect("founded"), &foreign).expect("good");
     assert_eq!(open(&homes.path("2")).ca_fingerprint(), stranger.founder().ca_fingerprint());
@@ -94,8 +94,8 @@ fn voters_keep_only_the_key_of_their_own_ca() {
     let mut two = homes.member("2");
     assert_eq!(two.ca_key(), None);
     let foreign = Homes::new().founder().ca_key().expect("it founded");
-    assert!(two.install_ca_key(&foreign).expect_err("another's").contains("is not the key of ca.crt"));
-    assert!(two.install_ca_key(b"x").expect_err("no key").contains("cannot be read"));
+    assert!(two.install_ca_key(&foreign).expect_err("another's").contains("does not match ca.crt"));
+    assert!(two.install_ca_key(b"x").expect_err("no key").contains("cannot read"));
     assert!(!two.has_ca_key() && !homes.path("2").join("ca.key").exists());
     two.install_ca_key(&homes.founder().ca_key().expect("it founded")).expect("the right one");
     let two = open(&homes.path("2"));
@@ -162,7 +162,7 @@ fn damaged_files_are_reported_with_advice() {
         assert!(told.contains(name) && told.contains("remove the whole data directory"), "{told}");
         assert!(trouble(&|folder| fs::write(folder.join(name), "").expect("room")).contains(name));
         let large = |folder: &Path| fs::write(folder.join(name), vec![b'x'; 1 << 20]).expect("room");
-        assert!(trouble(&large).contains("it is another file"));
+        assert!(trouble(&large).contains("too large"));
     }
     let other = Homes::new();
     let swap = |name: &'static str| {
@@ -172,12 +172,12 @@ fn damaged_files_are_reported_with_advice() {
         }
     };
     assert!(trouble(&swap("member.key")).contains("member.crt is for another key"));
-    assert!(trouble(&swap("ca.crt")).contains("ca.key is not the key of ca.crt"));
-    assert!(trouble(&swap("ca.key")).contains("ca.key is not the key of ca.crt"));
+    assert!(trouble(&swap("ca.crt")).contains("ca.key does not match ca.crt"));
+    assert!(trouble(&swap("ca.key")).contains("ca.key does not match ca.crt"));
     assert!(trouble(&swap("member.crt")).contains("member.crt is for another key"));
     let remove = |name: &'static str| move |folder: &Path| fs::remove_file(folder.join(name)).expect("there");
-    assert!(trouble(&remove("member.key")).contains("no member.key"));
-    assert!(trouble(&remove("ca.crt")).contains("no ca.crt"));
+    assert!(trouble(&remove("member.key")).contains("member.key is missing"));
+    assert!(trouble(&remove("ca.crt")).contains("ca.crt is missing"));
 }
 
 #[test]

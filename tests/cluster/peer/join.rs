@@ -188,7 +188,7 @@ fn members_need_only_the_public_half_of_a_secret() {
             let Some(JoinFrame::Refused { reason: ProofRejection::Token, why }) = refused else {
                 panic!("{refused:?}")
             };
-            assert!(why.contains("install the newer build on this board"), "{why}");
+            assert!(why.contains("Upgrade Solder on this board"), "{why}");
         }
         assert_eq!(desk.requests.borrow().len(), 2);
     });
@@ -218,7 +218,7 @@ fn a_board_without_the_secret_is_refused() {
         let guess = JoinCredentials { secret: *b"0123456789abcdeg", ..pass(Some(homes.pin())) };
         let told = join(&one.url, &guess).await;
         assert!(
-            matches!(&told, Err(JoinError::BadProof(text)) if text.contains("is not the token's")),
+            matches!(&told, Err(JoinError::BadProof(text)) if text.contains("does not match the token")),
             "{told:?}"
         );
         let unknown = JoinCredentials { token: "bad".into(), ..pass(Some(homes.pin())) };
@@ -394,7 +394,7 @@ fn a_fingerprint_belongs_to_one_cluster() {
         let (one, desk) = open(&executor, &homes, limits());
         let told = join(&one.url, &pass(Some(other.pin()))).await;
         assert!(
-            matches!(&told, Err(JoinError::WrongCa(text)) if text.contains("not of the cluster")),
+            matches!(&told, Err(JoinError::WrongCa(text)) if text.contains("does not belong to the URL's cluster")),
             "{told:?}"
         );
         assert!(desk.requests.borrow().is_empty());
@@ -482,7 +482,7 @@ fn the_size_of_join_requests_is_limited() {
         assert!(raw.next().await.is_none(), "cut");
         // The joining board refuses to send such a request.
         let told = ask(&one.url, &pass(None), &large, PATIENCE).await.expect_err("too much");
-        assert!(told.to_string().contains("16384 are allowed"), "{told}");
+        assert!(told.to_string().contains("limit is 16384"), "{told}");
         assert!(desk.requests.borrow().is_empty());
         assert_eq!(one.peers.metrics().len(), 0);
     });
@@ -508,10 +508,10 @@ fn slow_joining_boards_are_disconnected() {
         // If the cluster itself is slow, the board is told so in time.
         desk.takes.set(PATIENCE);
         let told = join(&one.url, &pass(None)).await;
-        assert!(matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("in time")), "{told:?}");
+        assert!(matches!(&told, Ok(JoinResponse::Later { why }) if why.contains("timed out")), "{told:?}");
         let late = ask(&one.url, &pass(None), &any_request(), quick / 2).await;
         assert!(
-            matches!(&late, Err(JoinError::Unreachable(text)) if text.contains("no answer in")),
+            matches!(&late, Err(JoinError::Unreachable(text)) if text.contains("no response within")),
             "{late:?}"
         );
     });

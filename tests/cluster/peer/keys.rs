@@ -381,11 +381,11 @@ fn only_voters_get_the_ca_key() {
         let learner = refused(|two| Some(MemberAddress { is_voter: false, ..two })).await;
         assert!(learner.contains("member 2 is not a voter, according to member 1"), "{learner}");
         let keyless = refused(|two| Some(MemberAddress { key: Bytes::new(), ..two })).await;
-        assert!(keyless.contains("has not shown the key"), "{keyless}");
+        assert!(keyless.contains("neither that member's key"), "{keyless}");
         let wrong = refused(|two| Some(MemberAddress { key: Bytes::from(&[7; 32]), ..two })).await;
-        assert!(wrong.contains("has not shown the key"), "{wrong}");
+        assert!(wrong.contains("neither that member's key"), "{wrong}");
         let guest = refused(|_| None).await;
-        assert!(guest.contains("not in the cluster's list"), "{guest}");
+        assert!(guest.contains("not in the cluster's member list"), "{guest}");
     });
 }
 
@@ -402,7 +402,7 @@ fn voters_are_asked_in_turn() {
         all_know_each_other(&homes, &[&one, &two, &three]);
         knows(&three, vec![two_is.clone()]);
         let told = three.peers.request_ca_key(None).await.expect_err("it has none");
-        assert!(told.contains("member 2 does not have the CA key itself"), "{told}");
+        assert!(told.contains("member 2 does not have the CA key"), "{told}");
         let gone = PeerUrl::parse("https://127.0.0.1:1").expect("a URL");
         let first =
             MemberAddress { id: NodeId(0), urls: vec![gone], is_voter: true, ..MemberAddress::default() };
@@ -425,7 +425,7 @@ fn a_board_starts_to_use_its_key() {
         let bind = |url: &str| PeerListener::bind(&PeerUrl::parse(url).expect("a URL"));
         // All addresses, on the port that one of them uses.
         let url = format!("https://0.0.0.0:{}", plain.port);
-        assert!(bind(&url).err().expect("it is in use").contains("another program listens there"));
+        assert!(bind(&url).err().expect("it is in use").contains("another program uses this port"));
         one.peers.close_listeners().await;
         let listener = until_ok(TIMEOUT, || bind(&url));
         assert!(

@@ -182,11 +182,11 @@ fn a_learner_has_its_new_key_certified_by_a_voter() {
             asks(&executor, listed).await.expect_err("it gets none")
         };
         let told = refused(|_| None).await;
-        assert!(told.contains("not in the cluster's list"), "{told}");
+        assert!(told.contains("not in the cluster's member list"), "{told}");
         let told = refused(|address| Some(MemberAddress { key: Bytes::new(), ..address })).await;
-        assert!(told.contains("has not shown the key"), "{told}");
+        assert!(told.contains("neither that member's key"), "{told}");
         let told = refused(|address| Some(MemberAddress { key: Bytes::from(&[7; 32]), ..address })).await;
-        assert!(told.contains("has not shown the key"), "{told}");
+        assert!(told.contains("neither that member's key"), "{told}");
     });
 }
 

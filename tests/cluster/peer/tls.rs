@@ -207,7 +207,7 @@ fn https_needs_certificate_files() {
         for (files, named) in [
             ([missing.clone(), key.clone(), ca.clone()], "missing.pem cannot be read"),
             ([empty.clone(), key.clone(), ca.clone()], "no certificate in"),
-            ([cert.clone(), empty.clone(), ca.clone()], "no private key can be read from"),
+            ([cert.clone(), empty.clone(), ca.clone()], "cannot read a private key"),
             ([cert.clone(), key.clone(), empty], "no certificate in"),
             ([cert.clone(), key.clone(), key.clone()], "no certificate in"),
             ([cert, other[1].clone(), ca], "cannot be used together"),

@@ -86,11 +86,11 @@ fn three_serve_one_dies_and_all_end_with_ctrl_c() {
         };
         Client::new(endpoints[0]).until(patience, has_text);
     }
-    let last = demo.until("is killed").pop().expect("a line");
+    let last = demo.until("one of the processes").pop().expect("a line");
     let pid = last.split_once("processes ").and_then(|(_, rest)| rest.split([',', ' ']).next());
     let pid = pid.and_then(|pid| Pid::from_raw(pid.parse().ok()?)).expect("a process");
     kill_process(pid, Signal::KILL).expect("n1 runs");
-    let told = demo.until("n1 has ended").pop().expect("a line");
+    let told = demo.until("n1 exited").pop().expect("a line");
     assert!(told.contains("SIGKILL") && told.contains("serve --name=n1 "), "{told}");
     let rows = Client::new(endpoints[1]).until(patience, |client| client.get(b"greeting"));
     assert_eq!(rows.rows[0].value, b"hello");
@@ -116,7 +116,7 @@ fn a_board_loses_its_power_and_gets_it_back() {
     });
     assert_eq!(first.until(patience, |client| client.get(b"thermostat/target")).rows[0].value, b"21.5");
     first.until(patience, |client| client.put(b"demo/cut-off", b"n3"));
-    demo.until("n3 has lost its power");
+    demo.until("n3 has lost power");
     assert!(TcpStream::connect(endpoints[2]).is_err(), "it still serves");
     first.until(patience, |client| client.put(b"greeting", b"hello"));
     first.until(patience, |client| client.put(b"demo/cut-off", b""));
@@ -142,7 +142,7 @@ fn a_kept_directory_is_used_again() {
     assert_eq!(rows.rows[0].value, b"v");
     demo.end(Signal::TERM);
     for (arguments, complaint) in [
-        (["--size=2", "--dir", arguments[2]], "give --size 1"),
+        (["--size=2", "--dir", arguments[2]], "Pass --size 1"),
         (["--size=1", "--dir", kept.path().to_str().expect("text")], "is not empty"),
     ] {
         let ended = command().arg("demo").args(arguments).output().expect("it runs");
@@ -176,9 +176,6 @@ fn a_member_without_its_demo_does_not_start() {
     });
     let ended = member.wait_with_output().expect("it has ended");
     let errors = String::from_utf8_lossy(&ended.stderr);
-    assert!(
-        !ended.status.success() && errors.contains("process 1, which started this one, has ended"),
-        "{errors}"
-    );
+    assert!(!ended.status.success() && errors.contains("parent process 1 has exited"), "{errors}");
     assert_eq!(fs::read_dir(dir.path()).expect("a directory").count(), 0);
 }

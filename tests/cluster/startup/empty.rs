@@ -9,9 +9,11 @@ fn invitation() -> String {
     format!("--discovery=https://127.0.0.1:1/join/{}#{}.{}", "8".repeat(16), "9".repeat(32), "a".repeat(64))
 }
 
-fn notes(server: &Server) -> String {
-    let status: Value = server.client().call("/v3/maintenance/status", &json!({})).expect("it serves");
-    status["notes"].to_string()
+/// Checks that both the condition and the log contain `fact`.
+#[track_caller]
+fn assert_reports(server: &Server, condition: &Value, fact: &str) {
+    assert!(condition.to_string().contains(fact), "{condition} lacks {fact:?}");
+    assert!(server.log_text().contains(fact), "the log lacks {fact:?}");
 }
 
 #[test]
@@ -22,7 +24,7 @@ fn an_unused_store_gives_way_to_a_cluster() {
     board.set_args(&[&invitation()]);
     board.launch();
     until("the board gives up its empty store", || {
-        board.log_text().contains("no client had written to: it is removed")
+        board.log_text().contains("deleted the single-board store")
     });
     until("the empty store is removed", || !member.exists() && !board.data_dir().join("db").exists());
     // Without the URL it serves its old store again.
@@ -41,11 +43,9 @@ fn a_store_with_history_ignores_another_clusters_url() {
     board.kill();
     board.set_args(&[&invitation()]);
     board.start();
-    let notes = notes(&board);
-    for words in
-        ["--discovery is ignored", "clients have written keys there (revision 3)", "another --data-dir"]
-    {
-        assert!(notes.contains(words) && board.log_text().contains(words), "{notes}");
+    let condition = board.wait_for_condition("discovery-ignored");
+    for fact in ["--discovery is ignored", "written keys (revision 3)", "another --data-dir"] {
+        assert_reports(&board, &condition, fact);
     }
     let range = json!({"key": "aw==", "revision": "2"});
     let found = board.client().call("/v3/kv/range", &range).expect("it is all there");
@@ -63,20 +63,18 @@ fn a_new_store_beside_one_with_data() {
     std::fs::rename(board.data_dir(), &old).expect("it is not in use");
     board.set_args(&["--name=hall"]);
     board.start();
-    let advice =
-        format!("{} has the data of member kitchen: to serve it, start with --data-dir=", old.display());
-    assert!(notes(&board).contains(&advice) && board.log_text().contains(&advice), "{}", board.log_tail());
+    let condition = board.wait_for_condition("other-data-dir");
+    assert_reports(&board, &condition, "member kitchen");
+    assert_reports(&board, &condition, &format!("--data-dir={}", old.display()));
     // Once the new store has been used, it is the one that counts.
     board.client().put(b"k", b"v").expect("room");
     board.kill();
     board.start();
-    assert!(!notes(&board).contains("default.solder"));
+    assert!(board.conditions("other-data-dir").is_empty());
 }
 
 #[test]
 fn a_missing_listen_address_delays_nothing() {
     let board = Server::with(&["--listen-metrics-urls=http://192.0.2.20:2381"]);
-    let words = "not served yet: 192.0.2.20:2381: this board has no such address";
-    assert!(board.log_text().contains(words), "{}", board.log_tail());
-    until("the status says so", || notes(&board).contains(words));
+    assert_reports(&board, &board.wait_for_condition("address-missing"), "not serving at 192.0.2.20:2381");
 }

@@ -35,7 +35,10 @@ fn a_fourth_board_joins_votes_and_is_removed() {
     assert!(text.contains("couldn't find local name \"d\""), "{text}");
     boards.launch("d", &["a", "d"], &[EXISTING]);
     let text = boards.exit_message("d");
-    assert!(text.contains("member count is unequal: it has 4, --initial-cluster names 2"), "{text}");
+    assert!(
+        text.contains("member count is unequal: the cluster has 4, but --initial-cluster lists 2"),
+        "{text}"
+    );
 
     boards.launch("d", &all, &[EXISTING]);
     let serializable = json!({"key": "YmVmb3Jl", "serializable": true});
@@ -141,7 +144,7 @@ fn a_wiped_disk_is_refused_by_its_peers() {
     boards.launch("a", &all, &[]);
     boards.launch("b", &all, &[]);
     let text = boards.exit_message("c");
-    assert!(text.contains("has already been bootstrapped, with other data than this board has"), "{text}");
+    assert!(text.contains("bootstrapped with different data"), "{text}");
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
 }
 
@@ -162,10 +165,7 @@ fn a_first_board_that_lost_its_disk_does_not_found_its_cluster_again() {
     boards.wipe("a");
     let refused = |boards: &mut Cluster| {
         let text = boards.exit_message("a");
-        assert!(
-            text.contains("has already been bootstrapped, with other data than this board has"),
-            "{text}"
-        );
+        assert!(text.contains("bootstrapped with different data"), "{text}");
         assert!(text.contains("`solder member remove") && text.contains(EXISTING_WORDS), "{text}");
     };
     // This happens at each start.
@@ -217,7 +217,7 @@ fn a_first_board_is_not_ended_by_a_peer_without_majority() {
     boards.wipe("a");
     boards.launch("a", &["a"], &[]);
     let text = boards.exit_message("a");
-    assert!(text.contains("has already been bootstrapped, with other data than this board has"), "{text}");
+    assert!(text.contains("bootstrapped with different data"), "{text}");
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_joining_board_asks_over_tls() {
     let flags = boards.flags.clone();
     boards.use_tls();
     boards.launch("d", &all, &[EXISTING]);
-    until("it says why", || boards.log("d").contains("need certificates of one CA"));
+    until("it says why", || boards.log("d").contains("certificates from the same CA"));
     assert!(!boards.data_dir("d").exists(), "the board made a data directory without knowing its id");
     boards.kill("d");
     boards.flags = flags;
@@ -258,7 +258,7 @@ fn a_board_with_a_different_initial_cluster_is_refused() {
     assert!(text.contains("cluster ID mismatch") && text.contains(EXISTING_WORDS), "{text}");
     boards.launch("b", &["b"], &[EXISTING]);
     let text = boards.exit_message("b");
-    assert!(text.contains("names no other member"), "{text}");
+    assert!(text.contains("lists no other member"), "{text}");
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
     assert_eq!(boards.value("a", "k").as_deref(), Some("v"));
     until("the cluster knows its new name", || boards.member_ids("a").contains_key("b"));
     let log = boards.log("a");
-    assert!(log.contains("this board's name is b from now on, not a"), "{log}");
+    assert!(log.contains("renamed this board from a to b"), "{log}");
     assert!(log.contains(&format!("--initial-advertise-peer-urls={url} is ignored")), "{log}");
 }
 
@@ -307,7 +307,7 @@ fn a_lost_majority() {
     boards.launch("b", &all, &["--force-new-cluster"]);
     boards.launch("a", &all, &[]);
     assert_eq!(boards.value("b", "alone").as_deref(), Some("1"));
-    until("refused", || boards.log("a").contains("this cluster was replaced"));
+    boards.server("a").wait_for_condition("cluster-replaced");
     assert!(boards.client("a").put(b"k", b"old").is_err(), "it has no majority");
     boards.kill("a");
     boards.wipe("a");

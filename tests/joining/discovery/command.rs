@@ -46,7 +46,7 @@ fn a_url_that_others_can_use() {
     } else {
         skip::unsupported("this machine has only a loopback address");
     }
-    assert!(errors.contains("on 5 boards, within 7 days"), "{errors}");
+    assert!(errors.contains("on 5 boards.") && errors.contains("in 7 days"), "{errors}");
     let (_, again, _) = run(&[], &server.address().to_string());
     assert_ne!(parts(&again), parts(&output), "each has its own token and secret");
 }
@@ -57,8 +57,8 @@ fn a_warning_if_no_board_can_reach_the_service() {
     let (status, output, errors) = run(&["--size=1"], &server.address().to_string());
     assert_eq!(status, 0, "{errors}");
     assert!(parts(&output).0.starts_with(&format!("http://{}/", server.address())), "{output}");
-    assert!(errors.starts_with("warning: no other board can reach"), "{errors}");
-    assert!(errors.contains("on 1 board, within 7 days"), "{errors}");
+    assert!(errors.starts_with("warning: other boards cannot reach"), "{errors}");
+    assert!(errors.contains("on 1 board.") && errors.contains("in 7 days"), "{errors}");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn invalid_requests() {
         assert_eq!((status, &*output), (2, ""), "{errors}");
     }
     let (status, _, errors) = run(&[], "127.0.0.1:1");
-    assert!(status != 0 && errors.contains("is a server running there?"), "{errors}");
+    assert!(status != 0 && errors.contains("check that a server is running"), "{errors}");
 }
 
 /// Checks all bytes that the command sends to the service.

@@ -53,8 +53,7 @@ fn strangers_may_not_create_tokens() {
     let most = limits::DISCOVERY_BURST_MAX;
     (0..most).for_each(|_| drop(token(outside, 3)));
     let refused = get(outside, "/new");
-    let text =
-        format!("{most} discovery tokens were made from this address: another can be made in 120 minutes\n");
+    let text = format!("this address has created {most} discovery tokens. Try again in 120 minutes\n");
     assert_eq!((refused.status, refused.text()), (429, &*text));
     // Requests from the board itself are not limited, as long as there is room.
     (0..=most).for_each(|_| drop(token(public.address(), 3)));
