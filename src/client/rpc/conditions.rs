@@ -171,6 +171,6 @@ impl Condition {
 /// One line for logs, error messages and the `notes` of a status.
 impl fmt::Display for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}{}", self.details, if self.fix.is_empty() { "" } else { ": " }, self.fix)
+        write!(f, "{}{}{}", self.details, if self.fix.is_empty() { "" } else { ". Fix: " }, self.fix)
     }
 }

@@ -445,6 +445,7 @@ fn error_response(error: HeadError) -> (u16, &'static str) {
     match error {
         HeadError::Malformed(reason) => (400, reason),
         HeadError::TooLarge => (431, "the request line and headers are too large"),
+        HeadError::Version if cfg!(feature = "grpc") => (505, "use only HTTP/1.1, or HTTP/2 for gRPC"),
         HeadError::Version => {
             (505, "this build supports only HTTP/1.1, so gRPC clients such as etcdctl cannot connect")
         }

@@ -110,15 +110,15 @@ mod tests {
         let default = ClusterSettingsChange::default();
         assert_eq!(
             text(ClusterSettingsChange { voters_max: Some(10), ..default }),
-            "voters is 10, and can be 0 to 9"
+            "voters is 10, but must be from 0 to 9"
         );
         assert_eq!(
             text(ClusterSettingsChange { replace_after_s: Some(1), ..default }),
-            "replaceAfter is 1, and can be 5 to 2592000"
+            "replaceAfter is 1, but must be from 5 to 2592000"
         );
         assert_eq!(
             text(ClusterSettingsChange { learners_max: Some(1001), ..default }),
-            "maxLearners is 1001, and can be 1 to 1000"
+            "maxLearners is 1001, but must be from 1 to 1000"
         );
     }
 }

@@ -56,10 +56,10 @@ mod tests {
         assert_eq!((query.first("verbose"), query.first("none")), (Some(""), None));
         assert_eq!(["verbose", "f", "none"].map(|name| query.flag(name)), [Ok(true), Ok(false), Ok(false)]);
         let error = query.flag("g").unwrap_err();
-        assert_eq!(error.message, "g: \"perhaps\" is neither true nor false");
+        assert_eq!(error.message, "g must be true or false, not \"perhaps\"");
         assert!(parse_strict(None, &[]).is_ok());
         assert!(parse_strict(Some("prefix"), &["prefix"]).is_ok());
         let error = parse_strict(Some("tll=1"), &["prefix", "ttl"]).unwrap_err();
-        assert_eq!(error.message, "unknown parameter \"tll\": there are prefix, ttl");
+        assert_eq!(error.message, "unknown parameter \"tll\". Allowed parameters: prefix, ttl");
     }
 }

@@ -40,7 +40,7 @@ async fn post_command(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) -
     let result = match value {
         "cancel" => withdraw(api, caller, &device).await,
         value => {
-            let sender = client(api, caller, exchange, "the page");
+            let sender = client(api, caller, exchange, "the web UI");
             let command = parse_command(value).map_err(bad_request)?;
             send_command(api, caller, &device, &command, &sender, when).await.map(drop)
         }
