@@ -28,14 +28,14 @@ use solder_server::config;
 use self::commands::edge::gpio::{fail_safe, run_device};
 pub use self::commands::keys::txn::parse as parse_txn;
 // The other modules import the most common of these items from here, as in `use crate::{Output, Session, go}`.
-use self::commands::cluster::{discovery, join, login, restore};
+use self::commands::cluster::{discovery, join, login, restore, snapshot};
 use self::commands::server::{check_config, serve, wal};
 use self::commands::{client, tools::demo};
 use self::output::print::{Format, Response};
-use self::output::{Output, go, help, print_line};
+use self::output::{Output, go, help, print_line, progress, progress::Progress};
 use self::support::error::{CliError, CliResult, Status};
 use self::support::session::{GlobalArgs, Session, os_bytes};
-use self::support::{argument_file, child, flags, store, values};
+use self::support::{argument_file, child, flags, store, values, verbs};
 
 /// The commit that the executable was built from, if it is known.
 static COMMIT: OnceLock<Option<&str>> = OnceLock::new();
@@ -61,6 +61,11 @@ enum Command {
     /// Create the URL with 'solder invite' on a board in the cluster. Solder must run as a systemd service on this
     /// board.
     Join(join::JoinArgs),
+    /// Back up the whole store to a snapshot file
+    ///
+    /// This is the same as 'solder snapshot save'. To restore the file, run 'sudo solder restore FILE'.
+    #[command(mut_arg("file", |file| file.required(true)))]
+    Backup(snapshot::SnapshotSaveArgs),
     /// Restore this board from a snapshot
     ///
     /// The board's current data is moved to a backup. Solder must run as a systemd service on this board.
@@ -151,7 +156,10 @@ fn command(as_etcdctl: bool) -> clap::Command {
     if as_etcdctl {
         help::grouped(flags::etcdctl_environment(EtcdctlCli::command()), "")
     } else {
-        help::grouped(help::with_examples(hide_global_flags(Cli::command()), "solder"), help::GET_STARTED)
+        let command = hide_global_flags(Cli::command()).mut_subcommands(verbs::add_aliases);
+        #[cfg(feature = "gpio")]
+        let command = command.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
+        help::grouped(help::with_examples(command, "solder"), help::GET_STARTED)
     }
 }
 
@@ -173,6 +181,10 @@ fn run(args: Cli) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags).map_err(CliError::daemon),
         Command::Join(args) => join::run(args),
+        Command::Backup(save_args) => {
+            let save = snapshot::SnapshotCommand::Save(save_args);
+            client::run(client::ClientCommand::Snapshot(save), args.globals, false)
+        }
         Command::Restore(args) => restore::run(&args),
         Command::Recover(args) => restore::recover::run(&args),
         Command::Login(login_args) => login::run(login_args, &args.globals),

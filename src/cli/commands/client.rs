@@ -123,7 +123,7 @@ impl ClientCommand {
     fn needs_server(&self) -> bool {
         match self {
             ClientCommand::Snapshot(command) => {
-                matches!(command, snapshot::SnapshotCommand::Save { data_dir: None, .. })
+                matches!(command, snapshot::SnapshotCommand::Save(args) if args.data_dir.is_none())
             }
             ClientCommand::Defrag(args) => args.data_dir.is_none(),
             ClientCommand::Version => false,

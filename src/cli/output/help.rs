@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
     ("Cluster", &["invite", "member", "endpoint", "cluster", "alarm", "move-leader"]),
     ("Access control", &["access", "login", "logout", "auth", "user", "role"]),
-    ("Storage", &["compaction", "defrag", "snapshot", "wal"]),
+    ("Storage", &["backup", "compaction", "defrag", "snapshot", "wal"]),
     ("Other", &["version", "completion", "man", "help"]),
 ];
 
@@ -71,11 +71,12 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
 
 /// Appends the examples to the help of each command. `path` is the full name of `command`, such as `solder member`.
 pub(crate) fn with_examples(command: Command, path: &str) -> Command {
-    if command.has_subcommands() {
-        return command.mut_subcommands(|inner| {
-            let path = format!("{path} {}", inner.get_name());
-            with_examples(inner, &path)
-        });
+    let command = command.mut_subcommands(|inner| {
+        let path = format!("{path} {}", inner.get_name());
+        with_examples(inner, &path)
+    });
+    if command.is_subcommand_required_set() {
+        return command;
     }
     let is_example = |line: &&str| {
         let args = line.trim_start_matches("sudo ").strip_prefix(path);
@@ -87,8 +88,9 @@ pub(crate) fn with_examples(command: Command, path: &str) -> Command {
 }
 
 fn command_line(command: &Command, name: &str) -> Option<String> {
-    let about = command.find_subcommand(name)?.get_about()?.to_string();
-    Some(format!("  {name:<14}{about}\n"))
+    let command = command.find_subcommand(name)?;
+    let aliases: String = command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
+    Some(format!("  {name:<14}{}{aliases}\n", command.get_about()?))
 }
 
 pub(crate) fn completion(args: &CompletionArgs, command: Command) {
@@ -130,8 +132,9 @@ mod tests {
     use super::*;
 
     fn check_examples(command: &Command) {
-        if command.has_subcommands() {
-            return command.get_subcommands().for_each(check_examples);
+        command.get_subcommands().for_each(check_examples);
+        if command.is_subcommand_required_set() {
+            return;
         }
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         assert!(help.contains("solder "), "{} has no example", command.get_name());

@@ -17,13 +17,14 @@ macro_rules! errln {
 pub(crate) mod go;
 pub(crate) mod help;
 pub(crate) mod print;
+pub(crate) mod progress;
 pub(crate) mod qr;
 
 use std::borrow::Cow;
 use std::fmt::{self, Display, Write as _};
 use std::io::{self, BufWriter, IsTerminal as _, Write};
 
-use crate::CliResult;
+use crate::{CliResult, Format};
 
 /// Buffered standard output. A write error exits the process with status 1, silently if the reader closed the pipe.
 pub(crate) struct Output {
@@ -52,11 +53,15 @@ impl Output {
         written.unwrap_or_else(|error| exit_on_write_error(&error));
     }
 
-    /// Prints a table with one line for each row, without trailing spaces.
-    pub(crate) fn columns(&mut self, rows: &[impl AsRef<[String]>]) {
+    /// Prints aligned columns, with one line for each row. The `table` format adds borders, and needs a first row with
+    /// the headings.
+    pub(crate) fn list(&mut self, rows: &[impl AsRef<[String]>], format: Format) {
         let rows = Vec::from_iter(
             rows.iter().map(|row| Vec::from_iter(row.as_ref().iter().map(|cell| escape_line(cell)))),
         );
+        if format == Format::Table {
+            return self.bytes(&print::table::draw(&rows));
+        }
         let widths = widths(&rows);
         for row in &rows {
             let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
@@ -88,6 +93,7 @@ pub(crate) fn widths(rows: &[impl AsRef<[String]>]) -> Vec<usize> {
 
 /// Prints a line to standard error, and ignores write errors.
 pub(crate) fn write_stderr(line: fmt::Arguments<'_>) {
+    let _paused = progress::erase();
     let mut err = io::stderr().lock();
     let line = format!("{line}\n").into_bytes();
     let line = if err.is_terminal() { escape_controls(&line) } else { Cow::Borrowed(&line[..]) };

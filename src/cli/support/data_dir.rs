@@ -19,7 +19,7 @@ use solder_base::{logging::format_utc, system::sync_directory};
 use solder_edge::services::SERVICES_FILE;
 use solder_node::member;
 
-use crate::{CliError, CliResult};
+use crate::{CliError, CliResult, Progress};
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(crate) struct Replacement {
@@ -37,6 +37,7 @@ pub(crate) fn replace(
     owner: (u32, u32),
     fill: impl FnOnce(&Path) -> CliResult,
 ) -> CliResult<Replacement> {
+    let _progress = Progress::start("preparing the data directory");
     // If the path is a symlink, replace its target.
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let is_used =

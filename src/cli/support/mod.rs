@@ -12,3 +12,4 @@ pub(crate) mod session;
 pub(crate) mod store;
 pub(crate) mod systemd;
 pub(crate) mod values;
+pub(crate) mod verbs;

@@ -290,6 +290,9 @@ impl Session {
 
     /// Prints a response and flushes standard output.
     pub(crate) fn print(&self, response: &Response<'_>) -> CliResult {
+        if self.as_etcdctl && self.style.format == Format::Table && response.lacks_etcdctl_table() {
+            return Err(Format::Table.unsupported());
+        }
         Output::new().bytes(&self.style.render(response)?);
         Ok(())
     }

@@ -89,13 +89,15 @@ pub(crate) struct RangeCursor<'a> {
     request: RangeRequest,
     page: VecDeque<KeyValue>,
     has_more: bool,
+    /// The number of keys in the range. It is known after the first `next`.
+    pub(crate) total: Option<i64>,
 }
 
 impl<'a> RangeCursor<'a> {
     pub(crate) fn new(client: &'a Client, request: RangeRequest) -> RangeCursor<'a> {
         let limit = if request.keys_only { PAGE_KEYS_MAX } else { PAGE_KEYS_FIRST };
         let request = RangeRequest { limit, ..request };
-        RangeCursor { client, request, page: VecDeque::new(), has_more: true }
+        RangeCursor { client, request, page: VecDeque::new(), has_more: true, total: None }
     }
 
     /// The revision that is read. It is known after the first `next`.
@@ -128,6 +130,7 @@ impl<'a> RangeCursor<'a> {
 
     async fn read_page(&mut self) -> Result<(), ClientError> {
         let page = self.client.range(&self.request).await?;
+        self.total.get_or_insert(page.count);
         let request = &mut self.request;
         if request.revision == 0 {
             request.revision = revision_of(&page.header);

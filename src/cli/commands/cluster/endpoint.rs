@@ -12,7 +12,9 @@ use solder_node::member;
 use super::targets::{self, Target, TargetError};
 use crate::output::print::EndpointHealth;
 use crate::support::error::needs_diagnosis;
-use crate::{CliError, CliResult, Format, Response, Session, Status, go, print_line, store};
+use crate::{
+    CliError, CliResult, Format, Progress, Response, Session, Status, go, print_line, progress, store,
+};
 
 #[derive(Args)]
 pub(crate) struct EndpointArgs {
@@ -66,6 +68,7 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
     for target in targets::find(args.cluster, session).await? {
         let (client, endpoint) = (session.client.of(&target.endpoint), &target.endpoint);
         let defragment = async {
+            let _progress = Progress::start(format_args!("defragmenting {endpoint}"));
             // A response to `defrag` does not contain the member's id.
             if args.cluster {
                 target.verify(&client, client.status().await, |status| &status.header).await?;
@@ -84,7 +87,7 @@ pub(crate) async fn defrag(args: DefragArgs, session: &Session) -> CliResult {
 
 fn defrag_offline(dir: &Path) -> CliResult {
     let path = dir.display();
-    let done = member::defragment(dir)
+    let done = progress::during("defragmenting", || member::defragment(dir))
         .map_err(|error| format!("failed to defragment etcd data[{path}] ({error})"))?;
     let (before, after) = (go::size(done.before.file_bytes), go::size(done.after.file_bytes));
     print_line(format!("Finished defragmenting etcd data[{path}]: {before} before, {after} now"))

@@ -2,19 +2,49 @@
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 use solder_base::input;
 use solder_base::input::{Rounding, format_duration};
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
-use crate::{CliResult, Response, Session, output::print::Row, print_line, values};
+use crate::{CliError, CliResult, Response, Session, output::print::Row, print_line, values};
+
+const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
 
 #[derive(Args)]
 pub(crate) struct InviteArgs {
+    #[command(subcommand)]
+    command: Option<InviteCommand>,
+    #[command(flatten)]
+    add: AddArgs,
+    /// The same as 'solder invite list'.
+    #[arg(long, conflicts_with_all = ["revoke", "uses", "role"])]
+    list: bool,
+    /// The same as 'solder invite remove ID'.
+    #[arg(long, value_name = "ID")]
+    revoke: Option<String>,
+}
+
+#[derive(Subcommand)]
+enum InviteCommand {
+    /// Create an invite URL. This is the default command.
+    Add(AddArgs),
+    /// List the valid invitations, without their secrets.
+    List,
+    /// Revoke an invitation.
+    #[command(visible_alias = "revoke")]
+    Remove {
+        /// The invitation's ID or URL.
+        id: String,
+    },
+}
+
+#[derive(Args, Default, PartialEq)]
+struct AddArgs {
     /// Expire the invitation after this time. With 0, it never expires, which suits an image that you write to every
-    /// SD card.
-    #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = values::duration)]
-    ttl: Duration,
+    /// SD card [default: 24h].
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    ttl: Option<Duration>,
     /// Maximum number of boards that can join with the invitation. 0 means no limit.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::integer::<u32>(0..=u32::MAX.into()))]
     uses: u32,
@@ -22,31 +52,35 @@ pub(crate) struct InviteArgs {
     /// board stores all data but never votes.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Role::Auto)]
     role: Role,
-    /// List the valid invitations, without their secrets.
-    #[arg(long, conflicts_with_all = ["revoke", "uses", "role"])]
-    list: bool,
-    /// Revoke an invitation, given its ID or its URL.
-    #[arg(long, value_name = "ID")]
-    revoke: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Role {
+    #[default]
     Auto,
     Replica,
 }
 
 pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
-    if args.list {
-        let response = session.client.invites().await?;
-        return session.print(&Response::Invites(&response));
+    // Ignoring the limit in `invite --uses 1 add` would create an invitation for any number of boards.
+    if args.command.is_some() && (args.list || args.revoke.is_some() || args.add != AddArgs::default()) {
+        return Err(CliError::usage("flags must follow the command, as in `solder invite add --uses 1`"));
     }
-    if let Some(id) = args.revoke.as_deref().map(parse_id) {
-        session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
-        return print_line(format!("invitation {id} revoked"));
+    let command = args.command.or(args.revoke.map(|id| InviteCommand::Remove { id }));
+    match command.unwrap_or(if args.list { InviteCommand::List } else { InviteCommand::Add(args.add) }) {
+        InviteCommand::Add(args) => add(args, session).await,
+        InviteCommand::List => session.print(&Response::Invites(&session.client.invites().await?)),
+        InviteCommand::Remove { id } => {
+            let id = parse_id(&id);
+            session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
+            print_line(format!("invitation {id} revoked"))
+        }
     }
+}
+
+async fn add(args: AddArgs, session: &Session) -> CliResult {
     let request = InviteRequest {
-        ttl: input::ceil_seconds(args.ttl),
+        ttl: input::ceil_seconds(args.ttl.unwrap_or(DEFAULT_TTL)),
         uses: args.uses,
         replica: args.role == Role::Replica,
     };

@@ -55,7 +55,7 @@ impl StatusOverview {
         output.single_line(&self.summary);
         // Boards that are offline ("away") or need attention come first.
         self.boards.sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
-        output.columns(&self.boards.iter().map(BoardStatus::row).collect::<Vec<_>>());
+        output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
         let devices: Vec<&Value> =
             self.devices.iter().flatten().filter(|item| !item["device"].is_null()).collect();

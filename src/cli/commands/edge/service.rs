@@ -4,7 +4,7 @@
 //! `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local board, which runs the health
 //! checks and writes that key. `list`, `resolve` and `watch` can use any board.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
@@ -47,7 +47,7 @@ pub(crate) enum ServiceCommand {
     },
     /// Print the addresses of a service's healthy instances
     ///
-    /// Prints one ADDRESS:PORT line for each healthy instance.
+    /// Prints one ADDRESS:PORT line for each distinct address.
     Resolve {
         /// The name of the service.
         service: String,
@@ -144,7 +144,7 @@ fn body(pairs: &BTreeMap<String, String>) -> String {
 
 pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult {
     match (&command, session.style.format) {
-        (_, Format::Simple) => {}
+        (_, Format::Simple) | (ServiceCommand::List { .. }, Format::Table) => {}
         (ServiceCommand::List { service }, Format::Json) => {
             let services = fetch_listing(service.as_deref(), session).await?;
             return print_line(serde_json::to_string(&services).expect("names and instances"));
@@ -325,25 +325,27 @@ async fn list(service: Option<&str>, session: &Session) -> CliResult {
         rows.extend(instances.into_iter().map(row));
     }
     if rows.len() == 1 {
-        let none = "there are no services. To add one, run `solder service add web --port 8080` on a board";
-        return Err(service.map_or_else(|| CliError::other(none), not_served));
+        match service {
+            Some(service) => errln!("No board serves {service}. See `solder service list`"),
+            None => errln!(
+                "There are no services. To add one, run `solder service add web --port 8080` on a board"
+            ),
+        }
     }
-    Output::new().columns(&rows);
+    Output::new().list(&rows, session.style.format);
     Ok(())
-}
-
-fn not_served(service: &str) -> CliError {
-    CliError::other(format!("no board serves {service}. See `solder service list`"))
 }
 
 async fn resolve(service: &str, session: &Session) -> CliResult {
     let all: Vec<Instance> =
         fetch_listing(Some(service), session).await?.into_values().flat_map(BTreeMap::into_values).collect();
     let mut output = Output::new();
-    let healthy = all.iter().filter(|instance| instance.healthy);
-    let lines = healthy.map(|instance| output.line(address_text(instance))).count();
-    match (lines, all.len()) {
-        (0, 0) => Err(not_served(service)),
+    // Several boards can register the same address, for example that of a printer.
+    let mut seen = BTreeSet::new();
+    let addresses = all.iter().filter(|instance| instance.healthy).map(address_text);
+    addresses.filter(|address| seen.insert(address.clone())).for_each(|address| output.line(address));
+    match (seen.len(), all.len()) {
+        (0, 0) => Err(CliError::other(format!("no board serves {service}. See `solder service list`"))),
         (0, _) => Err(CliError::other(format!(
             "no instance of {service} is healthy. See `solder service list {service}`"
         ))),

@@ -6,7 +6,7 @@ use clap::Args;
 use solder_base::types::{Bytes, KeyRange};
 use solder_client::rpc::RangeRequest;
 
-use crate::{CliResult, Format, Output, Session, os_bytes, store};
+use crate::{CliResult, Format, Output, Session, go, os_bytes, store};
 
 #[derive(Args)]
 pub(crate) struct LsArgs {
@@ -21,11 +21,12 @@ pub(crate) struct LsArgs {
 const PAGE_KEYS: i64 = 500;
 
 pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
-    if session.style.format != Format::Simple {
-        return Err(session.style.format.unsupported());
+    let format = session.style.format;
+    if format == Format::Fields {
+        return Err(format.unsupported());
     }
+    let (mut output, mut names) = (Output::new(), Vec::new());
     let directory = store::directory(&args.prefix.as_ref().map(os_bytes).unwrap_or_default());
-    let mut output = Output::new();
     let mut range = KeyRange::prefix(&directory);
     let mut revision = 0;
     loop {
@@ -40,7 +41,13 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
                 continue;
             }
             let folder = subdirectory(&kv.key, directory.len()).filter(|_| !args.recursive);
-            output.bytes(&session.format_line(folder.unwrap_or(&kv.key[..])));
+            let name = folder.unwrap_or(&kv.key[..]);
+            match format {
+                // Only this format can be printed page by page.
+                Format::Simple => output.bytes(&session.format_line(name)),
+                _ if session.style.hex => names.push([go::hex(name)]),
+                _ => names.push([String::from_utf8_lossy(name).into_owned()]),
+            }
             // A subdirectory is listed once, so skip its contents.
             next = Some(match folder {
                 Some(folder) => KeyRange::prefix(folder).range_end,
@@ -49,9 +56,15 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
         }
         match next {
             Some(next) if page.more => range.key = next,
-            _ => return Ok(()),
+            _ => break,
         }
     }
+    match format {
+        Format::Json => output.line(serde_json::Value::from(names.concat())),
+        Format::Table => output.list(&[vec![["KEY".to_owned()]], names].concat(), format),
+        Format::Simple | Format::Fields => {}
+    }
+    Ok(())
 }
 
 /// The part of a key up to the first `/` below the directory, if any. At the top, a leading `/` belongs to the name.

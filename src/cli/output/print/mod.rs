@@ -6,7 +6,7 @@ mod fields;
 mod json;
 mod rows;
 mod simple;
-mod table;
+pub(super) mod table;
 
 use std::time::Duration;
 
@@ -98,6 +98,11 @@ pub(crate) enum Response<'a> {
 }
 
 impl Response<'_> {
+    /// Whether this is a list for which Solder has a `table` format, but etcdctl has none.
+    pub(crate) fn lacks_etcdctl_table(&self) -> bool {
+        matches!(self, Response::Leases(_) | Response::Alarms(_) | Response::Users(_) | Response::Roles(_))
+    }
+
     /// Wraps the response to one operation of a transaction, so that it prints like the standalone command.
     fn from_operation(response: &rpc::ResponseOp) -> Option<Response<'_>> {
         match response {

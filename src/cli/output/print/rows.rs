@@ -40,6 +40,15 @@ pub(super) fn rows(printable: &Response<'_>) -> Option<Table> {
             ("Total Keys", summary.total_keys.to_string()),
             ("Total Size", go::size(summary.total_size)),
         ]),
+        Response::Leases(response) => {
+            table(&response.leases, |lease| vec![("ID", format!("{:016x}", lease.id))])
+        }
+        Response::Alarms(response) => table(&response.alarms, |alarm| {
+            let name = alarm.alarm.name().unwrap_or("unknown");
+            vec![("Member ID", format!("{:x}", alarm.member_id)), ("Alarm", name.to_owned())]
+        }),
+        Response::Users(response) => table(&response.users, |name| vec![("User", name.clone())]),
+        Response::Roles(response) => table(&response.roles, |name| vec![("Role", name.clone())]),
         Response::Invites(response) => table(&response.invites, invite::row),
         Response::Accesses(response) => table(&response.accesses, access::row),
         Response::ClusterSettings(cluster) => {

@@ -9,7 +9,14 @@ pub(super) fn print(response: &Response<'_>, out: &mut Vec<u8>) -> bool {
     // etcdctl's tables trim the text of a cell.
     let trimmed = rows.iter().map(|row| row.iter().map(|cell| cell.trim().to_owned()).collect());
     let all: Vec<Vec<String>> = std::iter::once(headings).chain(trimmed).collect();
-    let (headings, rows, widths) = (&all[0], &all[1..], widths(&all));
+    out.extend(draw(&all));
+    true
+}
+
+/// Draws a table. The first row has the headings.
+pub(crate) fn draw(all: &[Vec<String>]) -> Vec<u8> {
+    let (headings, rows, widths) = (&all[0], &all[1..], widths(all));
+    let mut out = Vec::new();
     line!(out, "{}", border(&widths, ["┌", "┬", "┐"]));
     let centred: Vec<String> =
         headings.iter().zip(&widths).map(|(head, width)| format!("{head:^width$}")).collect();
@@ -21,7 +28,7 @@ pub(super) fn print(response: &Response<'_>, out: &mut Vec<u8>) -> bool {
         line!(out, "│ {} │", cells.join(" │ "));
     }
     line!(out, "{}", border(&widths, ["└", "┴", "┘"]));
-    true
+    out
 }
 
 fn border(widths: &[usize], [left, middle, right]: [&str; 3]) -> String {

@@ -1,16 +1,20 @@
 //! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
 //! and wait for it after a restart.
 
+mod deadline;
 pub(crate) mod poll;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
 use solder_base::system::is_own_address;
 use solder_client::client::Endpoint;
 use solder_client::rpc::{Condition, conditions::SERVER_DOWN};
 use solder_server::run::notify;
+
+use crate::progress;
 
 const UNIT: &str = "solder.service";
 
@@ -83,7 +87,7 @@ impl Unit {
 
     /// Stops the service and waits until the process has exited.
     pub(crate) fn stop(&self) -> Result<(), String> {
-        systemctl(&["stop", UNIT]).map(drop)
+        progress::during("stopping the service", || systemctl(&["stop", UNIT])).map(drop)
     }
 
     pub(crate) fn poll_state(&self, restart: &Restart) -> Result<UnitState, String> {
@@ -143,7 +147,8 @@ fn show_properties() -> Result<BTreeMap<String, String>, String> {
 }
 
 fn systemctl(args: &[&str]) -> Result<String, String> {
-    let output = Command::new("systemctl").args(args).stdin(Stdio::null()).output();
+    // With its own process group, systemctl does not receive Ctrl-C, which could otherwise abort a rollback.
+    let output = Command::new("systemctl").args(args).stdin(Stdio::null()).process_group(0).output();
     let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -1,19 +1,22 @@
 //! Polls the restarted service until the server reaches the state that a command waits for.
 
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use async_io::Timer;
+use async_signal::{Signal, Signals};
+use futures_lite::{StreamExt as _, future::or};
 use solder_base::system::local_server;
 use solder_client::client::{Client, ClientError, Endpoint, Options};
 use solder_server::config::Settings;
 
-use super::{Restart, Unit, UnitState};
+use super::{Restart, Unit, UnitState, deadline::Deadline};
+use crate::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A server that has reported readiness should respond. So polling fails once requests have failed for this long
-/// without a success in between.
-const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
+/// How long a server that needs no other board may take to start. The limit is generous, because a slow board may have
+/// to read a large store from its SD card.
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The result of one poll of the server.
 pub(crate) enum PollResult<T> {
@@ -32,46 +35,56 @@ pub(crate) fn client(settings: &Settings) -> Result<Client, String> {
     Ok(Client::new(Options::new(vec![endpoint])))
 }
 
-/// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that reason changes.
-///
-/// Fails if the service fails, `check` returns `Failed`, or every request fails for `UNRESPONSIVE_MAX`.
-pub(crate) fn until<T>(
+/// Like `until` with `START_TIMEOUT`, for a command that catches `signals`. Also fails on SIGINT and SIGTERM, so that
+/// the caller can roll back. After SIGHUP, which a lost SSH connection sends, it keeps waiting.
+pub(crate) fn until_interrupted<T>(
     unit: &Unit,
     restart: &Restart,
+    signals: &mut Signals,
+    check: impl AsyncFn() -> Result<PollResult<T>, ClientError>,
+) -> Result<T, String> {
+    let interrupted = async {
+        signals.find(|signal| matches!(signal, Ok(Signal::Int | Signal::Term))).await;
+        Err("interrupted while waiting for the server".to_owned())
+    };
+    async_io::block_on(or(interrupted, until(unit, restart, Some(START_TIMEOUT), check, |_| {})))
+}
+
+/// Calls `check` until it returns `Done`. Calls `report` with the reason for waiting whenever that reason changes.
+///
+/// Fails if the service fails, `check` returns `Failed`, the server stays unresponsive, or `timeout` passes.
+pub(crate) async fn until<T>(
+    unit: &Unit,
+    restart: &Restart,
+    timeout: Option<Duration>,
     check: impl AsyncFn() -> Result<PollResult<T>, ClientError>,
     mut report: impl FnMut(&str),
 ) -> Result<T, String> {
+    let _progress = Progress::start("waiting for the server");
+    let (started, mut deadline) = (Instant::now(), Deadline::new(timeout));
     let mut reported = String::new();
-    let mut failing_since = None;
     loop {
-        let reason = match unit.poll_state(restart)? {
-            UnitState::Restarting => String::new(),
-            UnitState::Starting(reason) => reason,
+        let poll = match unit.poll_state(restart)? {
+            UnitState::Restarting => Ok(String::new()),
+            UnitState::Starting(reason) => Ok(reason),
             UnitState::Failed(reason) if reason.is_empty() => {
                 return Err(
                     "the service failed to start. Run `journalctl --unit=solder` for details".to_owned()
                 );
             }
             UnitState::Failed(reason) => return Err(reason),
-            UnitState::Ready => match async_io::block_on(check()) {
+            UnitState::Ready => match check().await {
                 Ok(PollResult::Done(done)) => return Ok(done),
                 Ok(PollResult::Failed(reason)) => return Err(reason),
-                Ok(PollResult::Pending(reason)) => {
-                    failing_since = None;
-                    reason
-                }
-                Err(error) => {
-                    if failing_since.get_or_insert_with(Instant::now).elapsed() > UNRESPONSIVE_MAX {
-                        return Err(format!("the service is running but does not respond: {error}"));
-                    }
-                    String::new()
-                }
+                Ok(PollResult::Pending(reason)) => Ok(reason),
+                Err(error) => Err(error.to_string()),
             },
         };
+        let reason = deadline.check(poll, started.elapsed())?;
         if !reason.is_empty() && reason != reported {
             report(&reason);
             reported = reason;
         }
-        sleep(POLL_INTERVAL);
+        Timer::after(POLL_INTERVAL).await;
     }
 }

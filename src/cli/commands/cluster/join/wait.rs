@@ -47,7 +47,10 @@ pub(super) fn restart_and_wait(
         }
         errln!("{reason}");
     };
-    Ok(poll::until(unit, &restart, async || poll_status(&client, settings, had_data).await, report)?)
+    let check = async || poll_status(&client, settings, had_data).await;
+    // The cluster may be offline for any length of time, and Ctrl-C is safe here.
+    let timeout = None;
+    Ok(async_io::block_on(poll::until(unit, &restart, timeout, check, report))?)
 }
 
 impl From<String> for JoinError {

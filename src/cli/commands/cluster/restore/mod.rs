@@ -19,6 +19,7 @@ mod tokens;
 
 use std::path::{Path, PathBuf};
 
+use async_signal::Signals;
 use clap::Args;
 use rustix::fs::{Access, access};
 use solder_base::types::{KeyRange, is_private};
@@ -34,11 +35,11 @@ use crate::support::data_dir::{self, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
 use crate::support::systemd::poll::{self, PollResult};
-use crate::{CliError, CliResult, child, store};
+use crate::{CliError, CliResult, child, progress, store};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// A snapshot file from 'solder snapshot save'. If FILE.authority exists, the cluster's CA is restored too.
+    /// A snapshot file from 'solder backup'. If FILE.authority exists, the cluster's CA is restored too.
     file: PathBuf,
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder prompts for them.
     #[arg(long, value_name = "NAMES")]
@@ -57,9 +58,9 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let settings = unit.settings(None)?;
     let dir = &settings.data_dir;
     let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
-    let contents =
-        snapshot::extract(file, |key| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes()))
-            .map_err(CliError::other)?;
+    let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
+    let contents = progress::during("verifying the snapshot", || snapshot::extract(file, is_needed))
+        .map_err(CliError::other)?;
     let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::load(file)).transpose()?;
     let client = poll::client(&settings)?;
     let mut choice = TokenChoice { input: args.accesses.clone() };
@@ -67,10 +68,10 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
         choice.prompt_early(&client)?;
     }
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let _signals = child::stop_signals()?;
+    let mut signals = child::stop_signals()?;
     let (unit, settings, contents) = (&unit, &settings, &contents);
     let mut attempt = RestoreAttempt { file, unit, settings, contents, saved_ca, owner, backup: None };
-    let outcome = match attempt.run(&choice, &client) {
+    let outcome = match attempt.run(&choice, &client, &mut signals) {
         Ok(outcome) => outcome,
         Err(error) => return Err(roll_back(unit, attempt.backup, error, "restored")),
     };
@@ -118,7 +119,12 @@ struct RestoreAttempt<'a> {
 impl RestoreAttempt<'_> {
     /// Stops the service, builds and swaps in the new data directory, and waits for the server. Sets `self.backup` as
     /// soon as there is something to roll back.
-    fn run(&mut self, choice: &TokenChoice, client: &Client) -> CliResult<RestoreOutcome> {
+    fn run(
+        &mut self,
+        choice: &TokenChoice,
+        client: &Client,
+        stop: &mut Signals,
+    ) -> CliResult<RestoreOutcome> {
         self.unit.stop()?;
         let (dir, cluster) = (&self.settings.data_dir, self.contents.head.cluster);
         // Ignore errors: a damaged store is a common reason to restore.
@@ -163,7 +169,7 @@ impl RestoreAttempt<'_> {
         self.backup = Some(backup);
         let restart = self.unit.restart()?;
         let poll = async || poll_serving(client, is_alone).await;
-        let awaits_quorum = poll::until(self.unit, &restart, poll, |_| {})?;
+        let awaits_quorum = poll::until_interrupted(self.unit, &restart, stop, poll)?;
         let users = previous.as_ref().map(|previous| previous.user_names());
         let has_ca = ca.is_some();
         Ok(RestoreOutcome {

@@ -47,7 +47,8 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     let start = if unit.is_running { Restart::default() } else { unit.restart()? };
     let unreachable = |reason| ClientError::Unreachable(vec![("its peer port".to_owned(), reason)]);
     let poll = async || prober.probe().await.map(PollResult::Done).map_err(unreachable);
-    let probe = poll::until(&unit, &start, poll, |reason| errln!("{reason}"))?;
+    let probe =
+        block_on(poll::until(&unit, &start, Some(poll::START_TIMEOUT), poll, |reason| errln!("{reason}")))?;
     let conditions = block_on(client.conditions()).unwrap_or_default();
     if let Some(replaced) = conditions.iter().find(|condition| condition.is(CLUSTER_REPLACED)) {
         return Err(CliError::other(replaced));
@@ -68,12 +69,13 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     }
 
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
-    let _signals = child::stop_signals()?;
+    let mut signals = child::stop_signals()?;
     let mut backup = None;
     let choice = TokenChoice { input: args.accesses.clone() };
     let is_alone = true;
     let recovered = convert(&unit, &settings, owner, &choice, &mut backup).and_then(|tokens| {
-        poll::until(&unit, &unit.restart()?, async || poll_serving(&client, is_alone).await, |_| {})?;
+        let poll = async || poll_serving(&client, is_alone).await;
+        poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
         Ok(tokens)
     });
     let tokens = match recovered {

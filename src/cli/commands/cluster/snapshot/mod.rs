@@ -5,9 +5,8 @@
 pub(crate) mod ca_copy;
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, IsTerminal as _, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 use std::{ffi::OsString, os::unix::fs::OpenOptionsExt as _};
 
 use clap::{Args, Subcommand};
@@ -19,22 +18,12 @@ use solder_core::snapshot::{self, SnapshotScope};
 use solder_node::member::{self, InheritedTokens};
 use solder_server::{config, run::member_options};
 
-use crate::{CliError, CliResult, Response, Session, Status, go};
+use crate::{CliError, CliResult, Progress, Response, Session, Status, go, progress};
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Save a snapshot of the whole store to a file.
-    Save {
-        /// The file to write. An existing file is replaced, except with --data-dir.
-        file: Option<PathBuf>,
-        /// Read this data directory directly. Stop its server first.
-        #[arg(long, value_name = "DIR")]
-        data_dir: Option<PathBuf>,
-        /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's data directory
-        /// on this machine, never over the network [default: --data-dir, or the data directory of `solder serve`].
-        #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
-        with_authority: Option<Option<PathBuf>>,
-    },
+    Save(SnapshotSaveArgs),
     /// Verify a snapshot and print a summary.
     Status {
         /// The snapshot file.
@@ -45,6 +34,19 @@ pub(crate) enum SnapshotCommand {
     /// The directory is for a member of a new cluster. If Solder runs as a systemd service on this board, use 'sudo
     /// solder restore' instead.
     Restore(SnapshotRestoreArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct SnapshotSaveArgs {
+    /// The file to write. An existing file is replaced, except with --data-dir.
+    file: Option<PathBuf>,
+    /// Read this data directory directly. Stop its server first.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Also save the cluster's CA and its key to FILE.authority. Solder reads them from a voter's data directory
+    /// on this machine, never over the network [default: --data-dir, or the data directory of `solder serve`].
+    #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
+    with_authority: Option<Option<PathBuf>>,
 }
 
 #[derive(Args)]
@@ -86,27 +88,7 @@ pub(crate) struct SnapshotRestoreArgs {
 
 pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResult {
     match command {
-        SnapshotCommand::Save { file: None, .. } => {
-            Err(CliError::usage("snapshot save expects one argument"))
-        }
-        SnapshotCommand::Save { file: Some(file), .. } if file.is_dir() => Err(CliError::usage(format!(
-            "{} is a directory. Pass a file name, such as {}",
-            file.display(),
-            file.join("solder.snapshot").display()
-        ))),
-        SnapshotCommand::Save { file: Some(file), data_dir: None, with_authority } => {
-            let ca_copy = with_authority.map(|dir| ca_copy::read_local(dir.as_deref())).transpose()?;
-            save(&file, ca_copy.as_ref().map(|local| local.copy.proof()), session).await?;
-            ca_copy::save(ca_copy.as_ref(), &file)
-        }
-        SnapshotCommand::Save { file: Some(file), data_dir: Some(data_dir), with_authority } => {
-            let dir = with_authority.map(|dir| dir.unwrap_or_else(|| data_dir.clone()));
-            let ca_copy = dir.map(|dir| ca_copy::read_local(Some(&dir))).transpose()?;
-            let content = if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
-            snapshot::save_offline(&data_dir, &file, content).map_err(CliError::other)?;
-            print_saved(&file);
-            ca_copy::save(ca_copy.as_ref(), &file)
-        }
+        SnapshotCommand::Save(args) => save(args, session).await,
         SnapshotCommand::Status { file } => {
             let skip_hash_check = false;
             let summary = snapshot::verify(&file, skip_hash_check).map_err(CliError::other)?;
@@ -116,6 +98,26 @@ pub(crate) async fn run(command: SnapshotCommand, session: &Session) -> CliResul
         }
         SnapshotCommand::Restore(args) => restore(args),
     }
+}
+
+async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
+    let file = args.file.ok_or_else(|| CliError::usage("snapshot save expects one argument"))?;
+    if file.is_dir() {
+        let example = file.join("solder.snapshot");
+        let (file, example) = (file.display(), example.display());
+        return Err(CliError::usage(format!("{file} is a directory. Pass a file name, such as {example}")));
+    }
+    let ca_dir = args.with_authority.map(|dir| dir.or_else(|| args.data_dir.clone()));
+    let ca_copy = ca_dir.map(|dir| ca_copy::read_local(dir.as_deref())).transpose()?;
+    if let Some(data_dir) = &args.data_dir {
+        let content = if ca_copy.is_some() { SnapshotScope::Full } else { SnapshotScope::ClientVisible };
+        let _progress = Progress::start("snapshot");
+        snapshot::save_offline(data_dir, &file, content).map_err(CliError::other)?;
+    } else {
+        download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), session).await?;
+    }
+    outln!("Snapshot saved at {}", file.display());
+    ca_copy::save(ca_copy.as_ref(), &file)
 }
 
 fn restore(args: SnapshotRestoreArgs) -> CliResult {
@@ -137,7 +139,8 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
         skip_hash_check: args.skip_hash_check,
         ..member::RestoreConfig::default()
     };
-    let restored = member::restore(&args.file, &options, restore_config).map_err(CliError::other)?;
+    let restored = progress::during("restoring", || member::restore(&args.file, &options, restore_config))
+        .map_err(CliError::other)?;
     let directory = options.data_dir.display();
     outln!("restored the snapshot to {directory}, at revision {}", restored.revision.0);
     warn_about_credentials(&args.file, copy.is_some());
@@ -152,7 +155,7 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
 }
 
 /// Downloads a snapshot. If `ca_proof` holds a proof of the CA key, the snapshot also includes the invitations.
-async fn save(file: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliResult {
+async fn download(file: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliResult {
     if session.endpoints().len() > 1 && !session.has_login() {
         return Err(CliError::usage(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
@@ -167,17 +170,11 @@ async fn save(file: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliRes
     while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
         download.write_chunk(&chunk)?;
     }
-    download.finish(file)?;
-    print_saved(file);
-    Ok(())
+    download.finish(file)
 }
 
 fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     OsString::from_iter([file.as_os_str(), suffix.as_ref()]).into()
-}
-
-fn print_saved(file: &Path) {
-    outln!("Snapshot saved at {}", file.display());
 }
 
 const HASH_BYTES: usize = 32;
@@ -189,7 +186,8 @@ struct Download {
     hash: Context,
     /// The last received bytes, which may be the hash.
     tail: Vec<u8>,
-    progress: DownloadProgress,
+    received_bytes: u64,
+    progress: Progress,
     done: bool,
 }
 
@@ -202,10 +200,9 @@ impl Download {
             let path = partial.display();
             CliError::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
         })?;
-        let progress =
-            DownloadProgress { printed_at: io::stderr().is_terminal().then(Instant::now), bytes: 0 };
+        let progress = Progress::start("snapshot");
         let (file, hash) = (BufWriter::new(file), Context::new(&SHA256));
-        Ok(Download { partial, file, hash, tail: Vec::new(), progress, done: false })
+        Ok(Download { partial, file, hash, tail: Vec::new(), received_bytes: 0, progress, done: false })
     }
 
     fn write_chunk(&mut self, chunk: &SnapshotResponse) -> CliResult {
@@ -214,7 +211,9 @@ impl Download {
         self.hash.update(&self.tail[..hashed]);
         self.tail.drain(..hashed);
         self.file.write_all(&chunk.blob).map_err(|error| self.write_error(&error))?;
-        self.progress.advance(chunk.blob.len() as u64, chunk.remaining_bytes);
+        self.received_bytes += chunk.blob.len() as u64;
+        let total_bytes = self.received_bytes.saturating_add(chunk.remaining_bytes);
+        self.progress.set_amount(go::size(self.received_bytes), go::size(total_bytes));
         Ok(())
     }
 
@@ -238,36 +237,9 @@ impl Download {
 
 impl Drop for Download {
     fn drop(&mut self) {
-        self.progress.clear();
         if !self.done {
             // A partial snapshot is of no use.
             let _ = fs::remove_file(&self.partial);
-        }
-    }
-}
-
-/// Shows the progress of a download if standard error is a terminal.
-struct DownloadProgress {
-    /// When the progress was last printed, or `None` if there is no terminal.
-    printed_at: Option<Instant>,
-    bytes: u64,
-}
-
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-
-impl DownloadProgress {
-    fn advance(&mut self, bytes: u64, remaining: u64) {
-        self.bytes += bytes;
-        if self.printed_at.is_some_and(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-            self.printed_at = Some(Instant::now());
-            let (have, all) = (go::size(self.bytes), go::size(self.bytes.saturating_add(remaining)));
-            eprint!("\rsnapshot: {have} of {all} \x1b[K");
-        }
-    }
-
-    fn clear(&self) {
-        if self.printed_at.is_some() {
-            eprint!("\r\x1b[K");
         }
     }
 }

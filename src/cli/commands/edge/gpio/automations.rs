@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use solder_base::{input, types::KeyRange};
 use solder_client::rpc::{DeleteRangeRequest, TxnRequest};
@@ -15,12 +15,59 @@ use solder_control::device::{
     Automation, AutomationStatus, Days, DeviceName, Gate, Gesture, IfUnknown, KeyPart, Overview, Rule,
     Threshold, TimeOfDay, Trigger, Window, Wire,
 };
-use solder_edge::devices::{parse_device_name, resolve_device};
+use solder_edge::devices::parse_device_name;
 
-use super::{list::filter_board, lookup_error, print_notes};
+use super::{list::filter_board, lookup, print_notes};
 use crate::{CliError, CliResult, Format, Output, Session, store, values};
 
 const THRESHOLD: &str = "Thresholds";
+
+/// `gpio automations` and `access revoke` list a schedule as an input with this name.
+const SCHEDULE_INPUT: &str = "schedule";
+
+#[derive(Subcommand)]
+pub(crate) enum WiresCommand {
+    /// List wires and thresholds.
+    List(ListArgs),
+    /// Let an input or a sensor switch an output, like 'solder gpio wire'.
+    Add(Box<WireArgs>),
+    /// Remove a wire or a threshold.
+    Remove(RemoveArgs),
+}
+
+/// The commands of `gpio automations`.
+#[derive(Subcommand)]
+pub(crate) enum RulesCommand {
+    /// List all automations with their next change.
+    List(ListArgs),
+    /// Add a wire, a threshold or a schedule.
+    #[command(subcommand)]
+    Add(NewRule),
+    /// Remove a wire, a threshold or a schedule.
+    Remove(RemoveArgs),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum NewRule {
+    /// Let an input or a sensor switch an output, like 'solder gpio wire'.
+    Wire(Box<WireArgs>),
+    /// Switch an output on during a daily time window, like 'solder gpio schedule'.
+    Schedule(ScheduleArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct ListArgs {
+    /// List only what switches this board's outputs.
+    board: Option<String>,
+}
+
+#[derive(Args)]
+pub(crate) struct RemoveArgs {
+    /// The input or sensor, as BOARD/NAME. The word 'schedule' selects the output's schedule.
+    input: String,
+    /// The output, as BOARD/NAME.
+    output: String,
+}
 
 /// A number, and the unit that was typed after it.
 #[derive(Clone)]
@@ -124,8 +171,9 @@ struct ChangeArgs {
 }
 
 /// Prints the automations. Unless `is_all`, omits schedules and the `NOW` column, as `gpio wires` does.
-pub(super) fn print(overview: &Overview, board: Option<&str>, is_all: bool, session: &Session) -> CliResult {
-    let (overview, mut rows, mut items) = (filter_board(overview, board), Vec::new(), Vec::new());
+pub(super) fn print(overview: &Overview, args: &ListArgs, is_all: bool, session: &Session) -> CliResult {
+    let (overview, mut rows, mut items) =
+        (filter_board(overview, args.board.as_deref()), Vec::new(), Vec::new());
     for (output, state) in &overview.devices {
         let schedule =
             state.schedule.iter().filter(|_| is_all).map(|rule| (KeyPart::Schedule.automation_id(), rule));
@@ -135,7 +183,7 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, is_all: bool, sess
             progress.inspect(|progress| item["now"] = json!(progress));
             items.push(item);
             let now = progress.map_or_else(|| state.reason.clone(), describe);
-            rows.push([input, output.clone(), rule.clone(), if is_all { now } else { String::new() }]);
+            rows.push([input, output.clone(), rule.clone(), now]);
         }
     }
     let mut output = Output::new();
@@ -143,8 +191,9 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, is_all: bool, sess
         output.line(Value::from(items));
         return Ok(());
     }
-    rows.insert(0, ["INPUT", "OUTPUT", "DOES", if is_all { "NOW" } else { "" }].map(str::to_owned));
-    output.columns(&rows);
+    rows.insert(0, ["INPUT", "OUTPUT", "DOES", "NOW"].map(str::to_owned));
+    let columns = if is_all { 4 } else { 3 };
+    output.list(&Vec::from_iter(rows.iter().map(|row| &row[..columns])), session.style.format);
     overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));
     Ok(())
 }
@@ -191,8 +240,7 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
         ));
     }
     let part = match &*args.input {
-        // `gpio automations` and `access revoke` list a schedule as an input called "schedule".
-        "schedule" if pause || resume || remove => KeyPart::Schedule,
+        SCHEDULE_INPUT if pause || resume || remove => KeyPart::Schedule,
         input => KeyPart::Wire(find_device(input, remove, overview)?),
     };
     let source = part.automation_id();
@@ -213,6 +261,16 @@ pub(super) async fn wire(args: WireArgs, overview: &Overview, session: &Session)
         () => Some(Automation { rule, gate: args.gate, is_paused: false }),
     };
     key.write(automation, overview, session).await
+}
+
+pub(super) async fn remove(args: RemoveArgs, overview: &Overview, session: &Session) -> CliResult {
+    let allow_unknown = true;
+    let part = match &*args.input {
+        SCHEDULE_INPUT => KeyPart::Schedule,
+        input => KeyPart::Wire(find_device(input, allow_unknown, overview)?),
+    };
+    let key = AutomationKey::read(&args.output, part, allow_unknown, overview, session).await?;
+    key.write(None, overview, session).await
 }
 
 /// Edits the schedule of an output.
@@ -254,9 +312,10 @@ pub(super) async fn schedule(args: ScheduleArgs, overview: &Overview, session: &
 
 /// Resolves a device name. `allow_unknown` also accepts unknown devices, so that their automations can be removed.
 fn find_device(given: &str, allow_unknown: bool, overview: &Overview) -> CliResult<DeviceName> {
-    resolve_device(given, overview)
-        .or_else(|error| if allow_unknown { parse_device_name(given) } else { Err(error) })
-        .map_err(lookup_error)
+    match lookup(given, overview) {
+        Err(_) if allow_unknown => parse_device_name(given).map_err(CliError::usage),
+        found => found,
+    }
 }
 
 /// The key that stores one automation, with the value and mod revision that were read.

@@ -8,9 +8,9 @@ use solder_base::types::{KeyRange, KeyRev, LeaseId, Revision};
 use solder_client::rpc::KeyValue;
 use solder_control::device::{DEVICES, DeviceName, DeviceRegistry, KeyPart, Overview, Report};
 use solder_core::store::RevRecord;
-use solder_edge::devices::{level, resolve_device};
+use solder_edge::devices::level;
 
-use super::lookup_error;
+use super::lookup;
 use crate::{CliError, CliResult, Session, store};
 
 /// How long to wait for a board's report.
@@ -26,7 +26,7 @@ pub(super) async fn overview(session: &Session) -> CliResult<Overview> {
 
 /// Sends a command to the device called `name`. Returns a sentence that describes the result.
 pub(super) async fn set(name: &str, command: &str, session: &Session) -> CliResult<String> {
-    let device = resolve_device(name, &overview(session).await?).map_err(lookup_error)?;
+    let device = lookup(name, &overview(session).await?)?;
     let text = match command {
         "toggle" => {
             let devices = overview(session).await?.devices;
@@ -42,7 +42,7 @@ pub(super) async fn set(name: &str, command: &str, session: &Session) -> CliResu
 
 /// Presses a simulated button for `held`. Returns its full name.
 pub(super) async fn press(name: &str, held: Duration, session: &Session) -> CliResult<String> {
-    let device = resolve_device(name, &overview(session).await?).map_err(lookup_error)?;
+    let device = lookup(name, &overview(session).await?)?;
     write(&device, &KeyPart::Press, "on", session).await?;
     Timer::after(held).await;
     write(&device, &KeyPart::Press, "off", session).await?;

@@ -1,10 +1,14 @@
 //! `gpio list`: prints the devices and GPIO lines of the boards as a table or as JSON.
 
+use std::io::{self, IsTerminal as _};
+
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
 
-use crate::{CliError, CliResult, Format, Output, Session, print_line};
+use crate::{CliResult, Format, Output, Session, print_line};
 
-pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session) -> CliResult {
+/// On a terminal, the free lines would push the devices off the screen. So they are only counted there, unless `all` is
+/// set or there are no devices.
+pub(super) fn print(overview: &Overview, board: Option<&str>, all: bool, session: &Session) -> CliResult {
     let overview = filter_board(overview, board);
     if session.style.format == Format::Json {
         return print_line(serde_json::to_string(&overview).expect("texts and numbers"));
@@ -12,13 +16,21 @@ pub(super) fn print(overview: &Overview, board: Option<&str>, session: &Session)
     if overview.devices.is_empty()
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
     {
-        return Err(CliError::other(
-            "no board has published its GPIO lines. Set `gpio = \"auto\"` in a board's config file, or run \
+        errln!(
+            "{} has published devices or GPIO lines. Set `gpio = \"auto\"` in a board's config file, or run \
              `solder serve --gpio simulated` for simulated lines",
-        ));
+            board.map_or("No board".to_owned(), |board| format!("No board named {board:?}"))
+        );
+    }
+    let (mut rows, mut free_lines) = (device_rows(&overview), free_line_rows(&overview));
+    if all || overview.devices.is_empty() || !io::stdout().is_terminal() {
+        rows.append(&mut free_lines);
     }
     let mut output = Output::new();
-    output.columns(&rows(&overview));
+    output.list(&rows, session.style.format);
+    if !free_lines.is_empty() {
+        output.line(format_args!("Free lines: {}. Add --all to list them", free_lines.len()));
+    }
     for (board, info) in overview.boards.iter().filter(|(_, info)| !info.sensors.is_empty()) {
         output.single_line(format_args!("Sensors found on {board}: {}", info.sensors.join(", ")));
     }
@@ -40,7 +52,8 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
     overview
 }
 
-fn rows(overview: &Overview) -> Vec<[String; 7]> {
+/// The headings, and a row for each device.
+fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows = vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
     for (name, state) in &overview.devices {
         rows.push(row(name, state, user_column(state)));
@@ -54,6 +67,11 @@ fn rows(overview: &Overview) -> Vec<[String; 7]> {
             }
         }
     }
+    rows
+}
+
+fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
+    let mut rows = Vec::new();
     for (board, info) in &overview.boards {
         // Skip lines that belong to devices, which are already listed.
         let is_own = |name: &str| name.split_once('/').is_some_and(|(of, _)| of == board);

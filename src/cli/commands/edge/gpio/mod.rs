@@ -16,10 +16,11 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use solder_base::input;
-use solder_control::device::{Action, DeviceState, Health, Overview};
-use solder_edge::devices::{check_hardware, resolve_device};
+use solder_control::device::{Action, DeviceName, DeviceState, Health, Overview};
+use solder_edge::devices::{check_hardware, parse_device_name, resolve_device};
 use solder_server::config::{self, Flags, HostInfo};
 
+use self::automations::{ListArgs, NewRule, RulesCommand, WiresCommand, remove, schedule, wire};
 use self::requests::DeviceClient;
 use crate::{CliError, CliResult, Format, Session, print_line, values};
 
@@ -28,9 +29,14 @@ pub(crate) enum GpioCommand {
     /// List the devices and GPIO lines of all boards
     ///
     /// Shows each device's name, state, direction, line and user, and the time and cause of its last change.
+    /// Devices come first, followed by the free lines. If there are devices, a terminal shows only the number of free
+    /// lines.
     List {
         /// List only this board's devices and lines.
         board: Option<String>,
+        /// List the free lines on a terminal too.
+        #[arg(long, short)]
+        all: bool,
     },
     /// Print a device's state
     ///
@@ -72,17 +78,23 @@ pub(crate) enum GpioCommand {
     ///
     /// Run the command again to add more windows.
     Schedule(automations::ScheduleArgs),
-    /// List all wires, thresholds and schedules
+    /// List, add or remove wires, thresholds and schedules
     ///
-    /// The list also shows each automation's next change.
+    /// Without a command, lists all automations with their next change.
     Automations {
-        /// List only the automations of this board's outputs.
-        board: Option<String>,
+        #[command(subcommand)]
+        command: Option<RulesCommand>,
+        #[command(flatten)]
+        list: ListArgs,
     },
-    /// List wires and thresholds, without schedules.
+    /// List, add or remove wires and thresholds
+    ///
+    /// Without a command, lists them.
     Wires {
-        /// List only the wires to this board's outputs.
-        board: Option<String>,
+        #[command(subcommand)]
+        command: Option<WiresCommand>,
+        #[command(flatten)]
+        list: ListArgs,
     },
     /// Press a simulated button.
     Press {
@@ -95,26 +107,34 @@ pub(crate) enum GpioCommand {
 }
 
 pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
-    let supports_json = matches!(
+    let is_list = matches!(
         command,
         GpioCommand::List { .. }
-            | GpioCommand::Get { .. }
-            | GpioCommand::Wires { .. }
-            | GpioCommand::Automations { .. }
+            | GpioCommand::Wires { command: None | Some(WiresCommand::List(_)), .. }
+            | GpioCommand::Automations { command: None | Some(RulesCommand::List(_)), .. }
     );
     match session.style.format {
         Format::Simple => {}
-        Format::Json if supports_json => {}
+        Format::Json | Format::Table if is_list => {}
+        Format::Json if matches!(command, GpioCommand::Get { .. }) => {}
         format => return Err(format.unsupported()),
     }
     let devices = DeviceClient { session };
+    let overview = async || devices.overview().await;
     match command {
-        GpioCommand::List { board } => list::print(&devices.overview().await?, board.as_deref(), session),
-        GpioCommand::Wires { ref board } | GpioCommand::Automations { ref board } => {
-            let is_all = matches!(command, GpioCommand::Automations { .. });
-            automations::print(&devices.overview().await?, board.as_deref(), is_all, session)
-        }
-        GpioCommand::Get { device } => get(&device, &devices.overview().await?, session),
+        GpioCommand::List { board, all } => list::print(&overview().await?, board.as_deref(), all, session),
+        GpioCommand::Wires { command, list } => match command.unwrap_or(WiresCommand::List(list)) {
+            WiresCommand::List(args) => automations::print(&overview().await?, &args, false, session),
+            WiresCommand::Add(args) => wire(*args, &overview().await?, session).await,
+            WiresCommand::Remove(args) => remove(args, &overview().await?, session).await,
+        },
+        GpioCommand::Automations { command, list } => match command.unwrap_or(RulesCommand::List(list)) {
+            RulesCommand::List(args) => automations::print(&overview().await?, &args, true, session),
+            RulesCommand::Add(NewRule::Wire(args)) => wire(*args, &overview().await?, session).await,
+            RulesCommand::Add(NewRule::Schedule(args)) => schedule(args, &overview().await?, session).await,
+            RulesCommand::Remove(args) => remove(args, &overview().await?, session).await,
+        },
+        GpioCommand::Get { device } => get(&device, &overview().await?, session),
         GpioCommand::Set { device, value, when_back, duration } => {
             let mut text = input::unquote(&value).to_ascii_lowercase();
             if let Some(duration) = duration {
@@ -131,8 +151,8 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
         GpioCommand::Cancel { device } => {
             print_line(format!("{} no longer has a pending command", devices.cancel(&device).await?))
         }
-        GpioCommand::Wire(args) => automations::wire(args, &devices.overview().await?, session).await,
-        GpioCommand::Schedule(args) => automations::schedule(args, &devices.overview().await?, session).await,
+        GpioCommand::Wire(args) => wire(args, &overview().await?, session).await,
+        GpioCommand::Schedule(args) => schedule(args, &overview().await?, session).await,
     }
 }
 
@@ -141,15 +161,16 @@ fn print_notes<'a>(notes: impl IntoIterator<Item = &'a str>) {
     notes.into_iter().for_each(|note| errln!("Note: {note}"));
 }
 
-/// Converts a failed device lookup. A malformed name is a usage error. An unknown name is an ordinary error, because
-/// its board may not have joined yet.
-fn lookup_error(error: String) -> CliError {
-    if error.contains("write BOARD/NAME") { CliError::usage(error) } else { CliError::other(error) }
+/// Resolves a device name. A malformed name is a usage error. An unknown name is an ordinary error, because its board
+/// may not have joined yet.
+fn lookup(name: &str, overview: &Overview) -> CliResult<DeviceName> {
+    parse_device_name(name).map_err(CliError::usage)?;
+    resolve_device(name, overview).map_err(CliError::other)
 }
 
 fn get(name: &str, overview: &Overview, session: &Session) -> CliResult {
     print_notes(overview.notes.iter().map(String::as_str));
-    let device = resolve_device(name, overview).map_err(lookup_error)?;
+    let device = lookup(name, overview)?;
     let Some(state) = overview.devices.get(&device.to_string()) else {
         return Err(CliError::other(format!("{device} is a free line, not a device")));
     };

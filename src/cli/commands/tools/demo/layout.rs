@@ -158,17 +158,22 @@ impl DemoLayout {
         } else {
             String::new()
         };
+        let failover = match (self.members(), pids.join(", ")) {
+            (..3, _) => {
+                "Failover needs at least 3 members. To test it, start a demo with --size 3.".to_owned()
+            }
+            (_, pids) => {
+                format!("To test failover, kill one of the processes {pids}. The others keep running.")
+            }
+        };
         format!(
-            "\n{} members are running. Press Ctrl-C to stop them. {end}.\n\nOpen the web UI:\n\n  {}\n\nIn \
+            "\nThe demo is running. Press Ctrl-C to stop it. {end}.\n\nOpen the web UI:\n\n  {}\n\nIn \
              another terminal:\n\n  export SOLDER_ENDPOINTS={}\n  solder put \
              greeting hello\n  solder get greeting\n  solder endpoint status -w table\n  \
-             curl {}/kv/greeting{devices}\n\n\
-             To test failover, kill one of the processes {}. The other members keep running.\n\n",
-            self.members(),
+             curl {}/kv/greeting{devices}\n\n{failover}\n\n",
             self.web_ui_url(),
             all.join(","),
             all[0],
-            pids.join(", ")
         )
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, BufReader, Read};
 use std::process::{Child, ExitStatus};
-use std::thread;
+use std::thread::{self, JoinHandle};
 
 use rustix::process::{Pid, Signal, kill_process};
 use smol::channel::Sender;
@@ -17,9 +17,19 @@ pub(super) struct OutputLine {
     pub(super) text: String,
 }
 
+impl OutputLine {
+    /// Whether this is a log line (`TIME LEVEL MESSAGE`) below the level `error`. Warnings count as routine, because
+    /// members warn about each other whenever one starts or stops.
+    pub(super) fn is_routine(&self) -> bool {
+        matches!(self.text.split(' ').nth(1), Some("debug" | "info" | "warn"))
+    }
+}
+
 /// The process is killed when this is dropped.
 pub(super) struct MemberProcess {
     child: Option<Child>,
+    /// The threads that forward its output.
+    forwarders: Vec<JoinHandle<()>>,
 }
 
 impl MemberProcess {
@@ -31,9 +41,11 @@ impl MemberProcess {
         let mut command = layout.command(index);
         let mut child = command.spawn().map_err(|error| format!("cannot start a member: {error}"))?;
         let (out, errors) = (child.stdout.take(), child.stderr.take());
-        let member = MemberProcess { child: Some(child) };
-        out.into_iter().try_for_each(|out| forward_output(index, out, sender.clone()))?;
-        errors.into_iter().try_for_each(|errors| forward_output(index, errors, sender.clone()))?;
+        let mut member = MemberProcess { child: Some(child), forwarders: Vec::new() };
+        member.forwarders.extend(out.map(|out| forward_output(index, out, sender.clone())).transpose()?);
+        member
+            .forwarders
+            .extend(errors.map(|errors| forward_output(index, errors, sender.clone())).transpose()?);
         Ok(member)
     }
 
@@ -47,6 +59,10 @@ impl MemberProcess {
 
     /// Returns the exit status if the process has exited. Only the first such call returns it.
     pub(super) fn try_wait(&mut self) -> Option<ExitStatus> {
+        // The last lines say why the member failed, so they must be queued before the exit is reported.
+        if !self.forwarders.iter().all(JoinHandle::is_finished) {
+            return None;
+        }
         // A process that cannot be waited for does not exist.
         let status = self.child.as_mut()?.try_wait().unwrap_or_default()?;
         self.child = None;
@@ -81,7 +97,7 @@ fn forward_output(
     index: usize,
     stream: impl Read + Send + 'static,
     sender: Sender<OutputLine>,
-) -> Result<(), String> {
+) -> Result<JoinHandle<()>, String> {
     let mut stream = BufReader::new(stream);
     let forward = move || {
         loop {
@@ -94,5 +110,5 @@ fn forward_output(
         }
     };
     let thread = thread::Builder::new().name(format!("n{}", index + 1)).spawn(forward);
-    thread.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
+    thread.map_err(|error| format!("cannot start a thread: {error}"))
 }

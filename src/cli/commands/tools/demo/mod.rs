@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   this process --starts--> n1, n2, n3: `solder serve`, each on its own loopback ports
-//!        ^----- lines -----------'  one thread per stream --> standard output, with name and colour
+//!        ^----- lines -----------'  one thread per stream --> errors go to standard output, with name and colour
 //!        |                        the web UI on n1 can have a member killed (`web_ui`)
 //!   Ctrl-C --> SIGTERM to all --> the directory is removed, unless --dir was given
 //! ```
@@ -42,6 +42,9 @@ pub(crate) struct DemoArgs {
     /// [default: a temporary directory, deleted on exit].
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Print the members' full logs. By default, only their errors appear.
+    #[arg(long, short)]
+    verbose: bool,
 }
 
 /// The maximum number of lines queued for printing. A member that prints more blocks.
@@ -63,6 +66,7 @@ pub(crate) fn run(args: DemoArgs) -> Result<(), String> {
         lines,
         sender,
         use_colours: use_colours(),
+        is_verbose: args.verbose,
         serving: 0,
         cut_off: None,
         cut_off_poll: None,
@@ -86,6 +90,7 @@ struct DemoCluster {
     /// Passed to restarted members for their output.
     sender: Sender<OutputLine>,
     use_colours: bool,
+    is_verbose: bool,
     /// How many members have reported that they serve.
     serving: usize,
     /// The index of the member that was killed at the request of the web UI.
@@ -105,6 +110,9 @@ enum DemoEvent {
 impl DemoCluster {
     /// Runs until the user stops the demo or no member is left. Fails if standard output is closed.
     async fn run(&mut self, layout: &DemoLayout, mut signals: Signals) -> io::Result<()> {
+        if !self.is_verbose {
+            self.announce("Starting the demo. To see the members' logs, run it with --verbose.")?;
+        }
         while self.members.iter().any(MemberProcess::is_running) {
             match self.next_event(&mut signals).await {
                 DemoEvent::Output(line) => self.handle_output(layout, &line)?,
@@ -209,6 +217,9 @@ impl DemoCluster {
     }
 
     fn print(&self, line: &OutputLine) -> io::Result<()> {
+        if line.is_routine() && !self.is_verbose {
+            return Ok(());
+        }
         let name = format!("n{}", line.member + 1);
         let mut out = io::stdout().lock();
         if self.use_colours {

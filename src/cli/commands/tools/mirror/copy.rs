@@ -13,8 +13,8 @@ use solder_client::rpc::{Event, EventType, KeyValue, RangeRequest, WatchResponse
 use super::checkpoint::{self, Checkpoint, Sample};
 use super::writer::{BatchWriter, fits_transaction};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, is_copied};
-use crate::go;
 use crate::store::{self, RangeCursor};
+use crate::{Progress, go};
 
 /// A watch that is idle for this long has probably sent all history.
 const CATCH_UP_IDLE: Duration = Duration::from_millis(300);
@@ -42,6 +42,7 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
     let mut target_keys = RangeCursor::new(&target.client, store::range_at(range.clone(), 0));
     // The number of foreign keys that were kept, and the last of them, for the warning.
     let mut kept = (0, None);
+    let (progress, mut keys_read) = (Progress::start("copying keys"), 0_u64);
     loop {
         let next = source_keys.next().await.on(source)?;
         while let Some(extra) =
@@ -54,6 +55,8 @@ pub(super) async fn compare(route: &Route, writer: &mut BatchWriter<'_>) -> Mirr
             }
         }
         let Some(kv) = next else { break };
+        keys_read += 1;
+        progress.set_amount(keys_read, source_keys.total.unwrap_or_default());
         // The key with its value, or `None` if the value was not read because it has not changed since `copied`.
         let full = match () {
             () if copied == 0 => Some(kv.clone()),

@@ -79,5 +79,6 @@ fn print<const N: usize>(names: [&str; N], rows: impl Iterator<Item = [Value; N]
         value.as_str().map_or_else(|| value.to_string(), |text| text.replace(char::is_control, " "))
     };
     let head = names.map(|name| name.to_uppercase().replace('_', " ").replace("TAKER", "WORKER"));
-    output.columns(&std::iter::once(head).chain(rows.map(|row| row.map(cell))).collect::<Vec<_>>());
+    let rows = Vec::from_iter(std::iter::once(head).chain(rows.map(|row| row.map(cell))));
+    output.list(&rows, session.style.format);
 }

@@ -30,7 +30,7 @@ pub(crate) enum QueueCommand {
     /// Waits for a job, then prints the job or runs a command for it.
     Take(take::TakeArgs),
     /// List all queues, or the jobs in one queue.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List {
         /// List the jobs in this queue.
         name: Option<QueueName>,
