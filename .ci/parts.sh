@@ -108,6 +108,8 @@ part_test() {
     # With fewer tests at once, the servers respond sooner. The background parts use the time that is left.
     export ETCD=$etcd RUST_TEST_THREADS=8
     step bash -c "$command"
+    # `cargo test` has also built the Rust example of docs/clients.md.
+    step tests/clients/examples/run.sh target/debug/solder rust
 }
 
 part_seeds() {
@@ -123,7 +125,10 @@ part_seeds() {
 
 # System tests of the release binary
 
-part_clients() { step tests/system/clients.sh "$release_binary"; }
+part_clients() {
+    step tests/system/clients.sh "$release_binary"
+    step tests/clients/examples/run.sh "$release_binary"
+}
 
 # Running it against etcd too shows that the test expects nothing that etcd does not provide.
 part_stress() {
