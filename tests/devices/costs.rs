@@ -71,7 +71,7 @@ fn idle(what: &str, settings: &str, keys: &[(String, &str)]) -> (Cluster, TempDi
     thread::sleep(IDLE);
     let after = Use::of(&cluster);
     println!(
-        "{what}: {} KB of anonymous memory a board; in {IDLE:?}: {} wake-ups and {} bytes written a board",
+        "{what}: {} KB of anonymous memory per board; in {IDLE:?}: {} wake-ups and {} bytes written per board",
         after.memory / 3 / 1024,
         (after.wakeups - before.wakeups) / 3,
         (after.written - before.written) / 3
@@ -128,7 +128,7 @@ fn what_devices_cost() {
         .collect();
     times.sort_unstable();
     println!(
-        "from a command at one board to the level at another: median {:?}, p99 {:?}",
+        "from a command on one board to the new level on another: median {:?}, p99 {:?}",
         times[COMMANDS / 2],
         times[COMMANDS * 99 / 100]
     );

@@ -9,7 +9,6 @@ use solder_control::device::{DEVICES, DeviceName, Overview};
 pub fn parse_device_name(raw: &str) -> Result<DeviceName, String> {
     let text = input::unquote(raw);
     DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
-        // `solder gpio` matches "write BOARD/NAME" to choose its exit code.
         format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp")
     })
 }

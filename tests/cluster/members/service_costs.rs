@@ -87,7 +87,7 @@ fn what_services_cost() {
         .collect();
     times.sort_unstable();
     println!(
-        "an answer takes {:?}, p99 {:?}; the copy of {} instances takes {} KB",
+        "a DNS response takes {:?}, p99 {:?}; the cache of {} instances takes {} KB",
         times[QUERIES / 2],
         times[QUERIES * 99 / 100],
         BOARDS * SERVICES,
@@ -117,7 +117,7 @@ fn what_services_cost() {
         .collect();
     ratios.sort_by(f64::total_cmp);
     println!(
-        "beside 1000 queries a second, a put takes {:.2} times as long (median of {ROUNDS})",
+        "during 1000 DNS queries per second, a put takes {:.2} times as long (median of {ROUNDS})",
         ratios[ROUNDS / 2]
     );
 }

@@ -105,7 +105,8 @@ fn check_recoverable(probe: &ClusterProbe, is_unattended: bool) -> CliResult {
             "{name} has been recovered already. Run `solder invite` there, then `sudo solder join --fresh` here"
         )
     } else if own.has_leader || voters_online > voters / 2 || online().any(|(_, state)| state.has_leader) {
-        "the cluster still has a quorum, so there is nothing to recover. `solder status` shows what to do"
+        "the cluster still has a quorum of online voters. Run `solder status` to see what to do. If it \
+         reports rolled-back storage, stop the other boards and try again"
             .to_owned()
     } else if let Some((board, _)) = newer {
         format!("{} is running and has newer data. Run `sudo solder recover` there instead", board.name)
@@ -177,7 +178,7 @@ fn print_next_steps(probe: &ClusterProbe, tokens: &[String], has_ca_key: Option<
         );
     }
     if !tokens.is_empty() && has_ca_key == Some(false) {
-        errln!("This board did not have the CA key, so it has made a new CA:");
+        errln!("This board did not have the CA key, so it created a new CA:");
         errln!(
             "  Laptops with `solder login` keep working. If a laptop reports a certificate error, give it a \
              new token with `solder access new NAME`."
