@@ -1,4 +1,4 @@
-//! Writes a key, reads it, and follows a prefix: `cargo run --example lamps`, while `solder serve` or `solder demo` runs.
+//! Writes a key, reads it and watches a prefix. Start `solder serve` or `solder demo`, then run `cargo run --example lamps`.
 
 use solder::{
     client::{Client, ClientError, Options},
@@ -6,7 +6,7 @@ use solder::{
 };
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Several endpoints of one cluster are asked in turn.
+    // With several endpoints, the client tries the next one if a board is unreachable.
     let endpoint = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:2379".into());
     let client = Client::new(Options::new(vec![endpoint.parse()?]));
     Ok(smol::block_on(lamps(&client))?)
@@ -22,7 +22,7 @@ async fn lamps(client: &Client) -> Result<(), ClientError> {
         println!("{} is {}", String::from_utf8_lossy(&row.key), String::from_utf8_lossy(&row.value));
     }
 
-    // From the revision after that answer on, so that no change is missed.
+    // Start at the revision after the read, so that no change is missed.
     let start_revision = found.header.map_or(0, |header| header.revision + 1);
     let request = WatchCreateRequest {
         key: all.key,
@@ -33,7 +33,7 @@ async fn lamps(client: &Client) -> Result<(), ClientError> {
     let mut watch = client.watch(request);
     println!("waiting for a change: solder put lamp/kitchen off");
     loop {
-        // The first message says that the watch has begun, and has no event.
+        // The first response only confirms the watch, and has no events.
         if let Some(row) = watch.next().await?.events.into_iter().find_map(|event| event.kv) {
             println!("{} is {}", String::from_utf8_lossy(&row.key), String::from_utf8_lossy(&row.value));
             return Ok(());

@@ -114,8 +114,8 @@ fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
         );
     }
     errln!(
-        "from now on, start this board with the same --discovery. The board keeps its data. If its SD card \
-         is ever lost, the board rejoins the cluster instead of starting an empty store"
+        "you can also set the URL as this board's `discovery` setting (or --discovery). The board keeps its \
+         data. If it ever loses that data, it rejoins the cluster instead of starting an empty store"
     );
     if response.ttl == 0 {
         errln!(

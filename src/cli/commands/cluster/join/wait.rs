@@ -1,5 +1,7 @@
 //! Restarts the service for `solder join`, and polls the server until it has joined the cluster or cannot join.
 
+use std::time::{Duration, Instant};
+
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, MemberListResponse, conditions};
 use solder_node::member::join::Discovery;
@@ -29,6 +31,9 @@ pub(super) struct JoinError {
 const FOREIGN_DATA: [&str; 2] = ["--discovery is ignored", "this board's data belongs to another cluster"];
 const REMOVED: [&str; 2] = ["was removed from the cluster", "has already been bootstrapped"];
 
+/// A normal join has no leader for a moment. Advice to discard the board's data must not appear that early.
+const FRESH_ADVICE_DELAY: Duration = Duration::from_secs(15);
+
 /// Restarts the service and waits until the board is a member.
 ///
 /// Keeps waiting while the server retries. Fails if the board can never join, or if the service fails or does not
@@ -47,7 +52,8 @@ pub(super) fn restart_and_wait(
         }
         errln!("{reason}");
     };
-    let check = async || poll_status(&client, settings, had_data).await;
+    let started = Instant::now();
+    let check = async || poll_status(&client, settings, had_data, started).await;
     // The cluster may be offline for any length of time, and Ctrl-C is safe here.
     let timeout = None;
     Ok(async_io::block_on(poll::until(unit, &restart, timeout, check, report))?)
@@ -69,6 +75,7 @@ async fn poll_status(
     client: &Client,
     settings: &Settings,
     had_data: bool,
+    started: Instant,
 ) -> Result<PollResult<Joined>, ClientError> {
     let status = match client.status().await {
         // Authentication is enabled in the cluster's data, so this error shows that the board has that data.
@@ -100,8 +107,8 @@ async fn poll_status(
     }
     let own_id = status.header.map_or(0, |header| header.member_id);
     Ok(if is_local_view {
-        // The text must not change with time, because each new text is printed.
-        let fresh = if had_data {
+        // Each new text is printed, so the text must not include the elapsed time.
+        let fresh = if had_data && started.elapsed() >= FRESH_ADVICE_DELAY {
             ". If this board's cluster was recovered or restored, run `sudo solder join --fresh`"
         } else {
             ""
