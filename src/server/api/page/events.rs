@@ -7,12 +7,14 @@
 //!                                                        with `more`, the list continues in the next event
 //!   event: services   like `devices`
 //!   event: offline    [{"service":"web","board":"hall",..}]   services of offline boards, whose keys may have expired
-//!   event: tasks      [{"host":"hall","why":".."}]       failing rendered files and mirrors; sent with `boards`
+//!   event: troubles   [{"host":"hall","why":".."}]       failing rendered files and mirrors; sent with `boards`
 //!   event: denied     {"show":"devices","why":".."}
 //!   event: keys       {}                                 a key under the prefix has changed, so the UI reloads them
-//!   event: failure    {"why":".."}                       the error that ends the stream
+//!   event: trouble    {"why":".."}                       the error that ends the stream
 //!   event: alive      {}                                 a keep-alive while nothing else happens
 //! ```
+//!
+//! A tab can stay open across an upgrade, so the event names must not change.
 //!
 //! Changes are batched briefly, so that the cost of an open web UI does not depend on how much other clients write.
 //!
@@ -144,7 +146,7 @@ pub(super) async fn stream(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     match result.await {
         // The web UI reconnects, and gets the error again if it persists.
         Err(HandlerError::Api(error)) => {
-            sse.send("failure", &json!({ "why": api.explain(error).text() })).await?;
+            sse.send("trouble", &json!({ "why": api.explain(error).text() })).await?;
             Ok(sse.exchange.finish().await?)
         }
         ended => ended,
@@ -270,7 +272,7 @@ impl EventStream<'_, '_> {
         if self.task_failures.is_some() {
             let failures = overview::task_failures(self.api).await?;
             if self.task_failures.replace(failures.clone()).as_ref() != Some(&failures) {
-                self.send("tasks", &failures).await?;
+                self.send("troubles", &failures).await?;
             }
         }
         let current = boards::cluster_status(self.api).await?;

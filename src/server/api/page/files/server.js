@@ -85,7 +85,7 @@ function openStream() {
   const stream = new EventSource(`/page/events?${subscription.query}`);
   eventSource = stream;
   lastEventMs = Date.now();
-  for (const name of ["hello", "boards", "devices", "services", "keys", "denied", "failure", "tasks", "offline", "alive"]) {
+  for (const name of ["hello", "boards", "devices", "services", "keys", "denied", "trouble", "troubles", "offline", "alive"]) {
     const assemble = listAssembler();
     stream.addEventListener(name, (event) => {
       lastEventMs = Date.now();
@@ -116,7 +116,7 @@ async function handleDisconnect(stream) {
     if (error.status === 401) {
       unsubscribe();
       listener("unauthorized", error);
-    } else if (error.status) listener("failure", error);
+    } else if (error.status) listener("trouble", error);
   }
 }
 

@@ -63,7 +63,7 @@ const EVENT_HANDLERS = {
     model.offline = all;
   },
 
-  tasks(all) {
+  troubles(all) {
     model.taskFailures = all;
   },
 
