@@ -158,13 +158,14 @@ pub const KEYS: &[Key] = table! {
         Cluster "max-learners" "N" = "1", alias("experimental-max-learners"):
             "Maximum number of learners (members that hold the data but do not vote); default if boards join by URL: 100";
         Cluster "voters" "N" = "0":
-            "When creating a cluster, select an odd number of voters automatically, up to N. With 0, operators select the voters. Once \
-             boards join by URL, 0 selects up to 5 automatically";
+            "Maximum number of voters in a new cluster. Solder selects an odd number of voters \
+             automatically. With 0, you select the voters yourself, unless boards join by URL: Solder then \
+             selects up to 5";
         Cluster "replace-after" "DURATION" = "10m":
             "Time after which a learner replaces an unreachable voter, if voters are selected automatically";
         Store "quota-backend-bytes" "BYTES" = "0", in_profiles():
-            "Database size above which writes are rejected. 0 means 2 GiB, or half of the database's memory map. A negative value \
-             disables the quota";
+            "Database size above which writes are rejected. 0 means 2 GiB or half of --db-map-bytes, \
+             whichever is smaller. A negative value disables the quota";
         Store "auto-compaction-mode" "MODE" = "periodic", in_profiles():
             "'periodic' keeps history for a period of time, and 'revision' keeps a number of revisions";
         Store "auto-compaction-retention" "N" = "0", in_profiles():
@@ -179,8 +180,8 @@ pub const KEYS: &[Key] = table! {
         Clients "cors" "ORIGINS" = "": "Other web origins that may send requests to this member. '*' allows all";
         // etcd defaults to '*', which would let DNS rebinding reach a member that trusts requests from 127.0.0.1.
         Clients "host-whitelist" "HOSTS" = "":
-            "Host names that clients may use in addition to this board's own. '*' allows all. Setting this enables the check for all \
-             clients";
+            "Host names that clients may use in addition to this board's own. '*' allows all. If this is \
+             set, Solder checks the Host header of all clients, not only of browsers and loopback clients";
         Clients "watch-progress-notify-interval" "DURATION" = "10m", alias("experimental-watch-progress-notify-interval") in_profiles():
             "Interval of progress notifications for idle watches that request them";
         Clients "warning-unary-request-duration" "DURATION" = "300ms", alias("experimental-warning-unary-request-duration") in_profiles():
@@ -212,8 +213,9 @@ pub const KEYS: &[Key] = table! {
     }
     #[cfg(feature = "gpio")] {
         Devices "gpio" "CHIPS" = "":
-            "'auto' publishes this board's GPIO lines and serves the devices in the config file. 'simulated' uses lines in memory, which \
-             you can connect as in simulated:GPIO22=GPIO27. 'off' disables devices; default: auto if devices are configured";
+            "'auto' publishes this board's GPIO lines and serves the devices in the config file. 'simulated' \
+             uses lines in memory, and simulated:GPIO22=GPIO27 also connects those two lines like a cable. \
+             'off' disables devices; default: auto if devices are configured";
         Devices "gpio-all" "BOOL" = "false", switch():
             "Allow any board to drive this board's unconfigured lines by name, such as kitchen/GPIO17";
         Devices "location" "DEGREES" = "": "Latitude and longitude of this board, such as 52.52,13.40, for sunrise and sunset in schedules";
@@ -223,12 +225,12 @@ pub const KEYS: &[Key] = table! {
         Devices "command-socket" "PATH" = "":
             "Socket of the systemd unit that runs device programs. The package sets this; default: the server runs them itself";
         Devices "pigpio" "ADDRESSES" = "":
-            "Addresses that serve the pigpiod protocol for programs such as gpiozero, such as 127.0.0.1:8888. 127.0.0.1:8889=kitchen \
-             serves the lines of the board kitchen";
+            "Addresses that serve the pigpiod protocol to programs such as gpiozero, for example \
+             127.0.0.1:8888. To serve another board's lines, append its name, as in 127.0.0.1:8889=kitchen";
         Devices "pigpio-allow" "ADDRESSES" = "": "IP addresses of other machines that may use --pigpio";
         Devices "pigpio-first-write" "WORD" = "obey":
-            "'obey' applies every write. 'keep' does not let a connection's first write to a line switch it off, because some programs \
-             write zeros at startup";
+            "'obey' applies every write. 'keep' ignores a connection's first write to a line if that write \
+             would switch the line off. Use 'keep' for programs that write zeros at startup";
         Devices "mqtt" "URL" = "":
             "MQTT broker that receives the devices of all boards, for Home Assistant: mqtt://USER:PASSWORD@HOST, or mqtts:// for TLS";
         Devices "mqtt-ca" "FILE" = "": "CA certificate for mqtts://, or the broker's own certificate; default: the system's trusted CAs";

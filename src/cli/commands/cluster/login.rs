@@ -36,8 +36,8 @@ pub(crate) struct LoginArgs {
     /// the URL or reads it from standard input.
     #[arg(hide = true)]
     url: Option<String>,
-    /// Forget the saved boards, trust any board with a certificate from the cluster's CA once, and save the boards
-    /// again. Use this after all boards were restored or replaced.
+    /// Replace the saved list of boards. To get the new list, Solder trusts any board with a certificate from
+    /// the cluster's CA, this time only. Use this after all boards were restored or replaced.
     #[arg(long, conflicts_with = "url")]
     forget_boards: bool,
 }

@@ -15,8 +15,8 @@ use crate::{CliError, CliResult, Format, Output, Response, Session, go};
 pub(crate) enum MemberCommand {
     /// List the cluster's members.
     List {
-        /// Show each member's lag and source (the member that sends it changes). This is the default if the cluster
-        /// selects its voters automatically, except for simple output to a pipe.
+        /// Show each member's lag and source (the member that sends it changes). If the cluster selects its
+        /// voters automatically, they are shown by default, unless you pipe the 'simple' output format.
         #[arg(long)]
         positions: bool,
         /// Ignored, as in etcdctl.

@@ -79,7 +79,7 @@ pub(crate) struct ServiceArgs {
     /// Register a UDP service instead of a TCP service.
     #[arg(long)]
     udp: bool,
-    /// The service's IP address, if it runs on another machine. With 'service add', also pass --check off.
+    /// The service's IP address, if it runs on another machine. With 'service add', also pass '--check off'.
     #[arg(long, value_name = "ADDRESS")]
     address: Option<String>,
     /// The health check: a URL, a path, tcp, unit:nginx.service, heartbeat or off. Rejected by 'service run'

@@ -32,8 +32,8 @@ pub(crate) struct JoinArgs {
     /// Pass the URL as a flag, as in `solder serve`.
     #[arg(long, value_name = "URL", conflicts_with = "url", hide = true)]
     discovery: Option<String>,
-    /// Replace this permanently lost member. This board takes over the member's name, and with it the commands and
-    /// wires of the member's devices.
+    /// Replace a permanently lost member. This board takes over the member's name. It also inherits the
+    /// commands and wires of the member's devices.
     #[arg(long, value_name = "NAME")]
     replace: Option<String>,
     /// Join without this board's existing data. The data is moved to a backup, not deleted.

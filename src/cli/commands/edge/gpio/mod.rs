@@ -28,13 +28,14 @@ use crate::{CliError, CliResult, Format, Session, print_line, values};
 pub(crate) enum GpioCommand {
     /// List the devices and GPIO lines of all boards
     ///
-    /// Shows each device's name, state, direction, line and user, and the time and cause of its last change.
-    /// Devices come first, followed by the free lines. If there are devices, a terminal shows only the number of free
-    /// lines.
+    /// Shows each device's name, state, direction and line, the program that uses the line, and the time and
+    /// cause of the last change. The free lines, which no device uses, follow the devices. On a terminal, the
+    /// command only counts the free lines unless you pass --all. In a pipe, or if there are no devices, it
+    /// lists everything.
     List {
         /// List only this board's devices and lines.
         board: Option<String>,
-        /// List the free lines on a terminal too.
+        /// List the free lines instead of only counting them.
         #[arg(long, short)]
         all: bool,
     },

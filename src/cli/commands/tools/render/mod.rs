@@ -49,7 +49,7 @@ const RENDER_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub(crate) struct RenderArgs {
-    /// The Jinja template file. It can use get('key'), keys('prefix/'), services('name') and self.
+    /// The Jinja template file. It can use get("key"), keys("prefix/"), services("name") and self.
     template: PathBuf,
     /// The file to write. With '-', print the output once and exit.
     file: PathBuf,
@@ -73,8 +73,8 @@ pub(crate) struct RenderArgs {
 
 #[derive(Args)]
 struct ReloadArgs {
-    /// Validate the new file with this shell command. If the command contains {}, it gets the new file's path there,
-    /// and runs before the old file is replaced.
+    /// Validate the new file with this shell command. If the command contains {}, Solder replaces {} with the
+    /// new file's path, and runs the command before replacing the old file.
     #[arg(long, value_name = "COMMAND")]
     check: Option<String>,
     /// Run this shell command to make the program read the new file.
