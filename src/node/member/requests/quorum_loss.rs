@@ -295,7 +295,7 @@ mod tests {
             voters.condition().to_string(),
             "no leader: 1 of 3 voters reachable (kitchen). Unreachable: hall (10.0.0.2:2380, connection refused, for 40 s), \
              attic ([fe80::1]:2380, attic:1, timed out, for 3 min). Writes and linearizable reads need a \
-             quorum of 2: start the missing boards, or repair the network. Until then, \
+             quorum of 2. Fix: start the missing boards, or repair the network. Until then, \
              `solder get --consistency=s KEY` reads this board's local data"
         );
     }

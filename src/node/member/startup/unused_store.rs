@@ -197,7 +197,7 @@ mod tests {
             ("/_solder", "clients"),
             ("/_etcd/registry", "clients"),
             ("/_etcd/registry/4567/members/1", "other boards"),
-            ("/_etcd/registry/0123/_config/size", "this board itself"),
+            ("/_etcd/registry/0123/_config/size", "hosts that discovery URL"),
         ] {
             assert!(found(used).expect("it counts").contains(word), "{used}");
         }
