@@ -63,7 +63,8 @@ enum Command {
     Join(join::JoinArgs),
     /// Back up the whole store to a snapshot file
     ///
-    /// This is the same as 'solder snapshot save'. To restore the file, run 'sudo solder restore FILE'.
+    /// This is like 'solder snapshot save', but uses the first endpoint that works. To restore the file, run 'sudo
+    /// solder restore FILE'.
     #[command(mut_arg("file", |file| file.required(true)))]
     Backup(snapshot::SnapshotSaveArgs),
     /// Restore this board from a snapshot
@@ -181,7 +182,8 @@ fn run(args: Cli) -> CliResult {
     match args.command {
         Command::Serve(flags) => serve::run(&flags).map_err(CliError::daemon),
         Command::Join(args) => join::run(args),
-        Command::Backup(save_args) => {
+        Command::Backup(mut save_args) => {
+            save_args.is_backup = true;
             let save = snapshot::SnapshotCommand::Save(save_args);
             client::run(client::ClientCommand::Snapshot(save), args.globals, false)
         }
@@ -230,7 +232,7 @@ fn parse<T: clap::FromArgMatches>(
         match flags::unsupported_flag(&flag) {
             Some(reason) => CliError::new(status, format_args!("unknown flag {flag}. {reason}")),
             None => {
-                eprint!("{}", error.render());
+                eprint!("{}", verbs::with_tip(error).render());
                 CliError::silent(status)
             }
         }

@@ -23,7 +23,7 @@ fn a_small_demo_is_quiet_and_promises_no_failover() {
         let dir = tempfile::tempdir().expect("a directory");
         let shown = instructions(&demo(dir.path(), &["--size", size]));
         assert!(shown.contains("Failover needs at least 3 members") && !shown.contains("kill"), "{shown}");
-        assert!(shown.lines().all(|line| line.starts_with("-- | ")), "{shown}");
+        assert!(!shown.contains("-- | ") && !shown.contains("n1 | "), "{shown}");
     }
 }
 
@@ -32,6 +32,7 @@ fn verbose_prints_the_log() {
     let dir = tempfile::tempdir().expect("a directory");
     let shown = instructions(&demo(dir.path(), &["--size", "1", "--verbose"]));
     assert!(shown.lines().any(|line| line.starts_with("n1 | ") && line.contains(" info ")), "{shown}");
+    assert!(shown.lines().any(|line| line.starts_with("-- | ")), "{shown}");
 }
 
 #[test]
@@ -62,4 +63,17 @@ fn an_address_that_several_boards_share_is_resolved_once() {
     };
     crate::support::wait::until("all boards serve music", || run("list").matches("healthy").count() == 3);
     assert_eq!(run("resolve").lines().count(), 1);
+}
+
+#[cfg(feature = "gpio")]
+#[test]
+fn a_definite_answer_gets_no_endpoint_advice() {
+    use super::scripted::{Reply, Scripted};
+
+    let text = "n3 did not respond within 5 s, so the command was withdrawn";
+    let body = serde_json::json!({ "error": text, "code": 4, "message": text }).to_string();
+    let server = Scripted::new(vec![Reply::Whole(504, body); 8]);
+    let endpoints = [server.address.to_string(), free_address().to_string()];
+    let output = solder(&endpoints, &["gpio", "set", "n3/lamp", "on"]).output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&output.stderr), format!("Error: {text}\n"));
 }

@@ -103,6 +103,19 @@ fn an_empty_service_list_gives_a_hint_on_standard_error() {
     assert!(errors.contains("solder service add"), "{errors}");
 }
 
+#[test]
+fn other_empty_lists_give_a_hint_and_have_clear_headings() {
+    let board = Board::new();
+    for group in ["invite", "access", "queue"] {
+        let (status, _, errors) = board.run(&[group, "list"]);
+        assert!(status == 0 && errors.contains(&format!("run `solder {group}")), "{errors}");
+        assert_eq!(board.run(&[group, "list", "-w", "json"]).2, "");
+    }
+    assert!(run(&board, "invite list -w table").contains("BOARDS JOINED │ VALID FOR"));
+    assert!(run(&board, "access list -w table").contains("VALID FOR"));
+    assert!(board.refused(&["invite", "rm", "x"]).contains("`solder invite list`"));
+}
+
 #[cfg(feature = "gpio")]
 mod devices {
     use super::*;
@@ -176,5 +189,18 @@ mod devices {
         assert_eq!(board.run(&["gpio", "get", "lamp"]).0, 128);
         assert_eq!(board.run(&["gpio", "wires", "remove", "button", "hall/lamp"]).0, 128);
         assert_eq!(board.run(&["gpio", "get", "shed/lamp"]).0, 1);
+    }
+
+    #[test]
+    fn the_device_list_is_written_for_people() {
+        let board = hall();
+        run(&board, "gpio set hall/GPIO5 on");
+        let list = run(&board, "gpio list");
+        assert!(list.find("hall/lamp ") < list.find("hall/GPIO5 "), "{list}");
+        assert!(list.contains(" startup\n") && !list.contains("start of its board"), "{list}");
+        assert!(run(&board, "gpio list -w json").contains("the start of its board"));
+        let (status, _, errors) = board.run(&["gpio", "list", "n9"]);
+        assert!(status == 0 && errors.ends_with("Choose one of: hall\n"), "{errors}");
+        assert_eq!(run(&board, "gpio automations list"), "INPUT  OUTPUT  RULE  STATUS\n");
     }
 }

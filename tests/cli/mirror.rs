@@ -194,7 +194,7 @@ fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
         }
         println!("{} in {:?}", moving.join().expect("it works"), begun.elapsed());
     });
-    assert_has(&once(), &format!("leases: {parts}\n"));
+    assert_has(&once(), &format!(", {parts} leases copied\n"));
     let all = |board: &Board| {
         let found = board
             .0
@@ -352,7 +352,7 @@ fn an_unanswered_renewal_is_not_an_expired_lease() {
         }
     });
     let (status, output, errors) = source.run(&["mirror", "--to", &proxy, "--once"]);
-    assert!(status == 0 && output.contains("leases: 5\n") && errors.is_empty(), "{output}{errors}");
+    assert!(status == 0 && output.contains(", 5 leases copied\n") && errors.is_empty(), "{output}{errors}");
 }
 
 /// The responses are those of etcd 3.5.30.

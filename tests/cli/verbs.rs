@@ -34,7 +34,7 @@ fn entries(help: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<&str> {
 
 fn subcommands<'a>(path: &str, help: &'a str) -> Vec<&'a str> {
     let is_group = |heading: &str| match path {
-        "" => heading != "Get started" && heading != "Options",
+        "" => !["Get started", "Options", "Client options"].contains(&heading),
         _ => heading == "Commands",
     };
     let names = entries(help, is_group).into_iter().filter_map(|entry| entry.split(' ').next());
@@ -137,4 +137,38 @@ fn backup_saves_a_snapshot() {
     assert_eq!(board.run(&["backup", &file]), (0, format!("Snapshot saved at {file}\n"), String::new()));
     assert!(board.ok(&["snapshot", "status", &file, "-w", "json"]).contains("\"revision\":2,"));
     assert_eq!(board.run(&["backup"]).0, 2);
+}
+
+#[test]
+fn backup_skips_an_unreachable_endpoint_and_names_the_given_file() {
+    let board = Board::new();
+    let endpoints = format!("--endpoints={},{}", crate::support::server::free_address(), board.0.address());
+    let file = board.0.home().join("backup.db").display().to_string();
+    board.ok(&["backup", &file, &endpoints]);
+    assert_eq!(board.run(&["snapshot", "save", &file, &endpoints]).0, 128);
+    let (status, _, errors) = board.run(&["backup", &format!("{file}.missing/x.db")]);
+    assert!(status == 5 && errors.contains("/x.db ("), "{errors}");
+}
+
+#[test]
+fn every_help_has_an_example_and_the_main_help_groups_its_flags() {
+    for (path, help) in command_tree() {
+        let examples = entries(&help, |heading| heading == "Examples");
+        assert!(examples.iter().any(|line| line.contains(&format!("solder {path}"))), "{path}: {help}");
+    }
+    assert_eq!(entries(&help(""), |heading| heading == "Client options").len(), 13);
+    assert_eq!(entries(&help(""), |heading| heading == "Options").len(), 2);
+    assert!(help("service").contains("\n  remove "));
+}
+
+#[test]
+fn a_mistaken_verb_gets_a_tip() {
+    let mut cases = vec![("rm foo", "'solder del'"), ("list", "'solder ls'")];
+    cases.extend(cfg!(feature = "gpio").then_some(("device add foo", "config file")));
+    for (line, tip) in cases {
+        let output =
+            runner::command(env!("CARGO_BIN_EXE_solder")).args(line.split(' ')).output().expect("it runs");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && errors.contains(tip), "{line}: {errors}");
+    }
 }

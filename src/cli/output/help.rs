@@ -64,27 +64,35 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
     }
     let others = command.get_subcommands().filter(|other| !known(other.get_name()));
     text.extend(others.filter_map(|other| command_line(&command, other.get_name())));
-    let template =
-        format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}Options:\n{{options}}\n");
+    // clap prints the headings of flags only together with its own list of commands, so render the flags separately.
+    let flags = Command::new("flags").version("any").args(command.get_arguments());
+    let flags = flags.help_template("{all-args}").render_help();
+    let template = format!("{{about}}\n\n{introduction}{{usage-heading}} {{usage}}\n\n{text}{flags}");
     command.help_template(template).subcommand_help_heading("Commands")
 }
 
 /// Appends the examples to the help of each command. `path` is the full name of `command`, such as `solder member`.
+/// A group shows the first example of each of its commands.
 pub(crate) fn with_examples(command: Command, path: &str) -> Command {
     let command = command.mut_subcommands(|inner| {
         let path = format!("{path} {}", inner.get_name());
         with_examples(inner, &path)
     });
-    if command.is_subcommand_required_set() {
-        return command;
-    }
-    let is_example = |line: &&str| {
-        let args = line.trim_start_matches("sudo ").strip_prefix(path);
-        args.is_some_and(|args| args.is_empty() || args.starts_with(' '))
+    let examples = if command.is_subcommand_required_set() {
+        let first = |inner: &Command| examples_of(&format!("{path} {}", inner.get_name())).next();
+        Vec::from_iter(command.get_subcommands().filter_map(first)).join("\n  ")
+    } else {
+        Vec::from_iter(examples_of(path)).join("\n  ")
     };
-    let examples = Vec::from_iter(EXAMPLES.lines().filter(is_example)).join("\n  ");
     let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
     command.after_help(format!("{notes}Examples:\n  {examples}"))
+}
+
+fn examples_of(path: &str) -> impl Iterator<Item = &'static str> {
+    EXAMPLES.lines().filter(move |line| {
+        let args = line.trim_start_matches("sudo ").strip_prefix(path);
+        args.is_some_and(|args| args.is_empty() || args.starts_with(' '))
+    })
 }
 
 fn command_line(command: &Command, name: &str) -> Option<String> {
@@ -133,9 +141,6 @@ mod tests {
 
     fn check_examples(command: &Command) {
         command.get_subcommands().for_each(check_examples);
-        if command.is_subcommand_required_set() {
-            return;
-        }
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         assert!(help.contains("solder "), "{} has no example", command.get_name());
     }

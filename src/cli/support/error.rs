@@ -127,10 +127,11 @@ pub(crate) fn needs_diagnosis(error: &ClientError) -> bool {
     match error {
         // A learner's rejection needs no further explanation.
         ClientError::Refused { message, .. } if *message == Error::IsLearner.to_string() => false,
-        // The error of a member that had to wait for a leader or for other members.
+        // The error of a member that had to wait for a leader or for other members. These errors have etcd's wording.
+        // Any other text with the same code is a definite result, such as a board that ignored a device command.
         ClientError::Refused { code, message } => {
-            *code == ClientError::UNAVAILABLE
-                || *code == DEADLINE_EXCEEDED
+            let is_etcd_error = ["etcdserver:", "context deadline"].iter().any(|text| message.contains(text));
+            is_etcd_error && [ClientError::UNAVAILABLE, DEADLINE_EXCEEDED].contains(code)
                 || *message == Error::NotLeader.to_string()
                 || lacks_voters(message)
         }

@@ -297,6 +297,13 @@ impl Session {
         Ok(())
     }
 
+    /// Prints a hint about an empty list to standard error, unless the output format is meant for programs.
+    pub(crate) fn hint_if(&self, is_empty: bool, hint: &str) {
+        if is_empty && !self.as_etcdctl && matches!(self.style.format, Format::Simple | Format::Table) {
+            errln!("{hint}");
+        }
+    }
+
     /// Formats a key or value as a line, in hexadecimal with `--hex`.
     pub(crate) fn format_line(&self, data: &[u8]) -> Vec<u8> {
         let mut line = Vec::new();

@@ -4,6 +4,26 @@
 //! names. They do not apply in etcdctl mode, or to top-level commands such as `solder put` and `solder ls`.
 
 use clap::Command;
+use clap::error::{ContextKind, ContextValue};
+
+/// Tips for commands that do not exist: the start of the group's usage line, the mistaken verbs, and the tip.
+const TIPS: [(&str, &[&str], &str); 3] = [
+    ("solder [", &["rm", "remove", "delete"], "to delete keys, use 'solder del'"),
+    ("solder [", &["list"], "to list keys, use 'solder ls'"),
+    ("solder gpio [", &["add", "rm", "remove"], "add and remove devices in the board's config file"),
+];
+
+/// Replaces clap's list of similar names with a tip, if the unknown command is a common mistake.
+pub(crate) fn with_tip(mut error: clap::Error) -> clap::Error {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (usage, verb) = (context(ContextKind::Usage), context(ContextKind::InvalidSubcommand));
+    let found = TIPS.iter().find(|(group, verbs, _)| usage.contains(group) && verbs.contains(&&*verb));
+    if let Some(&(_, _, tip)) = found {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
+}
 
 /// Adds the aliases to the commands of `group` and of its nested groups.
 pub(crate) fn add_aliases(group: Command) -> Command {
@@ -19,7 +39,6 @@ fn aliases_of(name: &str) -> &'static [&'static str] {
         "list" => &["ls"],
         "new" | "grant" | "put" => &["add"],
         "remove" => &["rm"],
-        "rm" => &["remove"],
         "delete" | "revoke" | "disarm" => &["remove", "rm"],
         _ => &[],
     }

@@ -100,7 +100,10 @@ fn explain(reports: &[Report]) -> Option<String> {
                 problems.iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
             let is_healthy = |status: &Vec<Condition>| blocking_reason(status).is_none();
             let healthy = reports.iter().find(|(_, report)| report.as_ref().is_ok_and(is_healthy));
-            if let Some((name, _)) = healthy {
+            // The client skips unreachable endpoints anyway, so choosing another endpoint would change nothing.
+            let is_skipped = |report: &Report| matches!(report.1, Err(ClientError::Unreachable(_)));
+            let is_avoidable = reports.iter().any(|report| !is_skipped(report) && problem(report).is_some());
+            if let Some((name, _)) = healthy.filter(|_| is_avoidable) {
                 lines.push(format!("{name} has a leader. Use --endpoints {name}"));
             }
             Some(lines.join("; "))
@@ -140,6 +143,7 @@ mod tests {
                 "a:1: no leader: 1 of 3 voters reachable; b:1: connection refused; c:1 has a leader. Use --endpoints c:1"
             )
         );
+        assert_eq!(why(vec![status(&[]), refused()]).as_deref(), Some("b:1: connection refused"));
         let hangs = why(vec![Err(ClientError::DeadlineExceeded)]).expect("it does not answer");
         assert!(hangs.starts_with("a:1: the server accepts connections but does not respond"), "{hangs}");
     }

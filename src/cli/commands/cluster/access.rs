@@ -62,7 +62,12 @@ pub(crate) async fn run(command: AccessCommand, session: &Session) -> CliResult 
             session.print(&Response::AccessCreated(&response))?;
             print_instructions(&request.name, &response.page);
         }
-        AccessCommand::List => session.print(&Response::Accesses(&session.client.accesses().await?))?,
+        AccessCommand::List => {
+            let list = session.client.accesses().await?;
+            let hint = "There are no access tokens. To create one, run `solder access new laptop`";
+            session.hint_if(list.accesses.is_empty(), hint);
+            session.print(&Response::Accesses(&list))?;
+        }
         AccessCommand::Revoke { name, wires } => {
             let request = AccessEndRequest { name: name.clone(), wires };
             let revoked = session.client.access_end(&request).await?;
@@ -120,6 +125,6 @@ pub(crate) fn row(access: &AccessStatus) -> Row {
         ("Name", access.name.clone()),
         ("Rights", if access.read_only { "read" } else { "read and write" }.into()),
         ("Keys", if prefix.is_empty() { "all keys".into() } else { prefix.into() }),
-        ("Left", time_left(access.ttl, "until revoked")),
+        ("Valid For", time_left(access.ttl, "until revoked")),
     ]
 }

@@ -69,7 +69,14 @@ pub(crate) async fn run(args: InviteArgs, session: &Session) -> CliResult {
     let command = args.command.or(args.revoke.map(|id| InviteCommand::Remove { id }));
     match command.unwrap_or(if args.list { InviteCommand::List } else { InviteCommand::Add(args.add) }) {
         InviteCommand::Add(args) => add(args, session).await,
-        InviteCommand::List => session.print(&Response::Invites(&session.client.invites().await?)),
+        InviteCommand::List => {
+            let list = session.client.invites().await?;
+            session.hint_if(
+                list.invites.is_empty(),
+                "There are no invitations. To create one, run `solder invite`",
+            );
+            session.print(&Response::Invites(&list))
+        }
         InviteCommand::Remove { id } => {
             let id = parse_id(&id);
             session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await?;
@@ -138,7 +145,7 @@ pub(super) fn time_left(ttl_s: i64, unlimited: &str) -> String {
     u64::try_from(ttl_s).map_or(unlimited.to_owned(), |ttl_s| format_duration(ttl_s, Rounding::Nearest))
 }
 
-/// Formats an invitation as a row of `solder invite --list`.
+/// Formats an invitation as a row of `solder invite list`.
 pub(crate) fn row(invite: &InviteStatus) -> Row {
     let uses = match invite.uses {
         0 => invite.used.to_string(),
@@ -147,8 +154,8 @@ pub(crate) fn row(invite: &InviteStatus) -> Row {
     vec![
         ("ID", invite.id.clone()),
         ("Role", if invite.replica { "replica" } else { "auto" }.into()),
-        ("Used", uses),
-        ("Left", time_left(invite.ttl, "forever")),
+        ("Boards Joined", uses),
+        ("Valid For", time_left(invite.ttl, "forever")),
     ]
 }
 

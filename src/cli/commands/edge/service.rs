@@ -53,7 +53,7 @@ pub(crate) enum ServiceCommand {
         service: String,
     },
     /// Remove a service that was added on this board.
-    Rm {
+    Remove {
         /// The name of the service.
         service: String,
     },
@@ -157,7 +157,7 @@ pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult
             board.request("PUT", &description.service, "", &body(&description.pairs(&[]))).await?;
             board.print_first_check(&description.service).await
         }
-        ServiceCommand::Rm { service } => {
+        ServiceCommand::Remove { service } => {
             print_line(LocalBoard::find(session).await?.request("DELETE", &service, "", "").await?)
         }
         ServiceCommand::Pass { service } => {

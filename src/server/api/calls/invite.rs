@@ -37,7 +37,7 @@ impl UnaryHandler for rpc::InviteRevokeRequest {
         if api.member.joining().revoke_invitation(&self.id).await.map_err(ApiError::from_write)? {
             return Ok(rpc::InviteRevokeResponse { header: Some(api.header()) });
         }
-        let reason = format!("there is no invitation {}: see `solder invite --list`", self.id);
+        let reason = format!("there is no invitation {}: see `solder invite list`", self.id);
         Err(ApiError::new(Code::NotFound, reason).into())
     }
 }

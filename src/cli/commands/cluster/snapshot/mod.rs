@@ -47,6 +47,9 @@ pub(crate) struct SnapshotSaveArgs {
     /// on this machine, never over the network [default: --data-dir, or the data directory of `solder serve`].
     #[arg(long, value_name = "DIR", num_args = 0..=1, require_equals = true)]
     with_authority: Option<Option<PathBuf>>,
+    /// The command is `solder backup`, which does not have to behave like etcdctl.
+    #[arg(skip)]
+    pub(crate) is_backup: bool,
 }
 
 #[derive(Args)]
@@ -114,7 +117,7 @@ async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
         let _progress = Progress::start("snapshot");
         snapshot::save_offline(data_dir, &file, content).map_err(CliError::other)?;
     } else {
-        download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), session).await?;
+        download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), args.is_backup, session).await?;
     }
     outln!("Snapshot saved at {}", file.display());
     ca_copy::save(ca_copy.as_ref(), &file)
@@ -155,14 +158,14 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
 }
 
 /// Downloads a snapshot. If `ca_proof` holds a proof of the CA key, the snapshot also includes the invitations.
-async fn download(file: &Path, ca_proof: Option<Bytes>, session: &Session) -> CliResult {
-    if session.endpoints().len() > 1 && !session.has_login() {
+async fn download(file: &Path, ca_proof: Option<Bytes>, is_backup: bool, session: &Session) -> CliResult {
+    if session.endpoints().len() > 1 && !session.has_login() && !is_backup {
         return Err(CliError::usage(format!(
             "snapshot must be requested to one selected node, not multiple [{}]",
             session.endpoint_list()
         )));
     }
-    let mut download = Download::create(file)?;
+    let mut download = Download::create(file, is_backup)?;
     let mut stream = match ca_proof {
         Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
         None => session.client.snapshot().await?,
@@ -192,12 +195,13 @@ struct Download {
 }
 
 impl Download {
-    fn create(file: &Path) -> CliResult<Download> {
+    fn create(file: &Path, is_backup: bool) -> CliResult<Download> {
         let partial = with_suffix(file, ".part");
+        // etcdctl's error names the temporary file.
+        let path = if is_backup { file } else { &partial }.display();
         // Only the owner may read the file: values may be secrets.
         let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
         let file = file.map_err(|error| {
-            let path = partial.display();
             CliError::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
         })?;
         let progress = Progress::start("snapshot");

@@ -170,7 +170,7 @@ struct ChangeArgs {
     remove: bool,
 }
 
-/// Prints the automations. Unless `is_all`, omits schedules and the `NOW` column, as `gpio wires` does.
+/// Prints the automations. Unless `is_all`, omits schedules and the `STATUS` column, as `gpio wires` does.
 pub(super) fn print(overview: &Overview, args: &ListArgs, is_all: bool, session: &Session) -> CliResult {
     let (overview, mut rows, mut items) =
         (filter_board(overview, args.board.as_deref()), Vec::new(), Vec::new());
@@ -191,7 +191,7 @@ pub(super) fn print(overview: &Overview, args: &ListArgs, is_all: bool, session:
         output.line(Value::from(items));
         return Ok(());
     }
-    rows.insert(0, ["INPUT", "OUTPUT", "DOES", "NOW"].map(str::to_owned));
+    rows.insert(0, ["INPUT", "OUTPUT", "RULE", "STATUS"].map(str::to_owned));
     let columns = if is_all { 4 } else { 3 };
     output.list(&Vec::from_iter(rows.iter().map(|row| &row[..columns])), session.style.format);
     overview.notes.iter().for_each(|note| output.single_line(format_args!("Note: {note}")));

@@ -2,18 +2,26 @@
 
 use std::io::{self, IsTerminal as _};
 
-use solder_control::device::{DeviceKind, DeviceName, DeviceState, Health, Overview};
+use solder_control::device::{
+    DeviceKind, DeviceName, DeviceState, Health, Overview, controller::STARTUP_CAUSE,
+};
 
 use crate::{CliResult, Format, Output, Session, print_line};
 
 /// On a terminal, the free lines would push the devices off the screen. So they are only counted there, unless `all` is
 /// set or there are no devices.
 pub(super) fn print(overview: &Overview, board: Option<&str>, all: bool, session: &Session) -> CliResult {
+    let names = Vec::from_iter(overview.boards.keys().map(String::as_str)).join(", ");
     let overview = filter_board(overview, board);
     if session.style.format == Format::Json {
         return print_line(serde_json::to_string(&overview).expect("texts and numbers"));
     }
-    if overview.devices.is_empty()
+    if overview.devices.is_empty() && overview.boards.is_empty() && !names.is_empty() {
+        errln!(
+            "No board named {:?} has devices or GPIO lines. Choose one of: {names}",
+            board.unwrap_or_default()
+        );
+    } else if overview.devices.is_empty()
         && overview.boards.values().all(|board| board.lines.is_empty() && board.sensors.is_empty())
     {
         errln!(
@@ -55,7 +63,10 @@ pub(super) fn filter_board(overview: &Overview, board: Option<&str>) -> Overview
 /// The headings, and a row for each device.
 fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows = vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
-    for (name, state) in &overview.devices {
+    // A line that is in use but not configured is named after the line. These follow the configured devices.
+    let mut devices = Vec::from_iter(&overview.devices);
+    devices.sort_by_key(|(name, state)| name.split_once('/').is_some_and(|(_, name)| name == state.line));
+    for (name, state) in devices {
         rows.push(row(name, state, user_column(state)));
     }
     // Also list the devices under the board's host name, which is the name that users look for.
@@ -89,8 +100,19 @@ fn free_line_rows(overview: &Overview) -> Vec<[String; 7]> {
 
 fn row(name: &str, state: &DeviceState, user_text: String) -> [String; 7] {
     let direction = if state.kind == DeviceKind::Output { "output" } else { "input" }.to_owned();
-    let (since, by) = (state.since.clone(), state.by.clone());
+    let (since, by) = (state.since.clone(), describe_cause(&state.by).to_owned());
     [name.to_owned(), state.state.clone(), direction, state.line.clone(), user_text, since, by]
+}
+
+/// Translates a stored cause for display. The stored values are shared with older versions, so they cannot change.
+fn describe_cause(by: &str) -> &str {
+    match by {
+        STARTUP_CAUSE => "startup",
+        "rule longest-on" => "longest-on limit",
+        "rule failsafe" => "failsafe (board was cut off)",
+        "the end of an automation" => "automation ended",
+        _ => by.strip_prefix("access ").or(by.strip_prefix("user ")).unwrap_or(by),
+    }
 }
 
 /// The `USER` column of a device: `solder`, followed by any notes about its state.
@@ -105,7 +127,8 @@ fn user_column(state: &DeviceState) -> String {
         notes.push("throttled: it changes too often".to_owned());
     }
     if let Some(wanted) = &state.wanted {
-        let by = if wanted.by.is_empty() { String::new() } else { format!(" by {}", wanted.by) };
+        let by =
+            if wanted.by.is_empty() { String::new() } else { format!(" by {}", describe_cause(&wanted.by)) };
         let text = if wanted.waits {
             format!("'{}'{by} is pending", wanted.level)
         } else {

@@ -233,7 +233,8 @@ impl DemoCluster {
     /// Prints a message from the demo process, as opposed to a member.
     fn announce(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
-        text.lines().try_for_each(|line| writeln!(out, "-- | {line}"))?;
+        let prefix = if self.is_verbose { "-- | " } else { "" };
+        text.lines().try_for_each(|line| writeln!(out, "{prefix}{line}"))?;
         out.flush()
     }
 

@@ -287,7 +287,12 @@ impl Mirror<'_> {
         let is_current = copy::is_unchanged(route, revision, 0).await?;
         let leases = writer.finish_leases().await?;
         let (keys, counts) = (describe_keys(&route.prefix), self.counts.get());
-        outln!("copied {keys} as of revision {revision} of {source}: {counts}; leases: {leases}");
+        let leases = match leases {
+            0 => String::new(),
+            1 => ", 1 lease copied".to_owned(),
+            _ => format!(", {leases} leases copied"),
+        };
+        outln!("copied {keys} as of revision {revision} of {source}: {counts}{leases}");
         if !is_current {
             errln!(
                 "Warning: {source} has changed since that revision. \

@@ -80,5 +80,6 @@ fn print<const N: usize>(names: [&str; N], rows: impl Iterator<Item = [Value; N]
     };
     let head = names.map(|name| name.to_uppercase().replace('_', " ").replace("TAKER", "WORKER"));
     let rows = Vec::from_iter(std::iter::once(head).chain(rows.map(|row| row.map(cell))));
+    session.hint_if(rows.len() == 1, "There are no jobs. To add one, run `solder queue add QUEUE VALUE`");
     output.list(&rows, session.style.format);
 }
