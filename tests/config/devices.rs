@@ -38,6 +38,8 @@ fn a_device_has_a_table_in_the_file() {
             "[devices.lamp]\ninitial = on",
             "line 2: device lamp: `line` is missing. Example: line = \"GPIO17\"",
         ),
+        ("[devices.lamp]\npin = 17", "line 2: device lamp: unknown key `pin`: did you mean `line`?"),
+        ("[devices.lamp]\nlnie = 17", "line 2: device lamp: unknown key `lnie`: did you mean `line`?"),
         (
             "[devices.lamp]\nline = pin6",
             "line 2: device lamp: line: pin 6 is not a GPIO line. It is a power or ground pin",
@@ -53,7 +55,7 @@ fn a_device_has_a_table_in_the_file() {
         ),
         (
             "[devices.lamp]\nline = GPIO1\ninitial = dim",
-            "line 3: device lamp: initial: \"dim\" is no level: write on, off",
+            "line 3: device lamp: initial: \"dim\" is not a valid level. Use on, off",
         ),
         (
             "[devices.lamp]\nline = GPIO1\ndebounce = 5\ninitial = on",

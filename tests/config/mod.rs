@@ -549,6 +549,7 @@ fn errors_name_the_place() {
     for (text, expected) in [
         ("\nmax-txn-ops = 'x'", "PATH: line 2: max-txn-ops: \"x\" is not a whole number from 1 to 128"),
         ("data_dir = '/x'", "PATH: line 1: unknown key `data_dir`: did you mean `data-dir`?"),
+        ("nmae = 'x'", "PATH: line 1: unknown key `nmae`: did you mean `name`?"),
         ("zzz = 1", "PATH: line 1: unknown key `zzz`"),
         ("config-file = 'x'", "PATH: line 1: `config-file` cannot be set in a config file"),
         (

@@ -165,7 +165,7 @@ fn a_board_without_the_majority_obeys_its_own_commands() {
     cluster.kill(2);
     until("the board is cut off", || command(&cluster, 0, "on").0 == 202);
     let (status, text) = command(&cluster, 0, "maybe");
-    assert!(status == 400 && text.contains("is no level"), "{status} {text}");
+    assert!(status == 400 && text.contains("is not a valid level"), "{status} {text}");
     // The command survives a power cut, and is shared once the others are back.
     cluster.kill(0);
     cluster.start(0);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Browser, LAMP, MARKUP, Server, board, call, hall, put, report, row, url};
-use crate::support::server::free_address;
+use crate::support::{cluster::Cluster, server::free_address, wait::until};
 
 const ADD_BOARD: &str =
     "[...document.querySelectorAll('main button')].some(button => button.innerText === 'Add a board')";
@@ -45,6 +45,28 @@ fn a_room_with_only_favourites_has_no_empty_heading() {
     // A wide screen shows the tile in its room.
     browser.set_screen(1280, false);
     browser.until(&format!("document.querySelector('.room .tile') && {rooms} === 'Garden,Kitchen'"));
+}
+
+#[test]
+fn a_room_counts_only_the_devices_that_it_lists() {
+    let Some(mut browser) = Browser::start() else { return };
+    let server = board(&["--name=kitchen"]);
+    put(&server, "devices/kitchen/GPIO17/label", r#"{"favourite":true}"#);
+    put(&server, "devices/kitchen/GPIO17/set", "on");
+    let count = "document.querySelector('.room summary .muted')?.textContent";
+    browser.set_screen(1280, false);
+    browser.open(&url(&server, ""));
+    browser.until(&format!("document.querySelector('.room .tile') && {count} === '1 on'"));
+    browser.set_screen(360, false);
+    browser.until(&format!("document.querySelector('main > .tiles .tile') && {count} === ''"));
+}
+
+#[test]
+fn an_invalid_command_names_the_valid_commands() {
+    let server = board(&["--name=kitchen"]);
+    let response = call(&server, "PUT", "/devices/kitchen/GPIO17?command=onn", "");
+    let expected = "is not a valid level. Use on, off or a percentage such as 40%, or toggle or pulse";
+    assert!(response.status == 400 && response.text().contains(expected), "{}", response.text());
 }
 
 #[test]
@@ -113,6 +135,33 @@ fn adding_a_board_is_not_offered_without_a_quorum() {
     let command = browser.value(&format!("{condition}.querySelector('.command code').innerText"));
     browser.value(&format!("{condition}.querySelector('.command').click()"));
     assert_eq!(browser.value("window.copied"), command);
+    assert_eq!(browser.errors, [""; 0]);
+}
+
+#[test]
+fn a_board_without_a_quorum_explains_it_briefly() {
+    let mut cluster = Cluster::of(3);
+    let address = free_address();
+    cluster.put(0, "services/music/m0", &address.to_string());
+    cluster.put(0, "demo/cut-off", "");
+    cluster.kill(1);
+    cluster.kill(2);
+    let server = cluster.server(0);
+    let service = format!(r#""details":"cannot connect to {address}. This board is cut off"#);
+    until("the overview has the conditions", || {
+        let overview = call(server, "GET", "/page/overview", "");
+        overview.text().contains(&service) && overview.text().contains(r#""details":"offline"#)
+    });
+
+    let Some(mut browser) = Browser::start() else { return };
+    browser.set_screen(360, false);
+    browser.open(&url(server, "boards"));
+    browser.until("/until you start m1 or m2\\./.test(document.body.textContent)");
+    let condition = "document.querySelector('.condition[data-code=no-quorum]')";
+    browser.until(&format!("{condition}?.querySelector('details')?.open === false"));
+    assert_eq!(browser.value(&format!("{condition}.querySelectorAll('p').length")), 1, "only the fix");
+    assert_eq!(browser.value("document.querySelector('.demo').querySelectorAll('button').length"), 0);
+    assert_eq!(browser.value("document.body.innerText.includes('version unknown')"), false);
     assert_eq!(browser.errors, [""; 0]);
 }
 

@@ -56,8 +56,8 @@ pub fn parse_level(raw: &str) -> Result<Level, String> {
     };
     let percent = || Level::from_percent(text.strip_suffix('%')?.trim().parse().ok()?);
     let level = is_on.map(Level::from).or_else(percent);
-    // The CLI matches "is no level", so keep this wording.
-    level.ok_or_else(|| format!("{:?} is no level: write on, off or for example 40%", excerpt(text)))
+    let valid = "on, off or a percentage such as 40%";
+    level.ok_or_else(|| format!("{:?} is not a valid level. Use {valid}", excerpt(text)))
 }
 
 /// The pull resistor of a line.
@@ -111,9 +111,9 @@ mod tests {
         ] {
             assert_eq!(parse_level(text).map(Level::as_millionths), Ok(millionths), "{text}");
         }
-        assert!(parse_level(&"x".repeat(1000)).is_err_and(|error| error.len() < 100));
+        assert!(parse_level(&"x".repeat(1000)).is_err_and(|error| error.len() < 120));
         for text in ["", "maybe", "101%", "-1%", "NaN%", "40"] {
-            assert!(parse_level(text).is_err_and(|error| error.contains("write on, off")), "{text}");
+            assert!(parse_level(text).is_err_and(|error| error.contains("Use on, off")), "{text}");
         }
     }
 

@@ -124,7 +124,11 @@ impl Catalogue {
                 listing.values_mut().flat_map(BTreeMap::values_mut).filter(|entry| entry.healthy).collect();
             self.probe(healthy.iter().map(|instance| &**instance)).await;
             for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
-                (instance.healthy, instance.error) = (false, "unreachable from this board".to_owned());
+                let target = instance.socket_addr().map_or("it".to_owned(), |address| address.to_string());
+                instance.healthy = false;
+                instance.error = format!(
+                    "cannot connect to {target}. This board is cut off from the cluster, so it probes services directly"
+                );
             }
         }
         for (service, board, instance) in self.registered(prefix).await? {

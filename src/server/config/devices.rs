@@ -301,6 +301,12 @@ impl Section<'_> {
     fn device(&self) -> Result<DeviceConfig, String> {
         let mut kinds = KINDS.iter().filter(|(kind, ..)| self.entry(kind).is_some());
         let Some(&(kind, groups, parse)) = kinds.next() else {
+            if let Some(entry) = self.entry("pin").or_else(|| self.entry("gpio")) {
+                let message = format_args!("unknown key `{}`: did you mean `line`?", entry.key);
+                return Err(self.error_at(Some(entry), message));
+            }
+            let all = KINDS.iter().flat_map(|(kind, groups, _)| [vec![*kind, "class"], groups.concat()]);
+            self.reject_unknown_keys(&Vec::from_iter(all.flatten()))?;
             return Err(self.error("`line` is missing. Example: line = \"GPIO17\""));
         };
         // The key of a second kind is an error, unless the first kind allows it, as `pwm` and `counter` allow `line`.
@@ -308,13 +314,18 @@ impl Section<'_> {
         if let Some((other, ..)) = kinds.find(|(other, ..)| !allowed.contains(other)) {
             return Err(self.error(format_args!("`{kind}` and `{other}` cannot be used together")));
         }
+        self.reject_unknown_keys(&allowed)?;
+        parse(self)
+    }
+
+    fn reject_unknown_keys(&self, allowed: &[&str]) -> Result<(), String> {
         for entry in &self.entries {
             if !allowed.iter().any(|key| key.eq_ignore_ascii_case(&entry.key)) {
                 let hint = unknown_key_hint(&entry.key, allowed.iter().copied());
                 return Err(self.error_at(Some(entry), format_args!("unknown key `{}`{hint}", entry.key)));
             }
         }
-        parse(self)
+        Ok(())
     }
 
     fn led(&self) -> Result<DeviceConfig, String> {

@@ -156,7 +156,8 @@ pub const KEYS: &[Key] = table! {
         Cluster "election-timeout" "MS" = "1000", in_profiles(): "Milliseconds without a heartbeat before an election starts";
         Cluster "strict-reconfig-check" "BOOL" = "true", switch(): "Reject membership changes that would lose the quorum";
         Cluster "max-learners" "N" = "1", alias("experimental-max-learners"):
-            "Maximum number of learners (members that hold the data but do not vote); default if boards join by URL: 100";
+            "Maximum number of learners (members that hold the data but do not vote). If boards join by URL, \
+             the default is 100";
         Cluster "voters" "N" = "0":
             "Maximum number of voters in a new cluster. Solder selects an odd number of voters \
              automatically. With 0, you select the voters yourself, unless boards join by URL: Solder then \

@@ -177,7 +177,7 @@ fn an_invalid_command_is_reported_and_replaced_by_the_level() {
     let mut hall = Hall::started(OutputRules::default());
     hall.put("hall/lamp/set", "on");
     for (text, error) in [
-        ("maybe", "is no level"),
+        ("maybe", "is not a valid level"),
         ("50%", "only be on or off"),
         ("pulse", "no `pulse`"),
         ("input", "an output"),

@@ -102,6 +102,7 @@ fn parse_command(text: &str) -> Result<Command, String> {
         ("input", "" | "none" | "pull-up" | "pull-down") => Command::Input(bare),
         ("press", "") => Command::Press(PRESS_DEFAULT),
         ("press", time) => Command::Press(input::parse_duration(time, input::SECOND)?.min(PRESS_MAX)),
+        (_, "") => Command::Action(Action::parse(text).map_err(|error| error + ", or toggle or pulse")?),
         _ => Command::Action(Action::parse(text)?),
     })
 }

@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn only_changes_that_last_are_due() {
-        let (offline, mut tracker) = ([BOARD_OFFLINE.with("it is offline", "")], AlertTracker::default());
+        let (offline, mut tracker) = ([BOARD_OFFLINE.with("offline", "")], AlertTracker::default());
         let mut due = |now_s, present: &[Condition], sent: &[Condition]| {
             let alerts = tracker.due(Duration::from_secs(now_s), present, sent);
             Vec::from_iter(alerts.into_iter().map(|(_, is_resolved)| is_resolved))

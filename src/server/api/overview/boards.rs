@@ -222,7 +222,7 @@ fn board_status(
 }
 
 fn offline_condition(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
-    let details = how.map_or("it is offline".to_owned(), |how| format!("it is offline ({how})"));
+    let details = how.map_or("offline".to_owned(), |how| format!("offline ({how})"));
     let remove = if has_leader {
         format!(". If it is lost for good, run `solder member remove {name}`")
     } else {

@@ -43,7 +43,7 @@ pub fn summarize(overview: &mut Value) {
 /// The conditions of the cluster or of one board. Version 0.2.0 sends only notes.
 pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     Vec::deserialize(&part["conditions"]).unwrap_or_else(|_| {
-        let offline = (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("it is offline", ""));
+        let offline = (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("offline", ""));
         items(&part["notes"]).iter().map(|note| Condition::from_note(text(note))).chain(offline).collect()
     })
 }

@@ -84,7 +84,7 @@ function boardRow(board) {
   const caption = [
     el("span", { class: "name", dir: "auto" }, board.name),
     subtitle(BOARD_STATES[board.state], board.role, board.isHere && "serves this web UI"),
-    subtitle(isolate(boardAddress(board)), bidi`version ${board.version || "unknown"}`),
+    subtitle(isolate(boardAddress(board)), board.version && bidi`version ${board.version}`),
     subtitle(capitalize(board.card || (board.written ? `wrote ${board.written}` : ""))),
   ];
   const button = el("button", { class: "caption grow", "data-id": board.id, "aria-haspopup": "dialog", onclick: () => openBoardDialog(board) }, caption);
@@ -103,7 +103,7 @@ function demoPanel() {
   const button = (label, name) => el("button", { "data-id": `demo ${name}`, onclick: () => writeKey("demo/cut-off", name).catch((error) => showError(message, error)) }, label);
   const [text, buttons] = cutOff
     ? [bidi`${cutOff} is cut off. The other boards keep working: try switching a lamp or changing a key.`, button(`Reconnect ${cutOff}`, "")]
-    : ["These boards run on your computer. Cut off a board to simulate a power failure.", allBoards().map(({ name, isHere }) => !isHere && button(`Cut off ${name}`, name))];
+    : ["These boards run on your computer. Cut off a board to simulate a power failure.", allBoards().map(({ name, isHere, state }) => !isHere && state !== "away" && button(`Cut off ${name}`, name))];
   return el("section", { class: "demo", "aria-label": "Demo" }, el("p", { role: "status" }, text), buttonRow(buttons), message);
 }
 
@@ -144,7 +144,7 @@ export const boardsSection = {
       this.cached("intro", [names, all.map(({ role }) => role), quorum(), hasQuorum(), model.disconnectedAt, canAddBoard()], intro),
       conditions.map((condition, index) => this.cached(`condition ${index}`, condition, () => conditionView(condition))),
       model.taskFailures.map((failure, index) => this.cached(`task ${index}`, failure, () => taskFailureView(failure))),
-      typeof demo === "string" && this.cached("demo", [demo, names], demoPanel),
+      typeof demo === "string" && this.cached("demo", [demo, names, all.map(({ state }) => state)], demoPanel),
     );
     const found = this.filter.apply(all, BOARDS_UNFILTERED_MAX, ({ name }) => [name]).sort((a, b) => boardOrder(a) - boardOrder(b));
     syncChildren(this.list, found.map((board) => this.cached(board.id, [board, boardAddress(board), queuedDevices(board), failoverTargets], () => boardRow(board))));

@@ -21,12 +21,23 @@ const conditionTitle = (code) => CONDITION_TITLES[code] || capitalize(code.repla
 
 const asSentence = (text) => prose(capitalize(text).replace(/[^.?!]$/, "$&."));
 
-function conditionBox(code, severity, title, details, advice) {
+/** Longer details are collapsed, so that the fix is visible on a phone. */
+const DETAILS_CHARS_MAX = 120;
+
+/** The conditions whose details the user has expanded. A condition is rendered again whenever its text changes. */
+const expandedConditions = {};
+
+const collapsedDetails = (id, text) => el("details", { open: expandedConditions[id], ontoggle: ({ target }) => (expandedConditions[id] = target.open) }, el("summary", {}, "Details"), text);
+
+function conditionBox(code, severity, title, details, advice, collapsed) {
   const heading = el("h3", {}, title, el("span", { class: "pill" }, capitalize(severity)));
-  return el("div", { class: "condition", "data-code": code, "data-severity": severity }, icon(severity), heading, el("p", {}, details), advice && el("p", {}, advice));
+  return el("div", { class: "condition", "data-code": code, "data-severity": severity }, icon(severity), heading, details && el("p", {}, details), advice && el("p", {}, advice), collapsed);
 }
 
-export const conditionView = ({ code, severity, details, fix }) => conditionBox(code, severity, conditionTitle(code), asSentence(details), fix && asSentence(fix));
+export function conditionView({ code, severity, subject, details, fix }) {
+  const collapsed = fix && details.length > DETAILS_CHARS_MAX && collapsedDetails(`${code} ${subject}`, asSentence(details));
+  return conditionBox(code, severity, conditionTitle(code), !collapsed && asSentence(details), fix && asSentence(fix), collapsed);
+}
 
 /** A failed `solder render` or mirror. Any client can write the message, so backticks in it do not mark commands. */
 export const taskFailureView = ({ host, task, why }) => conditionBox("task-failed", "error", bidi`Task failed: ${task}`, isolate(why), bidi`Check the command’s log on ${host}.`);

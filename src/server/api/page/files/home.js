@@ -147,10 +147,11 @@ export const homeSection = {
     const pinned = isWideScreen() ? [] : found.filter(({ favourite }) => favourite).sort(byText(({ name }) => name));
     syncChildren(this.tiles, pinned.map((device) => this.tile(device)));
     this.tiles.hidden = !pinned.length;
-    const names = found.filter((device) => !pinned.includes(device)).map(({ room }) => room);
+    const listed = found.filter((device) => !pinned.includes(device));
+    const names = listed.map(({ room }) => room);
     if (!this.filter.isActive()) names.push(...simulators.map(capitalize));
     const rooms = [...new Set(names)].sort(byText((name) => name));
-    const columns = arrangeInColumns(rooms.map((name) => this.room(name, found.filter(({ room }) => room === name), all.length > DEVICES_EXPANDED_MAX, simulators)));
+    const columns = arrangeInColumns(rooms.map((name) => this.room(name, listed.filter(({ room }) => room === name), all.length > DEVICES_EXPANDED_MAX, simulators)));
     while (this.rooms.children.length < columns.length) this.rooms.append(el("div"));
     while (this.rooms.children.length > columns.length) this.rooms.lastChild.remove();
     columns.forEach((elements, index) => syncChildren(this.rooms.children[index], elements));

@@ -84,7 +84,7 @@ function clusterNotice() {
   const replaced = findCondition("cluster-replaced");
   if (replaced) return errorNotice("This board’s cluster was replaced", conditionAdvice(replaced));
   const offline = allBoards().filter(({ state, role }) => state === "away" && role !== "learner").map(({ name }) => name);
-  const missing = -spare === offline.length ? nameList(offline) : [`${-spare} of `, nameList(offline)];
+  const missing = -spare === offline.length ? nameList(offline) : spare === -1 ? nameList(offline, " or ") : [`${-spare} of `, nameList(offline)];
   return errorNotice(`No quorum: ${online} of ${voters} voters online`, bidi`Writes are blocked until you start ${missing}. No data is lost, and you can still switch the devices on ${session.board}.`);
 }
 
