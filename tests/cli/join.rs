@@ -36,13 +36,11 @@ impl Service {
     fn new(state: &str, settings: &str) -> Service {
         let service = Service { board: Board::new(), dir: TempDir::new().expect("a temporary directory") };
         let write = |name: &str, text: &str| fs::write(service.dir.path().join(name), text).expect("room");
-        write("systemctl", SYSTEMCTL);
+        crate::support::runner::write_script(&service.dir.path().join("systemctl"), SYSTEMCTL);
         write("restarts", "");
         fs::create_dir(service.dir.path().join("data")).expect("room");
         write("state", state);
         write("solder.toml", &settings.replace("ADDRESS", &service.board.0.address().to_string()));
-        let executable = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(service.dir.path().join("systemctl"), executable).expect("it is ours");
         service
     }
 

@@ -1,6 +1,6 @@
 //! Long operations show their progress on a terminal, and can be interrupted.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
+use std::{fs, process::Command};
 
 use rustix::process::Signal;
 
@@ -31,12 +31,10 @@ fn with_stuck_service(board: &Board, arguments: &[&str]) -> Command {
     let dir = board.0.home().join("service");
     fs::create_dir_all(dir.join("data")).expect("a directory");
     let config = format!("listen-client-urls = 'http://{}'\n", board.0.address());
-    for (name, text) in
-        [("systemctl", SYSTEMCTL), ("restarts", ""), ("data/marker", ""), ("solder.toml", &config)]
-    {
+    for (name, text) in [("restarts", ""), ("data/marker", ""), ("solder.toml", &config)] {
         fs::write(dir.join(name), text).expect("a writable directory");
     }
-    fs::set_permissions(dir.join("systemctl"), fs::Permissions::from_mode(0o755)).expect("our file");
+    crate::support::runner::write_script(&dir.join("systemctl"), SYSTEMCTL);
     let mut command = board.command(arguments);
     command.env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap_or_default()));
     command.env("CONFIGURATION_DIRECTORY", &dir).env("STATE_DIRECTORY", dir.join("data"));

@@ -46,7 +46,10 @@ fn a_service_outlives_its_board() {
     );
 
     let overview = board.ok(&["status"]);
-    assert!(overview.starts_with("1 board: ") && overview.contains("\n1 service: good\n"), "{overview}");
+    assert!(
+        overview.starts_with("1 board: ") && overview.contains("\n1 service instance: good\n"),
+        "{overview}"
+    );
     let removed = board.ok(&["service", "rm", "web"]);
     assert!(removed.contains("web is no longer registered"), "{removed}");
     wait_for_output(&board, &["service", "resolve", "web"], |status, _| status != 0);
@@ -65,7 +68,7 @@ fn the_status_tells_what_has_failed() {
     until("the check fails", || board.condition("service-down").is_some_and(|why| why.contains("refused")));
     let (status, overview, _) = board.run(&["status"]);
     assert_eq!(status, 1, "{overview}");
-    assert!(overview.contains("\n1 service: 1 down\n\nerror [service-down] web on "), "{overview}");
+    assert!(overview.contains("\n1 service instance: 1 down\n\nerror [service-down] web on "), "{overview}");
     let (status, json, _) = board.run(&["status", "-w", "json"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!((status, json["services"][0]["instance"]["healthy"].as_bool()), (1, Some(false)));

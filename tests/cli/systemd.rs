@@ -1,6 +1,6 @@
 //! A board where Solder runs as a service. A script stands for systemd, and starts the real server.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Stdio};
+use std::{fs, path::PathBuf, process::Stdio};
 
 use tempfile::TempDir;
 
@@ -53,13 +53,11 @@ impl Service {
             address: free_address().to_string(),
         };
         let write = |name: &str, text: &str| fs::write(service.path(name), text).expect("room");
-        write("systemctl", SYSTEMCTL);
+        runner::write_script(&service.path("systemctl"), SYSTEMCTL);
         write("restarts", "");
         write("pid", "0");
         write("solder.toml", &format!("listen-client-urls = \"http://{}\"\n{config}", service.address));
         fs::create_dir(service.path("data")).expect("room");
-        let executable = fs::Permissions::from_mode(0o755);
-        fs::set_permissions(service.path("systemctl"), executable).expect("it is ours");
         service.systemctl("restart");
         service
     }

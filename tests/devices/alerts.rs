@@ -2,8 +2,7 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
-use super::recipes::write_script;
-use crate::support::{cluster::Cluster, server::skip_on_etcd, wait::until_ok};
+use crate::support::{cluster::Cluster, runner::write_script, server::skip_on_etcd, wait::until_ok};
 
 const SENDER: &str = "solder/alerts/sender";
 

@@ -5,7 +5,6 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
-    os::unix::fs::PermissionsExt as _,
     thread,
     time::Duration,
 };
@@ -291,8 +290,7 @@ fn programs_are_devices() {
         file("log")
     );
     for (name, script) in [("blinds", &*blinds), ("level", "#!/bin/sh\necho 1250\n")] {
-        fs::write(file(name), script).expect("room");
-        fs::set_permissions(file(name), fs::Permissions::from_mode(0o755)).expect("it is ours");
+        crate::support::runner::write_script(file(name).as_ref(), script);
     }
     let settings = format!(
         "[devices.blinds]\ncommand = \"{} left\"\n[devices.level]\nsensor-command = \"{}\"\nscale = 0.001\nunit = \"m\"\n",

@@ -1,10 +1,11 @@
 //! Runs the recipes of `docs/automations.md` as they are printed, on simulated lines.
 
-use std::{env, fs, os::unix::fs::PermissionsExt as _, path::Path, process::Command, time::SystemTime};
+use std::{env, fs, path::Path, process::Command, time::SystemTime};
 
 use tempfile::TempDir;
 
 use crate::support::{
+    runner::write_script,
     server::{Server, binary, skip_on_etcd},
     wait::{until, until_ok},
 };
@@ -15,12 +16,6 @@ fn blocks<'a>(heading: &str, kind: &str) -> Vec<&'a str> {
     let (_, rest) = PAGE.split_once(&format!("# {heading}\n")).expect("the heading");
     let section = rest.split("\n##").next().unwrap_or_default();
     section.split(&format!("```{kind}\n")).skip(1).filter_map(|block| block.split("```").next()).collect()
-}
-
-pub(super) fn write_script(path: &Path, text: &str) {
-    fs::write(path, text)
-        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o755)))
-        .expect("free space");
 }
 
 /// One board whose thermometer is a file.

@@ -1,6 +1,6 @@
 //! Timed commands, pulses and shutdown on real processes. Programs record what the hardware is told.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
+use std::{fs, path::PathBuf};
 
 use super::commands::is;
 use crate::{
@@ -19,8 +19,10 @@ impl Shed {
         let mut cluster = Cluster::of(3);
         let folder = cluster.home(0);
         let relay = folder.join("relay");
-        fs::write(&relay, format!("#!/bin/sh\necho $2 >> {}/$1\n", folder.display())).expect("free space");
-        fs::set_permissions(&relay, fs::Permissions::from_mode(0o755)).expect("it is ours");
+        crate::support::runner::write_script(
+            &relay,
+            &format!("#!/bin/sh\necho $2 >> {}/$1\n", folder.display()),
+        );
         let outputs = [
             ("lamp", ""),
             ("pump", ""),

@@ -90,7 +90,7 @@ fn a_token_that_strangers_have_filled_up() {
     site.serve(0, &["--discovery", &url]);
     let line = how_it_ended(&mut site, 0);
     assert!(
-        line.contains("17 other boards have registered") && line.contains("create a new token"),
+        line.contains("17 other boards have registered") && line.contains("Create a new token"),
         "{line}"
     );
 }

@@ -110,7 +110,7 @@ fn a_phone_goes_on_at_another_board() {
     assert!(log_in(&site, board, code).contains("already used"), "it works once");
     // Nobody else may leave a credential there.
     let left = ask(&site, &format!("{board}/page/keep"), Some(r#"{"token":"x.00"}"#));
-    assert!(left.contains("only another board"), "{left}");
+    assert!(left.contains("only a board of this cluster"), "{left}");
 }
 
 fn until_watched(site: &Site, boards: &[usize]) {

@@ -3,6 +3,7 @@
 use std::{
     env,
     ffi::{OsStr, c_int},
+    path::Path,
     process::Command,
     thread,
 };
@@ -23,6 +24,16 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
             command
         }
     }
+}
+
+/// Creates an executable script.
+///
+/// A child process writes the file. If this process opened it, a concurrent fork in another test could inherit the
+/// descriptor, and starting the script would fail with "Text file busy".
+pub fn write_script(path: &Path, text: &str) {
+    let script = r#"printf %s "$1" >"$0" && chmod 755 "$0""#;
+    let status = Command::new("/bin/sh").args(["-c", script]).arg(path).arg(text).status();
+    assert!(status.expect("a shell").success(), "cannot write {}", path.display());
 }
 
 /// A shell ignores SIGINT in background jobs, and `nohup` ignores SIGHUP. Children would inherit that, but tests send them both.

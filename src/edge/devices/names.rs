@@ -8,9 +8,8 @@ use solder_control::device::{DEVICES, DeviceName, Overview};
 /// Parses `kitchen/lamp`. The error is a message for the user.
 pub fn parse_device_name(raw: &str) -> Result<DeviceName, String> {
     let text = input::unquote(raw);
-    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text)).ok_or_else(|| {
-        format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp")
-    })
+    DeviceName::parse(text.strip_prefix(DEVICES).unwrap_or(text))
+        .ok_or_else(|| format!("{text:?} is not a device name: write BOARD/NAME, such as kitchen/lamp"))
 }
 
 /// The pin numbers of GPIO0 to GPIO27 on the 40-pin header of a Raspberry Pi or a compatible board. The remaining pins

@@ -72,7 +72,8 @@ impl StatusOverview {
         ];
         print_totals(&mut output, devices.len(), "device", &states);
         let services = self.services.as_ref().map_or(0, Vec::len);
-        print_totals(&mut output, services, "service", &[(self.count(conditions::SERVICE_DOWN), "down")]);
+        let down = [(self.count(conditions::SERVICE_DOWN), "down")];
+        print_totals(&mut output, services, "service instance", &down);
 
         for Condition { code, severity, subject, details, fix, .. } in &self.conditions {
             output.line("");
