@@ -215,11 +215,12 @@ fn apply_record(services: &mut InstanceMap, record: &RevRecord) {
     }
 }
 
-/// Probes an address by TCP. For a UDP service, a refused connection counts as success: it shows that the machine is
-/// up, which is all that can be checked.
+/// Probes an address by TCP. For a service that uses UDP or has no port, a refused connection counts as success: it
+/// shows that the machine is up, which is all that can be checked.
 async fn is_reachable(address: SocketAddr, udp: bool) -> bool {
     let connected = within(PROBE_TIMEOUT, Async::<TcpStream>::connect(address)).await;
-    let is_up = |error: io::Error| udp && error.kind() == io::ErrorKind::ConnectionRefused;
+    let has_tcp_port = !udp && address.port() != 0;
+    let is_up = |error: io::Error| !has_tcp_port && error.kind() == io::ErrorKind::ConnectionRefused;
     connected.is_some_and(|result| result.err().is_none_or(is_up))
 }
 
@@ -268,5 +269,6 @@ mod tests {
         // No test listens at this address.
         let closed = SocketAddr::from(([127, 0, 0, 7], address.port()));
         assert_eq!([false, true].map(|udp| smol::block_on(is_reachable(closed, udp))), [false, true]);
+        assert!(smol::block_on(is_reachable(SocketAddr::new(closed.ip(), 0), false)), "no port");
     }
 }
