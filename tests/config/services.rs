@@ -38,7 +38,8 @@ fn a_service_has_a_table_in_the_file() {
     for (text, expected) in [
         ("[service.web]\nport = 80\n[service.Web]\nport = 81", "another table already defines web"),
         ("[service.a_b]", "line 1: service a_b: \"a_b\" is not a valid name"),
-        ("[service.web]\nprot = 80", "line 2: service web: prot: unknown key. Valid keys are port, udp"),
+        ("[service.web]\nprot = 80", "line 2: service web: prot: unknown key: did you mean `port`?"),
+        ("[service.web]\nlisten = 80", "line 2: service web: listen: unknown key. Valid keys are port, udp"),
         ("[service.web]\ntag = v2", "line 2: service web: tag: unknown key: did you mean `tags`?"),
         ("[service.web]\nport = 0", "line 2: service web: port: 0 is too small"),
         ("[service.a_b]\nport = 1", "line 2: service a_b: \"a_b\" is not a valid name"),
