@@ -3,6 +3,7 @@
 
 mod access;
 mod board;
+mod card;
 mod commands;
 mod demo;
 mod disks;

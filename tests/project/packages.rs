@@ -15,8 +15,9 @@ fn scripts_are_valid_for_the_shell_that_runs_them() {
     let scripts = fs::read_dir(root("packaging/debian"))
         .expect("readable")
         .map(|entry| entry.expect("readable").path());
+    let others = ["build", "import", "install", "repository"].map(|name| root("packaging").join(name));
     let mut checked = 0;
-    for path in scripts.chain(["build", "install", "repository"].map(|name| root("packaging").join(name))) {
+    for path in scripts.chain(others) {
         let text = fs::read_to_string(&path).expect("UTF-8");
         let Some(shell) =
             ["#!/bin/sh\n", "#!/usr/bin/env bash\n"].iter().position(|line| text.starts_with(line))
@@ -28,7 +29,7 @@ fn scripts_are_valid_for_the_shell_that_runs_them() {
         assert!(text.contains("\nset -e"), "{}: an error must not pass unnoticed", path.display());
         checked += 1;
     }
-    assert_eq!(checked, 6);
+    assert_eq!(checked, 7);
 }
 
 /// What the package brings, the scripts use, and the unit names is the same.

@@ -7,6 +7,7 @@ use solder_base::input;
 use solder_base::input::{Rounding, format_duration};
 use solder_client::rpc::{InviteRequest, InviteResponse, InviteRevokeRequest, InviteStatus};
 
+use super::card::{self, CardArgs};
 use crate::{CliError, CliResult, Response, Session, output::print::Row, print_line, values};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -18,10 +19,10 @@ pub(crate) struct InviteArgs {
     #[command(flatten)]
     add: AddArgs,
     /// The same as 'solder invite list'.
-    #[arg(long, conflicts_with_all = ["revoke", "uses", "role"])]
+    #[arg(long, conflicts_with_all = ["revoke", "uses", "role", "card"])]
     list: bool,
     /// The same as 'solder invite remove ID'.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", conflicts_with = "card")]
     revoke: Option<String>,
 }
 
@@ -52,6 +53,8 @@ struct AddArgs {
     /// board stores all data but never votes.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Role::Auto)]
     role: Role,
+    #[command(flatten)]
+    card: CardArgs,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -91,6 +94,9 @@ async fn add(args: AddArgs, session: &Session) -> CliResult {
         uses: args.uses,
         replica: args.role == Role::Replica,
     };
+    if card::prepare(&args.card, &request, session).await? {
+        return Ok(());
+    }
     let response = session.client.invite(&request).await?;
     session.print(&Response::Invited(&response))?;
     print_instructions(&request, &response);

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod admin;
+mod card;
 pub(crate) mod discovery;
 pub(crate) mod endpoint;
 pub(crate) mod invite;

@@ -1,0 +1,228 @@
+#!/usr/bin/env bash
+# Boots Debian machines from boot partitions that `solder invite --card` or a text editor has prepared.
+#
+# Usage: tests/system/first-boot.sh PACKAGE.deb
+#
+# Requires root. The machines are containers run by tests/tools/debian-host, with Debian's cloud-init and no internet access.
+# A directory stands in for the FAT partition, and killing a machine stands in for a power cut.
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_root
+source tests/system/machines.sh
+machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
+all=(fbimage fbhub fbshed fbhall fbattic fbold fbhand)
+next_id=201
+"$host" rm "${all[@]}"
+trap '"$host" rm "${all[@]}" >/dev/null' EXIT
+
+card() { echo "$machines/$1/boot/firmware"; }
+boot() { "$host" up "$1" >/dev/null; }
+power_cycle() { "$host" kill "$1" && boot "$1"; }
+status_says() { soon "$2" "$1" cat /boot/firmware/solder-status.txt; }
+
+# Creates the stopped machine fbimage, whose cloud-init reads /boot/firmware as in Raspberry Pi OS.
+build_image() {
+    local root=$machines/fbimage
+    "$host" up fbimage 200 >/dev/null
+    mkdir -p "$root"/{root/debs/partial,etc/cloud/cloud.cfg.d,boot/firmware}
+    # With only these data sources, cloud-init never contacts a metadata service.
+    cat >"$root/etc/cloud/cloud.cfg.d/99_card.cfg" <<END
+datasource_list: [NoCloud, None]
+datasource: {NoCloud: {seedfrom: "file:///boot/firmware/"}}
+network: {config: disabled}
+END
+    apt-get -qq -y -o Dir::State::status="$root/var/lib/dpkg/status" -o Dir::Cache::archives="$root/root/debs" \
+        -o Dir::Cache::pkgcache= -o APT::Sandbox::User=root --download-only --no-install-recommends install cloud-init
+    on fbimage sh -c 'DEBIAN_FRONTEND=noninteractive apt-get -qy -o Dir::Cache::archives=/root/debs --no-install-recommends \
+        -o DPkg::Options::=--force-unsafe-io install /root/debs/*.deb && rm -r /root/debs' >"$root/root/apt.log" 2>&1 ||
+        fail "cannot install cloud-init: $(tail "$root/root/apt.log")"
+    # debian-host configures the network only after the boot, but a board that is joining needs it to finish booting.
+    cat >"$root/etc/systemd/system/lan.service" <<'END'
+[Service]
+ExecStart=sh -c 'ip address replace 10.88.0.$$(cat /.id)/24 dev host0 && ip link set host0 up'
+[Install]
+WantedBy=multi-user.target
+END
+    on fbimage systemctl --quiet enable lan.service
+    "$host" kill fbimage
+    : >"$root/etc/machine-id"
+    say "the image has cloud-init"
+}
+
+# flash MACHINE [cloud-init]: creates a machine that has never booted.
+flash() {
+    local root=$machines/$1
+    cp -a --reflink=auto "$machines/fbimage" "$root"
+    echo $((next_id++)) >"$root/.id"
+    echo "$1" >"$root/etc/hostname"
+    echo 'console=tty1 rootwait' >"$(card "$1")/cmdline.txt"
+    if [ "${2:-}" = cloud-init ]; then
+        echo "instance-id: $1" >"$(card "$1")/meta-data"
+        printf '%s\n' '#cloud-config' "hostname: $1" 'locale: false' 'users: [{name: pi}]' 'runcmd: [[touch, /root/runcmd]]' \
+            'bootcmd: [[touch, /root/bootcmd]]' >"$(card "$1")/user-data"
+    else
+        touch "$root/etc/cloud/cloud-init.disabled"
+    fi
+}
+
+# prepare MACHINE FLAG...: moves the machine's card to fbhub, runs `solder invite --card` there, and moves the card back.
+prepare() {
+    mv "$(card "$1")" "$machines/fbhub/root/card"
+    expect 'The card is ready' fbhub solder invite --card /root/card "${@:2}"
+    mv "$machines/fbhub/root/card" "$(card "$1")"
+}
+
+# has_joined MACHINE NAME
+has_joined() {
+    status_says "$1" 'Solder is running'
+    soon welcome "$1" solder get greeting
+    expect "$2" fbhub solder member list
+    soon clean "$1" sh -c '! ls /boot/firmware | grep -v solder-status.txt | grep solder && echo clean'
+}
+
+# cut_power_at MACHINE PATTERN: boots the machine, and kills it as soon as a file matches the pattern.
+cut_power_at() {
+    local deadline=$((SECONDS + 120)) booting
+    "$host" up "$1" >/dev/null 2>&1 &
+    booting=$!
+    until compgen -G "$machines/$1$2" >/dev/null; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "$1 never had $2"
+        sleep 0.01
+    done
+    "$host" kill "$1"
+    kill "$booting" 2>/dev/null || true
+    wait "$booting" || true
+    say "$1 was killed at $2"
+}
+
+has_no_data() { [ ! -e "$machines/$1/var/lib/solder/member.toml" ] || fail "$1 has created a cluster of its own"; }
+
+test_cloud_init() {
+    local machine
+    printf '%s\n' 'gpio = "simulated"' '[devices.lamp]' 'line = "GPIO17"' 'direction = "output"' >"$machines/fbhub/root/shed.toml"
+    for machine in fbshed fbhall fbattic; do
+        flash "$machine" cloud-init
+        prepare "$machine" --name "${machine#fb}" --package /root/solder.deb
+    done
+    prepare fbshed --name shed --package /root/solder.deb --config /root/shed.toml
+    boards=(fbshed)
+    boot fbshed
+    has_joined fbshed shed
+    soon 'shed/lamp is on' fbhub solder gpio set shed/lamp on
+    expect pi fbshed sh -c 'ls /root/runcmd /root/bootcmd && id pi'
+    expect 'root:solder 640' fbshed stat -c '%U:%G %a' /etc/solder/solder.toml
+
+    boards=(fbhall)
+    cut_power_at fbhall '/usr/bin/solder*'
+    [ -e "$(card fbhall)/solder.deb" ] || fail "the installation had finished before fbhall was killed"
+    cut_power_at fbhall '/etc/solder/import-pending*'
+    boot fbhall
+    has_joined fbhall hall
+
+    boards=(fbattic)
+    "$host" link fbhub down
+    boot fbattic
+    status_says fbattic 'It keeps trying'
+    has_no_data fbattic
+    "$host" link fbhub up
+    has_joined fbattic attic
+    power_cycle fbattic
+    soon welcome fbattic solder get greeting
+    expect '' fbattic sh -c '! systemctl --failed | grep solder'
+}
+
+test_firstrun() {
+    local script
+    boards=(fbold)
+    flash fbold
+    prepare fbold --name old --package /root/solder.deb
+    boot fbold
+    # A container has no kernel command line, so this does what systemd.run= would.
+    script=$(grep -o 'systemd.run=[^ ]*' "$(card fbold)/cmdline.txt")
+    on fbold "${script#*=}"
+    [ "$(cat "$(card fbold)/cmdline.txt")" = 'console=tty1 rootwait' ] || fail "firstrun.sh has not restored cmdline.txt"
+    power_cycle fbold
+    has_joined fbold old
+    expect '' fbold test ! -e /etc/systemd/system/solder-install.service -a ! -e /boot/firmware/firstrun.sh
+}
+
+# write_on_windows MACHINE LINE...
+write_on_windows() { printf '%s\r\n' "${@:2}" | iconv -f UTF-8 -t UTF-16 >"$(card "$1")/solder.toml.txt"; }
+
+has_no_secret() {
+    local fragment=${2#*#}
+    ! grep -r "${fragment%.*}" "$(card "$1")/solder-status.txt" || fail "the status file has the secret"
+    sed 's/^/       /' "$(card "$1")/solder-status.txt"
+}
+
+test_text_editor() {
+    local url expired
+    boards=(fbhand)
+    expired=$(on fbhub solder invite --uses 1 --ttl 2s 2>/dev/null)
+    url=$(on fbhub solder invite --uses 1 2>/dev/null)
+    flash fbhand
+    cp "$package" "$machines/fbhand/root/solder.deb"
+    chroot "$machines/fbhand" dpkg --install /root/solder.deb >/dev/null 2>&1
+
+    write_on_windows fbhand "board = \"$url\""
+    boot fbhand
+    status_says fbhand 'line 1'
+    has_no_secret fbhand "$url"
+    has_no_data fbhand
+
+    : >"$(card fbhand)/solder.toml.txt"
+    power_cycle fbhand
+    status_says fbhand 'has no settings'
+    has_no_data fbhand
+
+    soon expired fbhub sh -c "solder invite list | grep -q $(basename "${expired%#*}") || echo expired"
+    write_on_windows fbhand "discovery = \"$expired\""
+    power_cycle fbhand
+    status_says fbhand 'has expired'
+    has_no_secret fbhand "$expired"
+    has_no_data fbhand
+
+    write_on_windows fbhand 'name = "hand"' "discovery = \"$url\""
+    power_cycle fbhand
+    has_joined fbhand hand
+}
+
+# fbhand becomes a cluster of its own, and is then given files that it cannot use.
+test_existing_data() {
+    local url
+    url=$(on fbhub solder invite --uses 1 2>/dev/null)
+    on fbhand sh -c 'systemctl stop solder && rm -r /var/lib/solder && cp /usr/share/solder/solder.toml /etc/solder &&
+        systemctl start solder && solder put own precious' >/dev/null
+    echo 'nonsense = 1' >"$(card fbhand)/solder.toml"
+    power_cycle fbhand
+    status_says fbhand 'unknown key'
+    soon precious fbhand solder get own
+
+    printf '\xef\xbb\xbfdiscovery = "%s"\r\n' "$url" >"$(card fbhand)/solder.toml"
+    on fbhand sh -c 'mount -o bind,ro /boot/firmware /boot/firmware && systemctl restart solder && umount /boot/firmware'
+    soon 'is read-only' fbhand journalctl -u solder-import
+    on fbhand sh -c 'mount -t tmpfs tmpfs /etc/solder && systemctl restart solder && umount --lazy /etc/solder'
+    status_says fbhand 'RAM overlay'
+    on fbhand systemctl start solder
+    [ -e "$(card fbhand)/solder.toml" ] || fail "solder.toml was imported without a restart"
+
+    on fbhand systemctl restart solder
+    status_says fbhand 'data of another cluster'
+    soon precious fbhand solder get own
+    expect '' fbhand cmp /usr/share/solder/solder.toml /etc/solder/solder.toml.old
+}
+
+build_image
+flash fbhub
+boot fbhub
+"$host" push fbhub "$package" /root/solder.deb
+install fbhub
+expect OK fbhub solder put greeting welcome
+test_cloud_init
+test_firstrun
+test_text_editor
+test_existing_data
+say "passed"
