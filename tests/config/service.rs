@@ -39,7 +39,13 @@ fn the_example_is_a_valid_configuration_file() {
 #[test]
 fn the_units_are_valid() {
     let directory = TempDir::new().expect("a temporary directory");
-    let names = ["solder.service", "lamp.service", "solder-command.socket", "solder-command@.service"];
+    let names = [
+        "solder.service",
+        "lamp.service",
+        "solder-command.socket",
+        "solder-command@.service",
+        "solder-singleton@.service",
+    ];
     let paths = names.map(|name| {
         let unit = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("systemd").join(name))
             .expect("readable");

@@ -1,0 +1,355 @@
+#!/usr/bin/env bash
+# Tests solder-singleton@.service on three Debian machines. A fourth machine is a client of the floating IP.
+#
+# Usage: tests/system/singleton.sh PACKAGE.deb [FAILOVERS]
+#
+# The failovers (default: 5) take turns: power cut, cut cable, unit crash, kill -9 of the lock, and a unit that ignores SIGTERM.
+# Checks of settings, manual commands and authentication follow. The machines share one clock, so their timestamps show whether two
+# of them ever ran the unit or had the address at the same time.
+#
+# Requires root. The machines are containers run by tests/tools/debian-host.
+# shellcheck disable=SC2016 # the machines expand the variables in single quotes
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[[ $# -ge 1 && ${2:-5} =~ ^[0-9]+$ ]] || usage
+package=$(realpath "$1") failovers=${2:-5}
+cd "$(dirname "$0")/../.."
+require_root
+source tests/system/machines.sh
+boards=(sg1 sg2 sg3)
+machines=${DEBIAN_HOST_DIR:-$cache_home/debian-host}
+address=10.88.0.253 name=my-web@a-b
+singleton=solder-singleton@$name.service settings=/etc/solder/singleton/$name
+work=$(mktemp -d)
+
+# with_cgroup2 SCRIPT ARGUMENT...: boards use cgroup v2. In a container with v1, systemd can miss that a unit has no processes left.
+with_cgroup2() {
+    unshare --mount --propagation slave sh -ec "[ -e /sys/fs/cgroup/cgroup.procs ] || mount -t cgroup2 none /sys/fs/cgroup; $1" - "${@:2}"
+}
+
+clean_up() {
+    local status=$? board
+    for board in "${boards[@]}"; do
+        [ "$status" = 0 ] || on "$board" journalctl -u 'solder-singleton@*' -o short-precise --no-pager -n 25 || true
+    done
+    "$host" rm "${boards[@]}" sgclient
+    with_cgroup2 'find /sys/fs/cgroup/singleton-sg* -depth -type d -delete' || true
+    rm -rf "$work"
+}
+trap clean_up EXIT
+
+# Each machine needs its own control group. Otherwise, units with the same name would share one.
+boot() {
+    with_cgroup2 'group=$(mktemp -d "/sys/fs/cgroup/singleton-$2-XXXXXX")
+        echo $$ >"$group/cgroup.procs"; exec "$1" up "$2"' "$host" "$1" >/dev/null
+}
+
+# write MACHINE PATH: copies standard input to a file on the machine.
+write() { command install -D -m 644 /dev/stdin "$machines/$1$2"; }
+
+# wait_for DESCRIPTION COMMAND...
+wait_for() {
+    local deadline=$((SECONDS + 60))
+    until "${@:2}" >/dev/null 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || fail "timed out waiting for $1"
+        sleep 0.2
+    done
+}
+
+set_up_board() {
+    "$host" push "$1" "$package" /root/solder.deb
+    "$host" push "$1" "$work"/iputils-arping_*.deb /root/arping.deb
+    on "$1" dpkg -i /root/arping.deb >/dev/null
+    install "$1"
+    write "$1" /root/web <<'END'
+trap '[ -e /root/ignore-sigterm ] || exit 0' TERM
+perl -MIO::Socket::INET -e '$s = IO::Socket::INET->new(LocalPort => 8080, Listen => 9, ReuseAddr => 1) or die;
+    print {$s->accept} "$ARGV[0]\n" while 1' "$HOSTNAME" &
+while [ ! -e /root/broken ]; do
+    echo "$EPOCHREALTIME $HOSTNAME $INVOCATION_ID" >>/root/unit.log
+    sleep 0.05
+done
+exit 1
+END
+    write "$1" /etc/systemd/system/my-web@.service <<'END'
+[Service]
+ExecStart=/bin/bash /root/web
+KillMode=mixed
+TimeoutStopSec=1h
+Restart=always
+[Install]
+WantedBy=multi-user.target
+END
+    write "$1" /etc/systemd/system/addresses.service <<'END'
+[Service]
+ExecStart=/bin/ip -4 -tshort -oneline monitor address
+StandardOutput=append:/root/address.log
+[Install]
+WantedBy=multi-user.target
+END
+    printf '\xef\xbb\xbffloating_ip = "%s/24"\r\n' "$address" | write "$1" "$settings"
+    on "$1" systemctl -q enable --now addresses
+}
+
+set_up() {
+    local machine url job jobs=()
+    (cd "$work" && apt-get -qq -o APT::Sandbox::User=root download iputils-arping)
+    "$host" rm "${boards[@]}" sgclient
+    # The first machine creates the LAN, which must not happen in a private mount namespace.
+    "$host" up sgclient >/dev/null
+    for machine in "${boards[@]}"; do
+        boot "$machine"
+        set_up_board "$machine" &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job"; done
+    url=$(on sg1 solder invite 2>/dev/null | tail -n 1)
+    for machine in sg2 sg3; do on "$machine" solder join - <<<"$url" >/dev/null 2>&1 || fail "$machine did not join"; done
+    on sg1 solder access new laptop >/dev/null 2>&1
+    wait_for 'three voters' has_three_voters
+    write sgclient /root/client <<END
+while sleep 0.1; do
+    board=\$(timeout 0.5 bash -c 'read -r board </dev/tcp/$address/8080 && echo \$board') && echo "\$EPOCHREALTIME \$board"
+done >>/root/client.log 2>/dev/null
+END
+    on sgclient systemd-run -q bash /root/client
+    on sg1 systemd-analyze verify --man=no "$singleton" >"$work/verify" 2>&1 || true
+    [ ! -s "$work/verify" ] || fail "systemd-analyze verify: $(cat "$work/verify")"
+    for machine in "${boards[@]}"; do on "$machine" systemctl -q enable --now "$singleton"; done
+    settle
+    say "$holder runs the unit, in a cluster with an access token"
+}
+
+has_three_voters() { [ "$(on sg1 solder member list | grep -c ', false')" = 3 ]; }
+
+# Succeeds if the client got a response after time $1 from a board other than $2. Sets `holder`.
+is_served() {
+    local time
+    read -r time holder < <(tail -n 1 "$machines/sgclient/root/client.log")
+    [[ ${time/./} -gt ${1/./} && $holder != "${2:-}" ]]
+}
+
+# Every board must be connected and in the queue.
+is_queued() {
+    local board
+    for board in "${boards[@]}"; do
+        on "$board" systemctl -q is-active "$singleton" || return
+        [ "$(on "$board" solder ${root_user:+--user "$root_user"} get --prefix --keys-only singleton/ | grep -c .)" = 3 ] || return
+    done
+}
+
+settle() {
+    wait_for 'three boards in the queue' is_queued
+    wait_for 'a response' is_served "$EPOCHREALTIME"
+    standby=sg1
+    [ "$holder" != sg1 ] || standby=sg2
+}
+
+# Prints "START END BOARD" for each run of the unit.
+unit_intervals() {
+    awk '!($3 in start) { start[$3] = $1 } { end[$3] = $1 " " $2 } END { for (id in start) print start[id], end[id] }' \
+        "$machines"/sg[123]/root/unit.log
+}
+
+# Prints "START END BOARD" for each time that a board had the address.
+address_intervals() {
+    local board
+    for board in "${boards[@]}"; do
+        grep -F " $address/" "$machines/$board/root/address.log" >"$work/events" || continue
+        paste <(tr -d '[]' <"$work/events" | cut -d' ' -f1 | date -u -f - +%s.%6N) "$work/events" |
+            awk -v board="$board" -v now="$EPOCHREALTIME" '
+                /Deleted/ { if (start) print start, $1, board; start = ""; next }
+                !start { start = $1 }
+                END { if (start) print start, now, board }'
+    done
+}
+
+# Prints the intervals that begin before an earlier one has ended.
+overlaps() { sort -n | awk '$1 <= end { print $3 " overlaps " board " at " $1 } $2 > end { end = $2; board = $3 }'; }
+
+check_overlaps() {
+    local found
+    found=$(unit_intervals | overlaps | sed 's/^/unit: /' && address_intervals | overlaps | sed 's/^/address: /')
+    [ -z "$found" ] || fail "$found"
+}
+
+# moves DESCRIPTION COMMAND...: the command breaks the board `old`, and another board must take over.
+moves() {
+    local begun=$EPOCHREALTIME gap
+    old=$holder
+    "${@:2}"
+    wait_for "a failover after: $1" is_served "$begun" "$old"
+    gap=$(awk -v begun="$begun" '$1 > begun && $1 - last > gap { gap = $1 - last } { last = $1 } END { printf "%.1f", gap }' \
+        "$machines/sgclient/root/client.log")
+    say "$1: $old to $holder, gap $gap s"
+    echo "$gap $1" >>"$work/gaps"
+    [ "${gap%.*}" -lt 20 ] || fail "the gap must be under 20 s"
+    check_overlaps
+}
+
+cut_power() {
+    "$host" kill "$1"
+    echo "[$(date -u +%FT%T.%6N)] Deleted by a power cut: $address/32" >>"$machines/$1/root/address.log"
+}
+
+kill_lock() {
+    on "$1" bash -c 'main=$(systemctl show --value -p MainPID "$1")
+        for pid in $(<"/proc/$main/task/$main/children"); do
+            if grep -qsa "^solder.lock" "/proc/$pid/cmdline"; then kill "-$2" "$pid" && exit; fi
+        done; exit 1' - "$singleton" "$2"
+}
+
+signal_main() { on "$1" systemctl kill --kill-who=main --signal "$3" "$2"; }
+
+ignore_sigterm() { touch "$machines/$holder/root/ignore-sigterm"; }
+
+recover() {
+    rm -f "$machines"/sg[123]/root/{ignore-sigterm,broken}
+    "$host" link "$old" up
+    on "$old" systemctl start solder
+    wait_for "the singleton on $old" on "$old" systemctl start "$singleton"
+    settle
+}
+
+failover() {
+    case $(($1 % 10)) in
+        0 | 5) moves 'power cut' cut_power "$holder" ;;
+        1 | 6) moves 'cut cable' "$host" link "$holder" down ;;
+        2 | 7) moves 'unit crash' signal_main "$holder" "$name" KILL ;;
+        3 | 8) moves 'kill -9 of the lock' kill_lock "$holder" KILL ;;
+        4) ignore_sigterm; moves 'SIGTERM ignored, cut cable' "$host" link "$holder" down ;;
+        9) ignore_sigterm; moves 'SIGTERM ignored, singleton stopped' on "$holder" systemctl stop "$singleton" ;;
+    esac
+    if (($1 % 5 == 0)); then boot "$old"; fi
+    recover
+}
+
+# stubborn DESCRIPTION COMMAND...: a failover of a unit that ignores SIGTERM.
+stubborn() {
+    ignore_sigterm
+    moves "$@"
+    recover
+}
+
+test_manual_commands() {
+    local board
+    for board in "${boards[@]}"; do
+        echo STOP_TIMEOUT=2s >>"$machines/$board$settings"
+        on "$board" systemctl restart "$singleton"
+    done
+    settle
+    stubborn 'kill -9 of the script' signal_main "$holder" "$singleton" KILL
+    stubborn 'frozen script' signal_main "$holder" "$singleton" STOP
+    stubborn 'SIGTERM to the script and the lock' on "$holder" systemctl kill "$singleton"
+    stubborn 'singleton restarted' on "$holder" systemctl restart "$singleton"
+    stubborn 'unit stopped' on "$holder" systemctl stop "$name"
+    stubborn 'Solder stopped' on "$holder" systemctl stop solder
+    moves 'unit keeps failing' touch "$machines/$holder/root/broken"
+    recover
+
+    on "$holder" systemctl restart "$name"
+    on "$holder" systemctl restart solder
+    settle
+    ! on "$standby" systemctl start "$name" 2>/dev/null || fail 'the unit starts without the lock'
+    on "$standby" systemctl stop "$singleton"
+    ! on "$standby" systemctl restart "$name" 2>/dev/null || fail 'the unit starts while the singleton is stopped'
+    check_overlaps
+    say 'restarts cause no overlap, and the unit does not start without the lock'
+}
+
+# rejects TEXT INSTANCE [SETTING]: the singleton on the standby board must fail to start, and log the text.
+rejects() {
+    local unit=solder-singleton@$2.service since=$EPOCHREALTIME
+    echo "${3:-}" | write "$standby" "/etc/solder/singleton/${2%.service}"
+    ! on "$standby" timeout 5 systemctl start "$unit" 2>/dev/null || fail "$unit starts with: ${3:-}"
+    wait_for "the error: $1" on "$standby" sh -c 'journalctl -t solder-singleton --since "@$1" | grep -F "$2"' - "$since" "$1"
+    on "$standby" systemctl stop "$unit"
+}
+
+test_settings() {
+    cp "$machines/$standby$settings" "$work/settings"
+    rejects 'nothing.service is missing' nothing
+    rejects 'addresses.service is enabled' addresses.service
+    rejects 'unknown setting FLOATING' "$name" FLOATING=1
+    rejects 'Use 10 to 300 seconds' "$name" TTL=3
+    rejects 'Write an IPv4 address' "$name" FLOATING_IP=10.88.0.256
+    rejects 'not in a network of this board' "$name" FLOATING_IP=10.89.0.5
+    rejects 'is reserved' "$name" FLOATING_IP=10.88.0.255
+    rejects 'already has' "$name" "FLOATING_IP=10.88.0.$(cat "$machines/$standby/.id")"
+    write "$standby" "$settings" <"$work/settings"
+    on "$standby" systemctl start "$singleton"
+    settle
+    say 'bad settings are rejected'
+}
+
+# Solder restarts while its board has the floating IP, so that it looks up its addresses again.
+test_advertised_addresses() {
+    local own route
+    for route in 'without a default route' 'with a default route'; do
+        own=10.88.0.$(cat "$machines/$holder/.id")
+        [[ $route == without* ]] || on "$holder" ip route add default via 10.88.0.254
+        on "$holder" systemctl restart solder
+        on "$holder" sh -c 'solder member list && solder status -w json && solder invite && solder access new "t$$"' >"$work/advertised" 2>&1
+        on "$standby" getent ahostsv4 "$holder.local" >>"$work/advertised"
+        [ -n "$(on "$holder" ip address show to "$address")" ] || fail "$holder lost the address when Solder restarted"
+        grep -qwF "$own" "$work/advertised" || fail "$own is not advertised: $(cat "$work/advertised")"
+        ! grep -F "$address" "$work/advertised" || fail 'the floating IP is advertised'
+        say "the floating IP is not advertised $route"
+    done
+}
+
+# The floating IP is on a second interface, which loses its link while the cluster stays reachable.
+test_second_interface() {
+    local unit=solder-singleton@idle.service.service
+    printf '[Service]\nExecStart=/bin/sleep infinity\n' | write sg1 /etc/systemd/system/idle.service
+    printf 'FLOATING_IP=10.90.0.5\nINTERFACE=second\n' | write sg1 /etc/solder/singleton/idle
+    on sg1 sh -ec 'ip link add second up type veth peer name far; ip link set far up; ip address add 10.90.0.2/24 dev second'
+    on sg1 systemctl start "$unit"
+    wait_for 'idle.service to start' on sg1 systemctl is-active idle
+    on sg1 ip link set far down
+    wait_for 'idle.service to stop' on sg1 sh -c '! systemctl is-active idle && ! ip address | grep -F 10.90.0.5/'
+    on sg1 systemctl stop "$unit"
+    say 'a name with .service works, and its unit stops when the link of the floating IP is down'
+}
+
+test_authentication() {
+    local board command
+    for command in 'user add root:secret' 'user grant-role root root' 'role add singleton' 'user add singleton:secret' \
+        'role grant-permission singleton readwrite singleton/ --prefix' 'user grant-role singleton singleton' 'auth enable'; do
+        on sg1 sh -c "solder $command" >/dev/null
+    done
+    root_user=root:secret
+    for board in "${boards[@]}"; do
+        echo SOLDER_USER=singleton:secret >>"$machines/$board$settings"
+        on "$board" systemctl restart "$singleton"
+    done
+    settle
+    moves 'unit crash, with authentication' signal_main "$holder" "$name" KILL
+    recover
+}
+
+# Starts a second holder on purpose.
+test_overlap_check() {
+    local begun=$EPOCHREALTIME
+    on "$standby" touch "/run/solder-singleton/$name/held"
+    on "$standby" systemctl start "$name"
+    on "$standby" ip address add "$address/32" dev host0
+    wait_for 'a unit overlap' eval 'unit_intervals | overlaps | grep .'
+    wait_for 'an address overlap' eval 'address_intervals | overlaps | grep .'
+    say "the check detects a second holder that started at $begun: $(unit_intervals | overlaps)"
+}
+
+set_up
+for ((round = 0; round < failovers; round++)); do failover "$round"; done
+if [ "$failovers" -gt 0 ]; then
+    say "$failovers failovers, $(unit_intervals | wc -l) runs of the unit, $(address_intervals | wc -l) of the address, no overlap"
+    sort -n "$work/gaps" | awk '{ gap = $1; $1 = ""; gaps[$0] = gaps[$0] " " gap } END { for (kind in gaps) print kind ":" gaps[kind] }'
+fi
+test_advertised_addresses
+test_manual_commands
+test_settings
+test_second_interface
+test_authentication
+check_overlaps
+test_overlap_check
+say passed
