@@ -28,7 +28,9 @@ async fn polled_all_the_time<T>(work: impl Future<Output = T>) -> T {
 
 /// Repeats a put until it succeeds, as clients do.
 async fn put_in_the_end(member: &Member) {
-    while put(member, "last", "1").await.is_err() {
+    let started = std::time::Instant::now();
+    while let Err(error) = put(member, "last", "1").await {
+        assert!(started.elapsed() < Duration::from_secs(120), "writes do not resume: {error}");
         Timer::after(Duration::from_millis(5)).await;
     }
 }
