@@ -101,7 +101,7 @@ fn invitations_that_have_ended() {
     assert_eq!(said.status, 0, "{said:?}");
     is_refused(&mut site, 1, &["--discovery", &url], &["has no valid token", "solder invite"]);
     let again = site.command(0, &["invite", "--revoke", id_in(&url)]);
-    assert!(again.status != 0 && again.errors.contains("--list"), "{again:?}");
+    assert!(again.status != 0 && again.errors.contains("invite list"), "{again:?}");
 
     let once = site.invite(0, &["--uses=1"]);
     site.join(1, &once);
