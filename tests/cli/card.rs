@@ -140,7 +140,8 @@ fn invalid_input_changes_neither_the_card_nor_the_cluster() {
     let card = Card::with(&[]);
     fs::write(card.path("typo.toml"), "nmae = 1\n").expect("a writable file");
     let arm64 = "--name shed --package solder_arm64.deb";
-    let cases: &[(&[(&str, &str)], &str, &str)] = &[
+    type Files<'a> = &'a [(&'a str, &'a str)];
+    let cases: &[(Files<'_>, &str, &str)] = &[
         (&[], "--name shed", "is not a boot partition"),
         (CLOUD_INIT, "--name kitchen", "already has a board named kitchen"),
         (CLOUD_INIT, "--name shed --uses 2", "cannot be used with"),
