@@ -308,7 +308,8 @@ fn a_leftover_variable_forces_a_new_cluster_only_once() {
     rig.cluster.launch(1, &[0, 1], &["--initial-cluster-state=existing"]);
     rig.cluster.wait_until_serving(1);
     rig.restart(0, &[]);
-    assert_eq!(rig.cluster.member_ids(0).into_keys().collect::<Vec<_>>(), ["m0", "m1"]);
+    // The new member may not have published its name yet.
+    until("both members are listed", || rig.cluster.member_ids(0).into_keys().eq(["m0", "m1"]));
 
     // After a start without the variable, it can be used again.
     rig.set_force("false");
