@@ -26,8 +26,8 @@ dependencies_of() {
 # Installs all Debian packages up front, so that dpkg never replaces a file under a running compiler.
 part_setup() {
     local packages=(
-        # Building. libFuzzer needs g++, and the load generator needs protoc.
-        gcc g++ libc6-dev make git protobuf-compiler libprotobuf-dev
+        # Building. libFuzzer needs g++.
+        gcc g++ libc6-dev make git
         # cargo test
         avahi-daemon btrfs-progs chromium curl dbus e2fsprogs iproute2 mosquitto mount procps systemd util-linux
         # tests/system and tests/clients
@@ -78,7 +78,8 @@ part_rust_lint() {
 part_loadgen() {
     local manifest=benches/loadgen/Cargo.toml
     step cargo fmt --check --manifest-path "$manifest"
-    step cargo clippy --locked --manifest-path "$manifest" --target-dir target/loadgen -- -D warnings
+    step cargo clippy --locked --manifest-path "$manifest" --target-dir target/loadgen --all-targets -- -D warnings
+    step cargo test --locked --manifest-path "$manifest" --target-dir target/loadgen
 }
 
 # The README's two commands

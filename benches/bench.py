@@ -8,7 +8,7 @@ Each scenario runs on every server in turn, so the ratios are valid even if the 
 column compares the last server with the first. LABEL/grpc is the same server over gRPC. A label that starts with
 "etcd" selects etcd's command line.
 
-The load generator in benches/loadgen is built on first use, which requires protoc.
+The script builds the load generator in benches/loadgen with cargo.
 
 --disk sd simulates a slow SD card: each data directory is on an ext4 image that is limited to 200 writes and 6 MB per
 second. This requires root and the cgroup v1 blkio controller. To compare wear, use device_per_request from such a run.
@@ -21,6 +21,7 @@ import functools
 import http.client
 import json
 import os
+import resource
 import shutil
 import signal
 import socket
@@ -41,24 +42,12 @@ Results = dict[str, dict[str, list[Result]]]
 @functools.cache
 def loadgen() -> str:
     target = os.path.join(os.path.dirname(HERE), "target", "loadgen")
-    path = os.path.join(target, "release", "loadgen")
-    if not os.path.exists(path):
-        if not shutil.which("protoc"):
-            sys.exit("bench: building the load generator needs protoc (protobuf-compiler, libprotobuf-dev)")
-        subprocess.run(
-            [
-                "cargo",
-                "build",
-                "--locked",
-                "--release",
-                "-q",
-                "--manifest-path",
-                os.path.join(HERE, "loadgen", "Cargo.toml"),
-            ],
-            check=True,
-            env={**os.environ, "CARGO_TARGET_DIR": target},
-        )
-    return path
+    manifest = os.path.join(HERE, "loadgen", "Cargo.toml")
+    subprocess.run(
+        ["cargo", "build", "--locked", "--release", "-q", "--manifest-path", manifest, "--target-dir", target],
+        check=True,
+    )
+    return os.path.join(target, "release", "loadgen")
 
 
 class Disk:
@@ -142,7 +131,8 @@ class Cluster:
             "--initial-cluster",
             peers,
             "--quota-backend-bytes",
-            str(2 << 30),
+            # On a fast disk, puts of large values can write more than 2 GiB in one run.
+            str((2 if self.disks[i].loop else 8) << 30),
         ]
         return [self.binary] + (
             ["--log-level", "error"] + flags if self.label.startswith("etcd") else ["serve"] + flags
@@ -250,14 +240,21 @@ def run_load(cluster: Cluster, *args: object) -> Result:
     return json.loads(out.stdout)
 
 
+def children_cpu_seconds() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
 def measured(cluster: Cluster, *args: object) -> Result:
     """Runs one load, and adds the servers' resource use to the result."""
-    a = cluster.stat()
+    a, loadgen_before = cluster.stat(), children_cpu_seconds()
     r = run_load(cluster, *args)
+    loadgen_cpu = children_cpu_seconds() - loadgen_before
     time.sleep(0.3)
     b = cluster.stat()
     n = max(r.get("requests") or r.get("delivered") or 1, 1)
     r["cpu_us_per_request"] = round((b["cpu"] - a["cpu"]) * 1e6 / n, 1)
+    r["loadgen_us_per_request"] = round(loadgen_cpu * 1e6 / n, 1)
     r["written_per_request"] = round((b["written"] - a["written"]) / n)
     if cluster.disks[0].loop:
         r["device_per_request"] = round((b["device"] - a["device"]) / n)
@@ -300,11 +297,13 @@ def main() -> None:
     ap.add_argument("--rounds", type=int, default=1)
     ap.add_argument("--fill", type=int, default=100_000, help="number of keys to write in the fill scenario")
     ap.add_argument("--watchers", type=int, default=1000)
-    ap.add_argument("--only", default="", help="comma-separated prefixes of the scenarios to run")
+    ap.add_argument("--only", default="", help="comma-separated scenarios (put-c16) or groups (put) to run")
+    ap.add_argument("--skip", default="", help="comma-separated labels, such as etcd/grpc, that skip the request loads")
     ap.add_argument("--json", metavar="FILE", help="also write all results to FILE")
     o = ap.parse_args()
     loadgen()
     only = [x for x in o.only.split(",") if x]
+    skipped = o.skip.split(",")
     root = tempfile.mkdtemp(prefix="bench-")
     results: Results = {}
     clusters: list[Cluster] = []
@@ -314,7 +313,7 @@ def main() -> None:
         print(f"# {name} {label} {json.dumps(r)}", file=sys.stderr, flush=True)
 
     def want(name: str) -> bool:
-        return not only or any(name.startswith(x) for x in only)
+        return not only or any(name == x or name.startswith(x + "-") for x in only)
 
     try:
         for k, spec in enumerate(o.server):
@@ -356,6 +355,8 @@ def main() -> None:
                         "1",
                         "--prefix",
                         "idle/",
+                        "--linger",
+                        "0.3",
                     ],
                     stdout=subprocess.PIPE,
                     text=True,
@@ -365,7 +366,7 @@ def main() -> None:
                     b = c.stat()
                     peak = b if b["anon"] > peak["anon"] else peak
                     time.sleep(0.05)
-                r = json.loads(p.communicate()[0] or "{}")
+                r = json.loads(p.communicate()[0] or '{"failed": "the load generator failed"}')
                 r["anon_kb_per_watcher"] = round((peak["anon"] - a["anon"]) / o.watchers, 2)
                 record("watch-memory", c.label, r)
         for _ in range(o.rounds):
@@ -373,8 +374,9 @@ def main() -> None:
                 if not want(name):
                     continue
                 for c in clusters:
-                    record(name, c.label, measured(c, *args))
-                    if speaks_grpc(c):
+                    if c.label not in skipped:
+                        record(name, c.label, measured(c, *args))
+                    if c.label + "/grpc" not in skipped and speaks_grpc(c):
                         record(name, c.label + "/grpc", measured(c, *args, "--grpc"))
         if want("watch-fanout"):
             for c in clusters:
@@ -431,6 +433,7 @@ FIGURES = (
     "ms.max",
     "ms_get.p99",
     "cpu_us_per_request",
+    "loadgen_us_per_request",
     "written_per_request",
     "device_per_request",
     "anon_kb",
