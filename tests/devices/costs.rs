@@ -82,7 +82,6 @@ fn idle(what: &str, settings: &str, keys: &[(String, &str)]) -> (Cluster, TempDi
 #[test]
 #[ignore = "prints figures"]
 fn what_devices_cost() {
-    drop(idle("without devices", "", &[]));
     let mut settings = "gpio = \"simulated\"\n".to_owned();
     for line in 0..DEVICES {
         write!(settings, "[devices.lamp{line}]\nline = \"GPIO{line}\"\ndirection = \"output\"\n")
@@ -98,8 +97,13 @@ fn what_devices_cost() {
     });
     let sensor = "[devices.temp]\nsensor = \"/proc/sys/kernel/pid_max\"\n";
     let automated = format!("location = \"51, 0\"\ntrust-clock = true\n{settings}{sensor}");
-    drop(idle("with ten outputs, a sensor and 20 automations", &automated, &Vec::from_iter(automations)));
-    let (cluster, _folder, lines) = idle("with ten outputs", &settings, &[]);
+    let automations = Vec::from_iter(automations);
+    // Idle clusters do not disturb each other's counts, so they are measured at the same time.
+    let (cluster, _folder, lines) = thread::scope(|scope| {
+        scope.spawn(|| drop(idle("without devices", "", &[])));
+        scope.spawn(|| drop(idle("with ten outputs, a sensor and 20 automations", &automated, &automations)));
+        idle("with ten outputs", &settings, &[])
+    });
     is(&cluster, "devices/m0/lamp0", "off");
 
     until("pigpio's protocol is served", || TcpStream::connect(lines).is_ok());
