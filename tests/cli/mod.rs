@@ -4,6 +4,7 @@
 mod access;
 mod board;
 mod card;
+mod check;
 mod commands;
 mod demo;
 mod disks;
@@ -31,6 +32,7 @@ mod services;
 mod settings;
 mod systemd;
 mod terminal;
+mod trace;
 mod typed;
 mod users;
 mod verbs;

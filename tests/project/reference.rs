@@ -457,7 +457,7 @@ const METRIC_GROUPS: [(&str, &str, &str); 5] = [
 
 /// The labels of each metric that has any. The server formats them at run time, so `labels_match_a_running_cluster`
 /// verifies this table.
-const LABELS: [(&str, &[&str]); 20] = [
+const LABELS: [(&str, &[&str]); 21] = [
     ("etcd_cluster_version", &["cluster_version"]),
     ("etcd_network_active_peers", &["Local", "Remote"]),
     ("etcd_network_peer_received_bytes_total", &["From"]),
@@ -470,6 +470,7 @@ const LABELS: [(&str, &[&str]); 20] = [
     ("etcd_server_version", &["server_version"]),
     ("grpc_server_handled_total", &["grpc_code", "grpc_method", "grpc_service", "grpc_type"]),
     ("grpc_server_started_total", &["grpc_method", "grpc_service", "grpc_type"]),
+    ("solder_board_info", &["arch", "model"]),
     ("solder_build_info", &["version"]),
     ("solder_condition", &["code", "severity", "subject"]),
     ("solder_device_state", &["board", "device", "unit"]),

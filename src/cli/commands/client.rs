@@ -3,9 +3,9 @@
 
 use clap::Subcommand;
 
-use super::cluster::{access, admin, endpoint, invite, member, snapshot, status, users};
+use super::cluster::{access, admin, check, endpoint, invite, member, snapshot, status, users};
 use super::edge::service;
-use super::keys::{del, elect, get, lease, lock, ls, put, txn, watch};
+use super::keys::{del, elect, get, lease, lock, ls, put, trace::Traceable, txn, watch};
 use super::tools::{mirror, queue, render};
 use crate::{CliResult, GlobalArgs, Session};
 
@@ -14,9 +14,9 @@ pub(crate) enum ClientCommand {
     /// Show the health of boards, devices and services.
     Status,
     /// Get a key or a range of keys.
-    Get(get::GetArgs),
+    Get(Traceable<get::GetArgs>),
     /// Set the value of a key.
-    Put(put::PutArgs),
+    Put(Traceable<put::PutArgs>),
     /// Delete a key or a range of keys.
     Del(del::DelArgs),
     /// List keys as a tree.
@@ -39,7 +39,7 @@ pub(crate) enum ClientCommand {
     /// A condition compares a key's create revision, mod revision, version, value or lease
     /// (create, mod, version, value, lease) using =, !=, < or >.
     #[command(verbatim_doc_comment)]
-    Txn(txn::TxnArgs),
+    Txn(Traceable<txn::TxnArgs>),
     /// Watch keys for changes.
     Watch(watch::WatchArgs),
     /// Manage leases, which delete their keys when they expire.
@@ -75,6 +75,11 @@ pub(crate) enum ClientCommand {
     Defrag(endpoint::DefragArgs),
     /// Show the health and status of endpoints.
     Endpoint(endpoint::EndpointArgs),
+    /// Measure the cluster's performance
+    ///
+    /// To validate a board's settings, use 'solder check-config'.
+    #[command(subcommand)]
+    Check(check::CheckCommand),
     /// List or clear alarms.
     #[command(subcommand)]
     Alarm(admin::AlarmCommand),
@@ -146,11 +151,11 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
     let with_advice = |error| if session.as_etcdctl { error } else { users::with_advice(error) };
     match command {
         ClientCommand::Status => status::run(session).await,
-        ClientCommand::Get(args) => get::run(args, session).await,
-        ClientCommand::Put(args) => put::run(args, session).await,
+        ClientCommand::Get(args) => get::run(args.start(session), session).await,
+        ClientCommand::Put(args) => put::run(args.start(session), session).await,
         ClientCommand::Del(args) => del::run(args, session).await,
         ClientCommand::Ls(args) => ls::run(args, session).await,
-        ClientCommand::Txn(args) => txn::run(args, session).await,
+        ClientCommand::Txn(args) => txn::run(args.start(session), session).await,
         ClientCommand::Watch(args) => watch::run(args, session).await,
         ClientCommand::Lease(command) => lease::run(command, session).await,
         ClientCommand::Lock(args) => lock::run(args, session).await,
@@ -161,6 +166,7 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::Compaction(args) => admin::compaction(args, session).await,
         ClientCommand::Defrag(args) => endpoint::defrag(args, session).await,
         ClientCommand::Endpoint(args) => endpoint::run(args, session).await,
+        ClientCommand::Check(command) => check::run(command, session).await,
         ClientCommand::Alarm(command) => admin::alarm(command, session).await,
         ClientCommand::Member(command) => member::run(command, session).await,
         ClientCommand::Cluster(command) => admin::cluster(command, session).await,

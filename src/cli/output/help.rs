@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Devices and services", &["gpio", "service", "run-device", "fail-safe"]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
-    ("Cluster", &["invite", "member", "endpoint", "cluster", "alarm", "move-leader"]),
+    ("Cluster", &["invite", "member", "endpoint", "check", "cluster", "alarm", "move-leader"]),
     ("Access control", &["access", "login", "logout", "auth", "user", "role"]),
     ("Storage", &["backup", "compaction", "defrag", "snapshot", "wal"]),
     ("Other", &["version", "completion", "man", "help"]),

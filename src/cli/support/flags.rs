@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, Command};
 use solder_base::input;
 
 /// Flags of etcdctl for features that this version does not have.
-const UNSUPPORTED_FLAGS: [(&str, &str); 10] = [
+const UNSUPPORTED_FLAGS: [(&str, &str); 11] = [
     ("--insecure-transport", TLS),
     ("--auth-jwt-token", AUTH),
     ("--discovery-srv", DISCOVERY),
@@ -18,6 +18,7 @@ const UNSUPPORTED_FLAGS: [(&str, &str); 10] = [
     ("--debug", "Omit it: Solder's client has no debug output"),
     ("--max-request-bytes", "Omit it: Solder's client has no such setting"),
     ("--max-recv-bytes", "Omit it: Solder's client has no such setting"),
+    ("--load", "Omit it: `solder check perf` always uses one light load"),
 ];
 
 const TLS: &str = "Start each endpoint with http:// or https:// instead";
@@ -26,7 +27,7 @@ const DISCOVERY: &str = "Solder cannot look up endpoints in DNS yet. List them w
 
 /// Commands of etcdctl that this version does not have, and what to do instead.
 const UNSUPPORTED_COMMANDS: [(&str, &str); 3] = [
-    ("check", "To check the boards, use `solder endpoint status` or `solder endpoint health`"),
+    ("datascale", "To see each board's memory use, run `solder check perf`"),
     (
         "make-mirror",
         "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after an \

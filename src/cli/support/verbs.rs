@@ -7,9 +7,10 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue};
 
 /// Tips for commands that do not exist: the start of the group's usage line, the mistaken verbs, and the tip.
-const TIPS: [(&str, &[&str], &str); 3] = [
+const TIPS: [(&str, &[&str], &str); 4] = [
     ("solder [", &["rm", "remove", "delete"], "to delete keys, use 'solder del'"),
     ("solder [", &["list"], "to list keys, use 'solder ls'"),
+    ("solder check [", &["config"], "to validate the settings, use 'solder check-config'"),
     ("solder gpio [", &["add", "rm", "remove"], "add and remove devices in the board's config file"),
 ];
 

@@ -43,6 +43,7 @@ pub(super) struct Request<'a> {
 pub(super) struct ResponseHead {
     pub(super) status: u16,
     retry_after_s: Option<u32>,
+    trace: Option<String>,
     framing: Framing,
     is_reusable: bool,
 }
@@ -51,6 +52,8 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     /// The `Retry-After` header of the last response, if it had one.
     pub(super) retry_after_s: Option<u32>,
+    /// The `Solder-Trace` header of the last response, if it had one.
+    pub(super) trace: Option<String>,
     transport: Transport,
     /// Overrides the endpoint's `Authorization` header.
     pub(super) authorization: Option<String>,
@@ -85,6 +88,7 @@ impl Connection {
         Ok(Connection {
             endpoint: endpoint.clone(),
             retry_after_s: None,
+            trace: None,
             transport,
             authorization: None,
             input: Vec::new(),
@@ -134,6 +138,7 @@ impl Connection {
         let head = self.read_head().await?;
         (self.framing, self.is_reusable, self.retry_after_s) =
             (head.framing, head.is_reusable, head.retry_after_s);
+        self.trace = head.trace;
         Ok(head.status)
     }
 
@@ -254,7 +259,8 @@ fn parse_head(input: &[u8]) -> Result<Option<(usize, ResponseHead)>, &'static st
     // The date form of `Retry-After` is ignored, because a board's clock may not be set.
     let retry_after_s =
         header_value(response.headers, "retry-after").and_then(|seconds| seconds.parse().ok());
-    Ok(Some((used, ResponseHead { status, retry_after_s, framing, is_reusable })))
+    let trace = header_value(response.headers, super::TRACE_HEADER).map(str::to_owned);
+    Ok(Some((used, ResponseHead { status, retry_after_s, trace, framing, is_reusable })))
 }
 
 fn header_value<'a>(headers: &[httparse::Header<'a>], name: &str) -> Option<&'a str> {

@@ -17,6 +17,7 @@ use solder_base::signal;
 use solder_base::types::{AuthError, Error, append_reason};
 
 use super::connection::{Connection, JSON, Request};
+use super::trace::{self, TRACE_HEADER};
 use super::{ClientError, Endpoint, Keepalive, Stream, error::Result};
 use crate::rpc::{self, Call, Failure, Kind, Message, Target, Value};
 
@@ -66,6 +67,7 @@ pub struct Client {
     requires_leader: bool,
     /// The timeout of a call grows with the bytes that it transfers.
     is_bulk: bool,
+    tracer: Cell<Option<fn(&str)>>,
     state: RefCell<State>,
 }
 
@@ -89,7 +91,7 @@ impl Client {
     pub fn new(options: Options) -> Client {
         assert!(!options.endpoints.is_empty(), "a client without endpoints");
         let state = RefCell::new(State { current: 0, failovers: 0, idle: None });
-        Client { options, requires_leader: false, is_bulk: false, state }
+        Client { options, requires_leader: false, is_bulk: false, tracer: Cell::new(None), state }
     }
 
     /// Returns a client with the same options whose calls fail immediately if the member knows of no leader.
@@ -101,6 +103,16 @@ impl Client {
     #[doc(hidden)]
     pub fn for_bulk_transfers(self) -> Client {
         Client { is_bulk: true, ..self }
+    }
+
+    /// Asks the server to trace all later KV calls, and passes each timeline to `tracer`.
+    #[doc(hidden)]
+    pub fn trace_with(&self, tracer: fn(&str)) {
+        self.tracer.set(Some(tracer));
+    }
+
+    fn tracer_for(&self, path: &str) -> Option<fn(&str)> {
+        self.tracer.get().filter(|_| path.starts_with("/v3/kv/"))
     }
 
     /// Returns a client with the same options that uses only this endpoint.
@@ -143,7 +155,9 @@ impl Client {
         message: &impl Value,
     ) -> Result<A> {
         let (body, timeout) = (rpc::encode(message), self.options.command_timeout);
-        let headers: &[_] = if self.requires_leader { &[REQUIRE_LEADER] } else { &[] };
+        let traced = self.tracer_for(path).map(|_| trace::server_timeout(timeout));
+        let traced = traced.iter().flat_map(|timeout| [(TRACE_HEADER, "1"), ("Grpc-Timeout", timeout)]);
+        let headers = &Vec::from_iter(traced.chain(self.requires_leader.then_some(REQUIRE_LEADER)));
         let request = Request { method: "POST", path, headers, content_type: JSON, body: &body };
         let should_retry = |error: &ClientError| match error {
             // The write was rejected, so it is safe to repeat. The other boards may have space.
@@ -173,6 +187,8 @@ impl Client {
         should_retry: impl Fn(&ClientError) -> bool,
     ) -> Result<(Connection, u64, Vec<u8>)> {
         let (mut attempted, mut last_error) = (BTreeSet::new(), None);
+        let tracer = self.tracer_for(request.path);
+        let limit = timeout.saturating_add(tracer.map_or(Duration::ZERO, |_| trace::GRACE));
         loop {
             let mut connection = match self.connect_untried(&mut attempted).await {
                 Ok(connection) => connection,
@@ -185,12 +201,20 @@ impl Client {
             let deadline = async {
                 let bulk_bytes = || if self.is_bulk { request.body.len() + received.get() } else { 0 };
                 let extra = || Duration::from_secs(bulk_bytes() as u64 / BULK_BYTES_PER_SECOND);
-                while let Some(rest) = timeout.saturating_add(extra()).checked_sub(started.elapsed()) {
+                while let Some(rest) = limit.saturating_add(extra()).checked_sub(started.elapsed()) {
                     Timer::after(rest).await;
                 }
                 Err(ClientError::DeadlineExceeded)
             };
-            match self.exchange(&mut connection, request, kind, &received).or(deadline).await {
+            let mut result = self.exchange(&mut connection, request, kind, &received).or(deadline).await;
+            if let Some(tracer) = tracer {
+                let took = started.elapsed();
+                tracer(&trace::describe(request.path, &mut connection, took, &result));
+                // Without a trace, the client would have timed out first.
+                result = result
+                    .map_err(|error| if took < timeout { error } else { ClientError::DeadlineExceeded });
+            }
+            match result {
                 Ok(response) => return Ok((connection, failovers, response)),
                 Err(error) if should_retry(&error) && attempted.len() < self.options.endpoints.len() => {
                     last_error = Some(error)

@@ -28,6 +28,7 @@ mod keepalive;
 mod leaders;
 mod plain;
 mod stream;
+mod trace;
 mod transport;
 mod turn;
 mod watch;
@@ -46,6 +47,7 @@ pub use self::watch::Watch;
 #[doc(hidden)]
 pub use self::{
     core::{reason, within},
+    trace::TRACE_HEADER,
     turn::equal,
     watch::Seen,
 };

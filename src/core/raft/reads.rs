@@ -74,6 +74,13 @@ impl ReadQueue {
 }
 
 impl Node {
+    /// The latest round of heartbeats that `member` has answered, or that this node has started. 0 unless it leads.
+    pub fn read_round(&self, member: NodeId) -> u64 {
+        let RoleState::Leader(leader) = &self.state else { return 0 };
+        let answered = leader.peers.get(&member).map_or(0, |peer| peer.round);
+        if member == self.options.id { leader.reads.round } else { answered }
+    }
+
     /// Leader: queues a read for `from`.
     pub(super) fn queue_read(&mut self, from: NodeId, id: ProposalId) -> Result<(), RejectReason> {
         let RoleState::Leader(leader) = &mut self.state else { return Err(RejectReason::NotLeader) };

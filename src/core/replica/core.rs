@@ -403,6 +403,11 @@ impl Replica {
         Effect::Append(Append { ticket, hard_state: None, log_start: None, entries: Vec::new(), committed })
     }
 
+    /// The index of a read that Raft has confirmed, while the read waits for the store to apply that index.
+    pub fn confirmed_read_index(&self, request: RequestId) -> Option<Index> {
+        self.requests.confirmed_index(request)
+    }
+
     /// Raft's state, for status reports, the owner of the log, and tests.
     pub fn node(&self) -> &Node {
         &self.node

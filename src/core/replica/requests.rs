@@ -115,6 +115,11 @@ impl PendingRequests {
         }
     }
 
+    pub(super) fn confirmed_index(&self, id: RequestId) -> Option<Index> {
+        let is_it = |number| self.requests.get(number).is_some_and(|request| request.id == id);
+        self.confirmed.iter().find(|(_, number)| is_it(number)).map(|(index, _)| *index)
+    }
+
     /// Fails the proposals of earlier terms. Call it when an entry of `term` is applied, after delivering the outcomes
     /// of all earlier entries.
     pub(super) fn on_term_applied(&mut self, term: Term, effects: &mut Vec<Effect>) {

@@ -57,7 +57,7 @@ pub use self::board::options::*;
 pub use self::board::secret::random_secret;
 pub use self::cluster::{Cluster, Committed};
 pub use self::engine::client_urls::client_urls;
-pub use self::engine::core::PING_INTERVAL;
+pub use self::engine::core::{PING_INTERVAL, trace::Trace};
 pub use self::engine::event_loop::FatalError;
 pub use self::engine::handle::{Applied, Header, Member, MemberInfo};
 pub use self::engine::logins::Login;

@@ -49,6 +49,7 @@ mod page;
 mod peers;
 mod rest;
 mod routes;
+mod trace;
 
 use std::{cell::RefCell, net::IpAddr, ops::Deref, rc::Rc, time::Duration};
 
@@ -198,6 +199,9 @@ impl Api {
     /// The futures are boxed, so that an idle connection does not reserve memory for the largest handler.
     async fn serve(&self, route: Route, caller: &Caller, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         match route {
+            Route::Call(endpoint) if trace::is_requested(endpoint, exchange) => {
+                Box::pin(trace::serve(self, endpoint, caller, exchange)).await
+            }
             Route::Call(endpoint) => self.serve_call(endpoint, caller, exchange).await,
             Route::UnknownCall => send_error(exchange, &ApiError::NOT_FOUND).await,
             Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,

@@ -45,13 +45,25 @@ pub struct Exchange<'a> {
     response: ResponseState,
     /// True if the connection closes after this exchange. The response tells the client.
     is_last: bool,
+    /// An extra header of the response, whichever code sends it.
+    pub(crate) late_header: Option<LateHeader>,
 }
+
+/// Returns a header's name and value at the moment when the response starts. It receives the response's status.
+type LateHeader = Box<dyn FnOnce(u16) -> (&'static str, String)>;
 
 /// The request.
 impl<'a> Exchange<'a> {
     pub(super) fn new(connection: &'a mut Connection, head: RequestHead) -> Exchange<'a> {
         let body = if head.framing == Framing::Length(0) { BodyState::Read } else { BodyState::Unread };
-        Exchange { connection, head, body, response: ResponseState::NotStarted, is_last: false }
+        Exchange {
+            connection,
+            head,
+            body,
+            response: ResponseState::NotStarted,
+            is_last: false,
+            late_header: None,
+        }
     }
 
     pub fn method(&self) -> &str {
@@ -181,9 +193,18 @@ impl Exchange<'_> {
         };
         let body = if framing == ResponseFraming::Implicit || self.method() == "HEAD" { b"" } else { body };
         let mut out = self.connection.shared.pool.take();
-        response::write_head(&mut out, &head, framing, self.connection_header());
+        self.write_head(&mut out, &head, framing);
         self.response = ResponseState::Complete;
         self.send(out, body, b"").await
+    }
+
+    fn write_head(&mut self, out: &mut Vec<u8>, head: &ResponseHead<'_>, framing: ResponseFraming) {
+        let Some(late_header) = self.late_header.take() else {
+            return response::write_head(out, head, framing, self.connection_header());
+        };
+        let (name, value) = late_header(head.status);
+        let headers = &[head.headers, &[(name, &value)]].concat();
+        self.write_head(out, &ResponseHead { headers, ..*head }, framing);
     }
 
     /// Sends `out`, `body` and `end` in that order, then returns `out` to the buffer pool.
@@ -232,7 +253,7 @@ impl Exchange<'_> {
         self.is_last |= !is_chunked;
         let framing = if is_chunked { ResponseFraming::Chunked } else { ResponseFraming::Implicit };
         let mut out = self.connection.shared.pool.take();
-        response::write_head(&mut out, &head, framing, self.connection_header());
+        self.write_head(&mut out, &head, framing);
         self.response = ResponseState::Streaming { is_chunked };
         self.send(out, b"", b"").await
     }

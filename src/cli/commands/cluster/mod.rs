@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod admin;
 mod card;
+pub(crate) mod check;
 pub(crate) mod discovery;
 pub(crate) mod endpoint;
 pub(crate) mod invite;

@@ -18,7 +18,7 @@ use crate::{CliResult, Session, support::systemd::server_down};
 pub(crate) struct Target {
     pub(crate) endpoint: Endpoint,
     /// The member that published the endpoint. `None`: `--endpoints` named it.
-    member: Option<Member>,
+    pub(crate) member: Option<Member>,
     /// The other members report it as unreachable.
     is_down: bool,
     /// Another member may respond at this endpoint, so an extra request checks the ID after an error. etcdctl does not

@@ -8,5 +8,6 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod ls;
 pub(crate) mod put;
+pub(crate) mod trace;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -25,7 +25,7 @@ use solder_base::{budget::Budget, signal::within};
 use solder_core::replica::PeerMessage;
 
 use super::client_urls;
-use super::core::{Core, begin_first_election};
+use super::core::{Core, begin_first_election, trace::SharedTimeline};
 use super::handle::Applied;
 use super::logins::Logins;
 use super::opened::OpenedMember;
@@ -77,6 +77,8 @@ pub(crate) enum EngineRequest {
     Store(StoreJob),
     /// Sends a non-Raft message to another member.
     SendToPeer(PeerMessage),
+    /// A request that belongs to a traced call.
+    Traced(SharedTimeline, Box<EngineRequest>),
 }
 
 /// The task that is waiting for the result of a proposal.
@@ -102,6 +104,8 @@ pub(crate) struct Engine {
     saved_identity: RefCell<Identity>,
     core: RefCell<Core>,
     queue: RefCell<Vec<EngineRequest>>,
+    /// Set while the handler of a traced call is being polled.
+    pub(crate) polled_trace: RefCell<Option<SharedTimeline>>,
     /// Wakes the engine when a request arrives.
     waker: RefCell<Waker>,
     /// Tasks that wait for a change of the engine's state.
@@ -184,6 +188,7 @@ impl Engine {
             identity,
             core: RefCell::new(core),
             queue: RefCell::default(),
+            polled_trace: RefCell::default(),
             waker: RefCell::new(Waker::noop().clone()),
             state_waiters: RefCell::default(),
             tick_waiters: RefCell::default(),
@@ -238,7 +243,10 @@ impl Engine {
     /// Queues a request for the next turn.
     pub(crate) fn submit(&self, request: EngineRequest) {
         let mut requests = self.queue.borrow_mut();
-        requests.push(request);
+        requests.push(match &*self.polled_trace.borrow() {
+            Some(timeline) => EngineRequest::Traced(timeline.clone(), Box::new(request)),
+            None => request,
+        });
         if requests.len() == 1 {
             self.schedule_turn();
         }

@@ -250,9 +250,10 @@ fn log_if_slow(engine: &Engine, started_at: Instant, range: &KeyRange) {
     let took = started_at.elapsed();
     if let Some(suppressed) = engine.with_core(|core| core.record_if_slow(took)) {
         let (key, end, took_ms) = (&range.key, &range.range_end, took.as_millis());
+        let stage = engine.with_core(|core| core.slowest_read_stage(started_at));
         log::warn!(
             "slow request: range {key:?} to {end:?} took {took_ms} ms to return its first \
-            results{suppressed}"
+            results. {stage}{suppressed}"
         );
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use std::{mem, sync::Arc};
 
 use solder_base::logging::RateLimit;
-use solder_base::types::{Entry, Index, Membership};
+use solder_base::types::{Entry, Index, Membership, pause_point};
 use solder_core::replica::Append;
 use solder_core::wal::{Disk, Record, Wal, WalError};
 
@@ -192,6 +192,7 @@ impl<D: Disk> WalThread<D> {
                 self.finish_segment();
             }
             self.wal.write(&records, &self.members)?;
+            pause_point("WAL sync");
             self.wal.sync()?;
         }
         Ok(!records.is_empty())

@@ -217,7 +217,12 @@ impl MetricsWriter {
 
     fn build_info(&mut self) {
         let labelled = |label: &str, version: &str| [(format!("{label}=\"{version}\""), 1)];
+        // `/proc` is in memory and does not block. A PC has no such file.
+        let model = std::fs::read_to_string("/proc/device-tree/model").unwrap_or_default();
+        let board =
+            format!("arch=\"{}\",model=\"{}\"", std::env::consts::ARCH, escape(model.trim_end_matches('\0')));
         metrics! { self,
+            gauges "solder_board_info" = [(board, 1)], "The board's CPU architecture, and its model if the board has a device tree.";
             gauges "etcd_server_version" = labelled("server_version", SERVER_VERSION), "Which version is running. 1 for 'server_version' label with current version.";
             gauges "solder_build_info" = labelled("version", env!("CARGO_PKG_VERSION")), "The version of solder.";
         }

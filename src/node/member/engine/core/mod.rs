@@ -19,14 +19,15 @@ mod notices;
 mod peers;
 mod progress;
 mod publish;
+mod stages;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trace;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 use std::{mem, rc::Rc};
 
-use solder_base::logging::{RateLimit, Suppressed};
 use solder_base::types::{
     AlarmKind, AuthState, ClusterId, Command, Error, Index, MemberRow, Membership, NodeId, Outcome, ROOT,
     Revision, Term,
@@ -37,6 +38,7 @@ use solder_core::replica::{
 use solder_core::{autopilot::MembershipStep, raft::Role, store::Store};
 
 use self::connectivity::{ConnectionTest, LinkReports};
+use self::stages::{RequestTimings, Stage};
 use self::{autopilot::AutopilotState, progress::Transfers};
 use super::checksums::Checksums;
 use super::compactor::Compactor;
@@ -60,7 +62,8 @@ use crate::peer::PeerEvent;
 /// The recipient of the replica's result for a request.
 enum RequestWaiter {
     Proposal(Proposer),
-    Read(Box<dyn Query>),
+    /// A linearizable read, and when it was submitted.
+    Read(Box<dyn Query>, Instant),
     Lease(Command, Option<ResultSlot<()>>),
     /// The read that confirms leadership before the lessor is promoted.
     LeaseBarrier,
@@ -151,6 +154,7 @@ struct Requests {
     /// Pins the history that the `AppliedReport` being processed refers to.
     pin: Option<Rc<HistoryPin>>,
     timings: RequestTimings,
+    traces: Vec<trace::SharedTimeline>,
 }
 
 /// Input that has arrived since the previous turn.
@@ -192,15 +196,6 @@ pub(crate) struct AlarmState {
     pub(crate) is_corrupt: bool,
     /// The revision at which the members' keys are to be compared, after a compaction.
     pub(super) checksum_revision: Option<Revision>,
-}
-
-/// The durations of the phases of a request, for the slow request warning.
-#[derive(Default)]
-struct RequestTimings {
-    /// When the latest batch was handed to the store, and how long applying it took.
-    applied: Option<(Instant, Duration)>,
-    last_sync: Duration,
-    log_limit: RateLimit,
 }
 
 /// How long to wait for a flush to free WAL space before rejecting proposals.
@@ -424,7 +419,7 @@ impl Core {
                 self.submit(RequestWaiter::Proposal(proposer), |request| Event::Propose { request, data });
             }
             EngineRequest::Read(query) if !self.can_read_locally() => {
-                self.submit_read(RequestWaiter::Read(query))
+                self.submit_read(RequestWaiter::Read(query, Instant::now()))
             }
             EngineRequest::Read(query) | EngineRequest::ReadLocal(query) => {
                 self.outbox.to_store.push(StoreJob::Query(query))
@@ -446,6 +441,10 @@ impl Core {
             EngineRequest::Lease(command, slot) => self.propose_lease(command, Some(slot)),
             EngineRequest::Store(job) => self.outbox.to_store.push(job),
             EngineRequest::SendToPeer(message) => self.outbox.to_peers.push(message),
+            EngineRequest::Traced(timeline, request) => {
+                timeline.borrow_mut().follow(self, &request);
+                self.handle_request(*request);
+            }
         }
     }
 
@@ -488,11 +487,15 @@ impl Core {
 
     /// Feeds one event to the replica, executes its effects, and records a change of leader.
     pub(super) fn step(&mut self, event: Event) {
+        let stage = Stage::ended_by(&event);
+        self.requests.timings.ending = stage;
         let effects = self.replica.handle(event);
+        self.requests.traces.iter().for_each(|trace| trace.borrow_mut().observe(self, &effects, stage));
         effects.into_iter().for_each(|effect| self.execute(effect));
         let leader = self.leader();
         if leader != self.peers.known_leader {
             self.peers.known_leader = leader;
+            self.requests.timings.resumed = Some((Instant::now(), Stage::Election));
             self.peers.table_dirty = true;
             self.metrics.leader_changes += u64::from(leader.is_some());
         }
@@ -552,6 +555,7 @@ impl Core {
         while self.storage.store_has_space
             && let Some(incoming) = self.requests.deferred.pop_front()
         {
+            self.requests.timings.resumed = Some((Instant::now(), Stage::Queue));
             self.handle_request(incoming);
         }
     }
@@ -585,7 +589,7 @@ impl Core {
             self.on_compacted(DigestScope::Applied(entry), hash, revision);
         }
         self.storage.progress.applied = report.index;
-        self.requests.timings.applied = Some((report.queued_at, report.took));
+        self.requests.timings.committed_at = Some(report.queued_at);
         self.watches.on_applied(report.watch_events, report.revision, report.compacted);
         self.leases.on_applied(&report.leases);
         self.requests.pin = report.pin.map(Rc::new);
@@ -623,6 +627,7 @@ impl Core {
                 self.outbox.to_wal.push(WalJob::Append(append));
             }
             Effect::Apply(entries) => {
+                self.requests.timings.commit = self.requests.timings.ending;
                 let durable = self.replica.node().durable();
                 self.storage.progress.durable_sent = durable;
                 self.outbox.to_store.push(StoreJob::Apply { entries, durable, queued_at: Instant::now() });
@@ -649,15 +654,19 @@ impl Core {
         let waiter = self.requests.waiting.remove(&request);
         match waiter.unwrap_or_else(|| panic!("{request:?} got a second result: {answer:?}")) {
             RequestWaiter::Proposal(proposer) => {
-                self.log_if_slow(proposer.command, proposer.submitted_at);
+                let is_applied = matches!(answer, RequestResult::Applied(_));
+                self.log_if_slow(proposer.command, proposer.submitted_at, is_applied);
                 let result = self.to_result(answer);
                 self.metrics.proposals_failed += u64::from(result.is_err());
                 proposer.slot.put(result);
             }
-            RequestWaiter::Read(query) => match answer {
-                RequestResult::ReadAt(_) => self.outbox.to_store.push(StoreJob::Query(query)),
-                answer => query.fail(to_error(answer)),
-            },
+            RequestWaiter::Read(query, submitted_at) => {
+                self.record_read_wait(submitted_at, matches!(answer, RequestResult::ReadAt(_)));
+                match answer {
+                    RequestResult::ReadAt(_) => self.outbox.to_store.push(StoreJob::Query(query)),
+                    answer => query.fail(to_error(answer)),
+                }
+            }
             RequestWaiter::Lease(command, slot) => self.handle_lease_result(&command, slot, answer),
             RequestWaiter::LeaseBarrier => {
                 let term = self.leader_term();
@@ -680,32 +689,6 @@ impl Core {
             }
             answer => Err(to_error(answer)),
         }
-    }
-
-    /// Counts the request if it was slow. Returns `Some` if it should be logged, which is subject to a rate limit.
-    pub(crate) fn record_if_slow(&mut self, took: Duration) -> Option<Suppressed> {
-        if took < self.options.slow_request {
-            return None;
-        }
-        self.metrics.slow_requests += 1;
-        self.requests.timings.log_limit.try_acquire(Instant::now())
-    }
-
-    fn log_if_slow(&mut self, command: &'static str, proposed_at: Instant) {
-        let took = proposed_at.elapsed();
-        let Some(suppressed) = self.record_if_slow(took) else { return };
-        let RequestTimings { applied, last_sync, .. } = self.requests.timings;
-        let phases = applied.and_then(|(at, apply)| Some((at.checked_duration_since(proposed_at)?, apply)));
-        let parts = match phases {
-            None => " (nothing was committed)".to_owned(),
-            Some((to_commit, apply)) => format!(
-                ": commit {} ms (last sync {} ms), apply {} ms",
-                to_commit.as_millis(),
-                last_sync.as_millis(),
-                apply.as_millis()
-            ),
-        };
-        log::warn!("slow request: {command} took {} ms{parts}{suppressed}", took.as_millis());
     }
 
     pub(crate) fn metrics(&self) -> MemberMetrics {
