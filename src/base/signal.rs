@@ -128,6 +128,20 @@ impl<F: Future> Future for PollOnWake<F> {
     }
 }
 
+/// Waits until one of `jobs` has finished, and removes it. Never completes if there are none.
+pub async fn first_finished<F: Future + Unpin>(jobs: &mut Vec<F>) -> F::Output {
+    std::future::poll_fn(|context| {
+        for index in 0..jobs.len() {
+            if let Poll::Ready(output) = Pin::new(&mut jobs[index]).poll(context) {
+                drop(jobs.remove(index));
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
 #[cfg(test)]
 mod tests {
     use std::{cell::Cell, future::poll_fn};

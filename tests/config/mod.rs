@@ -181,7 +181,7 @@ fn texts_are_parsed_to_values() {
         Duration::from_secs(5)
     );
     let log = of("--log-level=fatal --log-format=json").log;
-    assert_eq!(log, logging::Options { level: logging::Level::Fatal, format: logging::Format::Json });
+    assert_eq!(log, logging::Options { level: log::LevelFilter::Off, format: logging::Format::Json });
 }
 
 /// Each of these forms has the same meaning as the plain one.

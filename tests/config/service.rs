@@ -114,7 +114,7 @@ fn what_the_service_manager_hears() {
 #[test]
 #[ignore = "what_the_service_manager_hears runs it in a process of its own"]
 fn speaks_to_the_service_manager() {
-    logging::init(logging::Options { level: logging::Level::Info, format: logging::Format::Console });
+    logging::init(logging::Options { level: log::LevelFilter::Info, format: logging::Format::Console });
     notify::extend_startup(Duration::from_secs(5));
     notify::ready("serving");
     let interval = notify::watchdog_interval().expect("there is a watchdog");

@@ -152,7 +152,7 @@ fn take(store: &Store, cursor: &mut SnapshotCursor, pieces: usize, bytes: usize)
 
 /// The snapshot file of a store's current state.
 fn file_of(store: &Store) -> Vec<u8> {
-    let mut cursor = SnapshotCursor::begin(store).expect("readable");
+    let mut cursor = SnapshotCursor::begin(store, SnapshotScope::Full).expect("readable");
     let (stream, ended) = take(store, &mut cursor, usize::MAX, 1 << 20);
     assert!(ended);
     with_sha(stream)
@@ -379,7 +379,7 @@ fn a_snapshot_is_one_state_whatever_happens_meanwhile() {
         }
         board.compact(60);
         let expected = file_of(&board.store);
-        let mut cursor = SnapshotCursor::begin(&board.store).expect("readable");
+        let mut cursor = SnapshotCursor::begin(&board.store, SnapshotScope::Full).expect("readable");
         let pin = board.store.pin(cursor.pinned());
         let mut stream = Vec::new();
         for n in 0.. {
@@ -438,7 +438,7 @@ fn a_stream_that_was_not_pinned_ends_with_an_error() {
     for n in 0..50 {
         board.put("a", vec![n; 100], 0);
     }
-    let mut cursor = SnapshotCursor::begin(&board.store).expect("readable");
+    let mut cursor = SnapshotCursor::begin(&board.store, SnapshotScope::Full).expect("readable");
     take(&board.store, &mut cursor, 3, 64);
     board.compact(board.store.revision().0);
     board.flush();
@@ -651,7 +651,7 @@ fn a_store_that_catches_up_has_no_snapshot() {
     let request = RangeRequest { range: KeyRange::all(), ..RangeRequest::default() };
     let mut range = RangeCursor::new(board.store.range_at(&request).expect("now"));
     let mut hash = board.store.hash_at(Revision(0)).expect("now");
-    let mut snapshot = SnapshotCursor::begin(&board.store).expect("now");
+    let mut snapshot = SnapshotCursor::begin(&board.store, SnapshotScope::Full).expect("now");
     board.flush();
     let applied = EntryId::new(3, 1000);
     let base = TransferBase { done: KeyRev::default(), reach: KeyRev::default(), applied };
@@ -665,7 +665,7 @@ fn a_store_that_catches_up_has_no_snapshot() {
     assert!(refused(store.get(b"a", now)) && refused(store.record(KeyRev::new(8, 0))));
     assert!(refused(store.history(now, &KeyRange::all(), LIMITS)));
     assert!(refused(store.hash_at(Revision(0))) && refused(store.hash(&mut hash, LIMITS)));
-    assert!(refused(SnapshotCursor::begin(store)));
+    assert!(refused(SnapshotCursor::begin(store, SnapshotScope::Full)));
     while !refused(next_chunk(store, &mut snapshot, 1 << 20)) {
         assert!(snapshot.remaining_bytes() > 0, "it ended as if it were whole");
     }
@@ -815,7 +815,7 @@ fn a_large_store() {
             board.flush();
         }
     }
-    let mut cursor = SnapshotCursor::begin(&board.store).expect("readable");
+    let mut cursor = SnapshotCursor::begin(&board.store, SnapshotScope::Full).expect("readable");
     let (stream, ended) = take(&board.store, &mut cursor, usize::MAX, 32 << 10);
     assert!(ended);
     let scene = Scene::new(&with_sha(stream));

@@ -50,7 +50,6 @@ pub struct ChunkedDecoder {
 pub struct BadChunk;
 
 /// The result of one call to `decode`.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
     /// Bytes of the input that are processed, data included.
     pub consumed: usize,

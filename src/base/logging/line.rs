@@ -19,14 +19,15 @@ pub(super) fn write(
     now: SystemTime,
     message: &fmt::Arguments<'_>,
 ) {
-    let name = match level {
-        Level::Error => "error",
-        Level::Warn => "warn",
-        Level::Info => "info",
-        Level::Debug | Level::Trace => "debug",
+    // The priority is that of syslog.
+    let (name, priority) = match level {
+        Level::Error => ("error", 3),
+        Level::Warn => ("warn", 4),
+        Level::Info => ("info", 6),
+        Level::Debug | Level::Trace => ("debug", 7),
     };
     if logger.journal {
-        let _ = write!(line, "<{}>", priority(level));
+        let _ = write!(line, "<{priority}>");
     }
     let mut escaped =
         EscapingWriter { line, json: logger.format == Format::Json, bytes_left: LINE_BYTES_MAX };
@@ -48,16 +49,6 @@ pub(super) fn write(
         }
     }
     line.push('\n');
-}
-
-/// syslog's numbers, as `sd-daemon(3)` reads them.
-fn priority(level: Level) -> u8 {
-    match level {
-        Level::Error => 3,
-        Level::Warn => 4,
-        Level::Info => 6,
-        Level::Debug | Level::Trace => 7,
-    }
 }
 
 /// Escapes text as it is formatted, so that it stays on one line, and cuts it if it is too long.

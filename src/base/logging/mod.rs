@@ -38,41 +38,19 @@ const LINE_BYTES_MAX: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    pub level: Level,
+    pub level: LevelFilter,
     pub format: Format,
 }
 
-/// etcd's levels. Nothing is logged above an error, so the last two switch the log off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
-    Debug,
-    Info,
-    Warn,
-    Error,
-    Panic,
-    Fatal,
-}
-
-impl Level {
-    pub const NAMES: [(&'static str, Level); 6] = [
-        ("debug", Level::Debug),
-        ("info", Level::Info),
-        ("warn", Level::Warn),
-        ("error", Level::Error),
-        ("panic", Level::Panic),
-        ("fatal", Level::Fatal),
-    ];
-
-    fn filter(self) -> LevelFilter {
-        match self {
-            Level::Debug => LevelFilter::Debug,
-            Level::Info => LevelFilter::Info,
-            Level::Warn => LevelFilter::Warn,
-            Level::Error => LevelFilter::Error,
-            Level::Panic | Level::Fatal => LevelFilter::Off,
-        }
-    }
-}
+/// etcd's names of the levels. Solder logs nothing at the levels `panic` and `fatal`.
+pub const LEVELS: [(&str, LevelFilter); 6] = [
+    ("debug", LevelFilter::Debug),
+    ("info", LevelFilter::Info),
+    ("warn", LevelFilter::Warn),
+    ("error", LevelFilter::Error),
+    ("panic", LevelFilter::Off),
+    ("fatal", LevelFilter::Off),
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -90,7 +68,7 @@ pub fn init(options: Options) {
     let journal = env::var("JOURNAL_STREAM").is_ok_and(|stream| is_journal(&stream));
     let logger = Box::new(Logger { format: options.format, journal });
     if log::set_boxed_logger(logger).is_ok() {
-        log::set_max_level(options.level.filter());
+        log::set_max_level(options.level);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const GROUP_AND_OTHERS: u32 = 0o077;
 
@@ -22,14 +22,13 @@ pub fn restrict_to_owner(path: &Path) {
 
 /// Replaces a small file atomically and durably. Only its owner can read it.
 pub fn write_atomic(path: &Path, text: &str) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    let temporary = with_suffix(path, ".new");
+    let mut file = create_private(&temporary)?;
     // A temporary file that was left behind may have other permissions.
-    restrict_to_owner(temporary.as_ref());
+    restrict_to_owner(&temporary);
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    rename_durably(temporary.as_ref(), path)
+    rename_durably(&temporary, path)
 }
 
 pub fn sync_directory(path: &Path) -> io::Result<()> {
@@ -43,6 +42,26 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     // name. Without it, the file is empty after a power cut.
     File::open(to)?.sync_all()?;
     sync_directory(to.parent().unwrap_or(to))
+}
+
+/// Creates or truncates a file. Only its owner can read a new file.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Appends to the last component of a path: `/var/lib/solder/` and `.new` give `/var/lib/solder.new`.
+pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().to_os_string();
+    name.push(suffix);
+    path.with_file_name(name)
+}
+
+/// Turns the error for a missing file into `None`.
+pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,9 @@ mod priority;
 mod sockets;
 mod storage;
 
-pub use self::files::{rename_durably, restrict_to_owner, sync_directory, write_atomic};
+pub use self::files::{
+    create_private, if_exists, rename_durably, restrict_to_owner, sync_directory, with_suffix, write_atomic,
+};
 pub use self::priority::lower_priority;
 pub use self::sockets::{explain_bind_error, host_name, is_own_address, listen, listen_freebind};
 pub use self::storage::{

@@ -75,24 +75,6 @@ pub enum Bug {
     StateWrittenTwice,
 }
 
-impl Bug {
-    /// The bugs that the simulator of devices must find.
-    pub const DEVICE_BUGS: [Bug; 12] = [
-        Bug::SharedBudget,
-        Bug::ThrottleLatches,
-        Bug::TimedSavedAsOn,
-        Bug::WireForgets,
-        Bug::RestartEndsFailsafe,
-        Bug::InterlockTrustsIntent,
-        Bug::FailedCommandStays,
-        Bug::ActsWithoutClaim,
-        Bug::StopLeavesOn,
-        Bug::ControlWaitsForDisk,
-        Bug::SensorNeverExpires,
-        Bug::StateWrittenTwice,
-    ];
-}
-
 /// The bugs that are switched on: none, except in tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bugs {

@@ -112,10 +112,7 @@ impl RoleChange {
 
     /// Returns `None` for invalid bytes, which includes anything that versions before 0.1 wrote here.
     pub fn decode(bytes: &[u8]) -> Option<RoleChange> {
-        match bytes.split_first() {
-            Some((&ROLE_CHANGE_V1, fields)) => decode(fields).ok(),
-            _ => None,
-        }
+        decode(bytes.strip_prefix(&[ROLE_CHANGE_V1])?).ok()
     }
 }
 

@@ -14,11 +14,11 @@ use crate::{CliError, CliResult, go};
 pub(crate) fn spawn<'a>(
     command: &mut Command,
     signals: &'a mut Signals,
-) -> CliResult<(Option<Pid>, impl Future<Output = io::Result<ExitStatus>> + use<'a>)> {
+) -> CliResult<(Pid, impl Future<Output = io::Result<ExitStatus>> + use<'a>)> {
     let spawned = command.spawn();
     let mut child =
         spawned.map_err(|error| format!("{}: {}", command.get_program().display(), go::reason(&error)))?;
-    let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+    let pid = Pid::from_child(&child);
     let waiting = smol::unblock(move || child.wait());
     let forwarding = async move {
         while let Some(signal) = signals.next().await {
@@ -33,10 +33,8 @@ pub(crate) fn spawn<'a>(
 }
 
 /// Sends SIGTERM to the child, which may already have exited.
-pub(crate) fn terminate(pid: Option<Pid>) {
-    if let Some(pid) = pid {
-        let _ = kill_process(pid, rustix::process::Signal::TERM);
-    }
+pub(crate) fn terminate(pid: Pid) {
+    let _ = kill_process(pid, rustix::process::Signal::TERM);
 }
 
 /// Catches the signals that stop this process. A signal that the caller has ignored, as `nohup` does, stays ignored,

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use solder_base::system::{if_exists, with_suffix};
 use solder_base::{logging::format_utc, system::sync_directory};
 use solder_edge::services::SERVICES_FILE;
 use solder_node::member;
@@ -120,8 +121,8 @@ pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
 }
 
 pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
-    let copied = fs::copy(previous.join(SERVICES_FILE), new.join(SERVICES_FILE)).map(drop);
-    member::ignore_not_found(copied).map_err(|error| CliError::file(&new.join(SERVICES_FILE), &error))
+    let copied = if_exists(fs::copy(previous.join(SERVICES_FILE), new.join(SERVICES_FILE)));
+    copied.map(drop).map_err(|error| CliError::file(&new.join(SERVICES_FILE), &error))
 }
 
 /// Whether a file counts as data. An unused directory may contain files from a failed start or from the file system.
@@ -133,13 +134,6 @@ fn is_mount_point(dir: &Path) -> bool {
     let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
     let parent = dir.parent().and_then(device);
     device(dir).is_some_and(|own_device| Some(own_device) != parent)
-}
-
-/// Appends to the directory's name: `/var/lib/solder` and `.new` give `/var/lib/solder.new`.
-fn with_suffix(dir: &Path, suffix: &str) -> PathBuf {
-    let mut name = dir.file_name().unwrap_or_default().to_os_string();
-    name.push(suffix);
-    dir.with_file_name(name)
 }
 
 fn unused_path(path: &Path) -> PathBuf {

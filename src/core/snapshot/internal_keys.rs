@@ -73,7 +73,6 @@ pub fn count_keys(dir: &Path) -> Result<u64, SnapshotError> {
 }
 
 /// The result of `extract`: a snapshot's head, members and leases, and the requested keys.
-#[derive(Clone, Debug)]
 pub struct SnapshotExtract {
     pub head: Head,
     /// Row 0 is the cluster's.

@@ -7,12 +7,11 @@
 //! A store is *catching up* while it receives a copy of another board's store. Such a store is incomplete and cannot be
 //! saved.
 
-use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
-use std::{io::Write as _, os::unix::fs::OpenOptionsExt as _, sync::Arc};
+use std::{fs, io::Write as _, sync::Arc};
 
 use ring::digest::{Context, SHA256};
-use solder_base::system::rename_durably;
+use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::{Entry, Index, Membership, NodeId, Payload};
 
 use super::{SnapshotCursor, SnapshotError, SnapshotScope, SnapshotSummary, next_chunk, verify};
@@ -24,75 +23,43 @@ const PENDING_BYTES_MAX: u64 = 64 << 20;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A snapshot file that is being written. It gets its name only once it is complete and on the disk.
-pub struct SnapshotFile {
-    path: PathBuf,
-    partial: PathBuf,
-    file: File,
-    sha: Context,
-    done: bool,
-}
-
-impl SnapshotFile {
-    /// Errors: the file exists already, or cannot be written.
-    pub fn create(path: &Path) -> Result<SnapshotFile, SnapshotError> {
-        if path.exists() {
-            return Err(SnapshotError::Exists { path: path.to_path_buf() });
-        }
-        let mut name = path.file_name().unwrap_or_default().to_os_string();
-        name.push(".partial");
-        let partial = path.with_file_name(name);
-        // Values may be secrets.
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&partial);
-        let file = file.map_err(|error| SnapshotError::io(&partial, "cannot be written", error))?;
-        Ok(SnapshotFile { path: path.to_path_buf(), partial, file, sha: Context::new(&SHA256), done: false })
-    }
-
-    pub fn append(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        self.sha.update(bytes);
-        let written = self.file.write_all(bytes);
-        written.map_err(|error| SnapshotError::io(&self.partial, "cannot be written", error))
-    }
-
-    /// The hash of everything that was appended so far.
-    pub fn sha256(&self) -> [u8; 32] {
-        self.sha.clone().finish().as_ref().try_into().expect("32 bytes")
-    }
-
-    /// Syncs the file, verifies it by reading it back, and renames it to its final name.
-    pub fn finish(mut self) -> Result<SnapshotSummary, SnapshotError> {
-        self.file.sync_all().map_err(|error| SnapshotError::io(&self.partial, "cannot be synced", error))?;
-        let skip_hash_check = false;
-        let summary = verify(&self.partial, skip_hash_check)?;
-        rename_durably(&self.partial, &self.path)
-            .map_err(|error| SnapshotError::io(&self.path, "cannot be written", error))?;
-        self.done = true;
-        Ok(summary)
-    }
-}
-
-impl Drop for SnapshotFile {
-    fn drop(&mut self) {
-        if !self.done {
-            // A partial snapshot is useless. If removing it fails, too, its name shows that it is incomplete.
-            let _ = fs::remove_file(&self.partial);
-        }
-    }
-}
-
 /// Saves the store of the data directory `dir` to a new file.
 ///
 /// Errors: a server is using the directory; it has no store, a store that is catching up, or a damaged one.
 pub fn save_offline(dir: &Path, out: &Path, scope: SnapshotScope) -> Result<SnapshotSummary, SnapshotError> {
     let store = open(dir)?;
-    let mut cursor = SnapshotCursor::begin_with(&store, scope)?;
-    let mut file = SnapshotFile::create(out)?;
-    while let Some(chunk) = next_chunk(&store, &mut cursor, CHUNK_BYTES)? {
-        file.append(&chunk)?;
+    let cursor = SnapshotCursor::begin(&store, scope)?;
+    if out.exists() {
+        return Err(SnapshotError::Exists { path: out.to_path_buf() });
     }
-    let sha = file.sha256();
-    file.append(&sha)?;
-    file.finish()
+    // The file gets its name only when it is complete, synced and verified.
+    let partial = with_suffix(out, ".partial");
+    let saved = write_verified(&store, cursor, &partial).and_then(|summary| {
+        rename_durably(&partial, out).map_err(|error| SnapshotError::io(out, "cannot be written", error))?;
+        Ok(summary)
+    });
+    // A partial snapshot is useless. If removing it fails, too, its name shows that it is incomplete.
+    saved.inspect_err(|_| drop(fs::remove_file(&partial)))
+}
+
+/// Writes a snapshot and its sha256 to `path`, and reads the file back.
+fn write_verified(
+    store: &Store,
+    mut cursor: SnapshotCursor,
+    path: &Path,
+) -> Result<SnapshotSummary, SnapshotError> {
+    let unwritable = |error| SnapshotError::io(path, "cannot be written", error);
+    // Values may be secrets.
+    let mut file = create_private(path).map_err(unwritable)?;
+    let mut sha = Context::new(&SHA256);
+    while let Some(chunk) = next_chunk(store, &mut cursor, CHUNK_BYTES)? {
+        sha.update(&chunk);
+        file.write_all(&chunk).map_err(unwritable)?;
+    }
+    file.write_all(sha.finish().as_ref()).map_err(unwritable)?;
+    file.sync_all().map_err(|error| SnapshotError::io(path, "cannot be synced", error))?;
+    let skip_hash_check = false;
+    verify(path, skip_hash_check)
 }
 
 fn open(dir: &Path) -> Result<Store, SnapshotError> {

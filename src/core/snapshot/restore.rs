@@ -27,7 +27,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::{collections::BTreeSet, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
-use solder_base::system::{rename_durably, sync_directory};
+use solder_base::system::{rename_durably, sync_directory, with_suffix};
 use solder_base::types::{
     Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
     USERS_ROW, is_private,
@@ -189,9 +189,7 @@ struct StagingDir {
 impl StagingDir {
     /// Removes the remains of an interrupted attempt, then creates the staging directory with an empty marker file.
     fn create(dir: &Path, is_inside: bool) -> Result<StagingDir, SnapshotError> {
-        let mut name = dir.file_name().unwrap_or_default().to_os_string();
-        name.push(".partial");
-        let path = if is_inside { dir.join(STAGING_DIR) } else { dir.with_file_name(name) };
+        let path = if is_inside { dir.join(STAGING_DIR) } else { with_suffix(dir, ".partial") };
         if path.join(MARKER_FILE).exists() {
             let moved =
                 moved_files(&path).into_iter().map(|name| dir.join(name)).filter(|moved| moved.exists());

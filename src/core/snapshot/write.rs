@@ -3,7 +3,7 @@
 use solder_base::types::{Revision, is_private};
 
 use super::format::{BlockKind, Counts, Encoder, Head};
-use crate::store::{ExportCursor, ReadError, SliceLimits, Store, TransferTail};
+use crate::store::{ExportCursor, ReadError, SliceLimits, Store};
 
 /// The most rows that one chunk looks at: a few milliseconds, because puts wait for it.
 const ROWS_PER_CHUNK: u32 = 512;
@@ -32,12 +32,7 @@ impl SnapshotCursor {
     /// Begins a snapshot of the store's current state. Holds its leases until they are sent: 1.5 MiB at most.
     ///
     /// Errors: `NotReady` while catching up.
-    pub fn begin(store: &Store) -> Result<SnapshotCursor, ReadError> {
-        SnapshotCursor::begin_with(store, SnapshotScope::Full)
-    }
-
-    /// Like `begin`, for the given scope.
-    pub fn begin_with(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
+    pub fn begin(store: &Store, scope: SnapshotScope) -> Result<SnapshotCursor, ReadError> {
         let (mut tail, export) = store.export()?;
         if scope == SnapshotScope::ClientVisible {
             let mut leases = Vec::with_capacity(tail.leases.len());
@@ -48,9 +43,13 @@ impl SnapshotCursor {
             }
             tail.leases = leases;
         }
-        let (mut encoder, mut counts) = (Encoder::new(), Counts::default());
-        push_tail(&mut encoder, &mut counts, &tail);
-        let remaining_bytes = estimate_bytes(store);
+        let mut encoder = Encoder::new();
+        encoder.push(BlockKind::Head, &Head::from(&tail));
+        tail.members.iter().for_each(|member| encoder.push(BlockKind::Members, member));
+        tail.leases.iter().for_each(|lease| encoder.push(BlockKind::Leases, lease));
+        let counts =
+            Counts { members: tail.members.len() as u64, leases: tail.leases.len() as u64, records: 0 };
+        let remaining_bytes = store.in_use_bytes();
         Ok(SnapshotCursor { export, encoder, counts, remaining_bytes, done: false, scope })
     }
 
@@ -63,23 +62,6 @@ impl SnapshotCursor {
     pub fn remaining_bytes(&self) -> u64 {
         if self.done { self.encoder.out.len() as u64 } else { self.remaining_bytes.max(1) }
     }
-}
-
-fn push_tail(encoder: &mut Encoder, counts: &mut Counts, tail: &TransferTail) {
-    encoder.push(BlockKind::Head, &Head::from(tail));
-    for member in &tail.members {
-        encoder.push(BlockKind::Members, member);
-        counts.members += 1;
-    }
-    for lease in &tail.leases {
-        encoder.push(BlockKind::Leases, lease);
-        counts.leases += 1;
-    }
-}
-
-/// An estimate of a snapshot's size.
-pub fn estimate_bytes(store: &Store) -> u64 {
-    store.in_use_bytes()
 }
 
 /// Returns the next chunk, of at most `bytes_max`. A chunk can be empty if many records are compacted. Returns `None`

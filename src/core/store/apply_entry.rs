@@ -65,16 +65,6 @@ impl Store {
         }
     }
 
-    /// Repeats `apply` until the entry is done, without regard to the pending limit.
-    #[cfg(feature = "testing")]
-    pub fn apply_fully(&mut self, entry: &Entry) -> Result<Outcome, StoreError> {
-        loop {
-            if let ApplyStatus::Done(outcome) = self.apply(entry)? {
-                return Ok(outcome);
-            }
-        }
-    }
-
     fn apply_next(&mut self, entry: &Entry) -> Result<ApplyStatus, StoreError> {
         let limits = self.apply_limits();
         let snapshot = orphans::read(&*self.backend, self.orphans)?;

@@ -13,7 +13,6 @@ use solder_base::types::EntryId;
 use super::{Backend, Job, Store, StoreError, Usage, state};
 
 /// A defragmentation job, which can be sent to the flush thread.
-#[derive(Debug)]
 pub struct DefragmentJob {
     /// The last entry in the database.
     flushed: EntryId,

@@ -22,7 +22,6 @@ pub struct ExportCursor {
 }
 
 /// A batch of exported records, in ascending order of revision.
-#[derive(Debug)]
 pub struct ExportSlice {
     pub records: Vec<RevRecord>,
     /// There are no more records.

@@ -106,10 +106,9 @@ pub(super) fn rev_key(rev: KeyRev) -> [u8; REV_BYTES] {
 }
 
 pub(super) fn decode_rev(bytes: &[u8]) -> Result<KeyRev, StoreError> {
-    let Some((main, sub)) = bytes.split_first_chunk::<8>() else {
-        return Err(corrupt(format!("a revision of {} bytes", bytes.len())));
-    };
-    let sub: [u8; 4] = sub.try_into().map_err(|_| corrupt(format!("a revision of {} bytes", bytes.len())))?;
+    let invalid = || corrupt(format!("a revision of {} bytes", bytes.len()));
+    let (main, sub) = bytes.split_first_chunk::<8>().ok_or_else(invalid)?;
+    let sub: [u8; 4] = sub.try_into().map_err(|_| invalid())?;
     Ok(KeyRev { main: Revision(i64::from_be_bytes(*main)), sub: u32::from_be_bytes(sub) })
 }
 
@@ -200,10 +199,7 @@ fn take_inverted<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 
 /// A position after all rows with this prefix, and before the rows of any later key.
 pub(super) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(prefix.len() + 3);
-    bytes.extend_from_slice(prefix);
-    bytes.extend(AFTER_REVISIONS);
-    bytes
+    [prefix, &AFTER_REVISIONS].concat()
 }
 
 /// Sorts after every encoded revision. The last possible one is revision 0.0, which is 0xff twice.
@@ -261,10 +257,7 @@ pub(super) fn decode_lease_key(bytes: &[u8]) -> Result<LeaseId, StoreError> {
 }
 
 pub(super) fn lease_keys_row(id: LeaseId, key: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(8 + key.len());
-    bytes.extend_from_slice(&lease_key(id));
-    bytes.extend_from_slice(key);
-    bytes
+    [&lease_key(id), key].concat()
 }
 
 pub(super) fn member_key(id: NodeId) -> [u8; 8] {

@@ -64,7 +64,7 @@ impl GcProgress {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PinId(u64);
+pub struct PinId(pub(super) u64);
 
 /// Identifies an active transfer. The sender chooses the id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,35 +73,9 @@ pub struct TransferId(pub u64);
 /// The revisions and transfer cursors that GC must not pass.
 #[derive(Debug, Default)]
 pub(super) struct Pins {
-    last: u64,
-    revisions: BTreeMap<PinId, Revision>,
-    transfers: BTreeMap<TransferId, KeyRev>,
-}
-
-impl Pins {
-    pub(super) fn pin(&mut self, revision: Revision) -> PinId {
-        self.last += 1;
-        self.revisions.insert(PinId(self.last), revision);
-        PinId(self.last)
-    }
-
-    pub(super) fn unpin(&mut self, id: PinId) {
-        self.revisions.remove(&id);
-    }
-
-    pub(super) fn set_transfer(&mut self, id: TransferId, cursor: KeyRev) {
-        self.transfers.insert(id, cursor);
-    }
-
-    pub(super) fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
-        let pinned = self.transfers.get_mut(&id);
-        let pinned = pinned.unwrap_or_else(|| panic!("{id:?} moves to {cursor} without having been pinned"));
-        *pinned = cursor.max(*pinned);
-    }
-
-    pub(super) fn unpin_transfer(&mut self, id: TransferId) {
-        self.transfers.remove(&id);
-    }
+    pub(super) last: u64,
+    pub(super) revisions: BTreeMap<PinId, Revision>,
+    pub(super) transfers: BTreeMap<TransferId, KeyRev>,
 }
 
 /// One slice of GC.

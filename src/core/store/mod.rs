@@ -62,6 +62,9 @@ mod validate;
 #[cfg(feature = "testing")]
 #[path = "../../../tests/support/sim_backend.rs"]
 mod sim_backend;
+#[cfg(feature = "testing")]
+#[path = "../../../tests/support/store_access.rs"]
+mod test_access;
 mod txn;
 mod versions;
 mod view;
@@ -295,13 +298,9 @@ impl Store {
         self.pending.bytes()
     }
 
-    /// Reserves disk space for the pending data. On `Full`, the caller must propose the `NoSpace` alarm before it
+    /// Reserves disk space for the pending data. If the disk is full, it still succeeds if the file has at least
+    /// `bytes` of unused pages for a transaction. On `Full`, the caller must propose the `NoSpace` alarm before it
     /// acknowledges anything else.
-    pub fn reserve_space(&self) -> Result<(), StoreError> {
-        self.backend.reserve_space()
-    }
-
-    /// Like `reserve_space`, but also succeeds if the file has at least `bytes` of unused pages for a transaction.
     pub fn reserve_space_for(&self, bytes: u64) -> Result<(), StoreError> {
         match self.backend.reserve_space() {
             Err(full @ StoreError::Full { .. }) => {
@@ -325,11 +324,14 @@ impl Store {
 
     /// Keeps `revision` readable, even if it is compacted, until `unpin`.
     pub fn pin(&mut self, revision: Revision) -> PinId {
-        self.pins.pin(revision)
+        self.pins.last += 1;
+        let id = PinId(self.pins.last);
+        self.pins.revisions.insert(id, revision);
+        id
     }
 
     pub fn unpin(&mut self, id: PinId) {
-        self.pins.unpin(id);
+        self.pins.revisions.remove(&id);
     }
 
     /// A store that is catching up serves no reads.
@@ -355,10 +357,6 @@ impl Store {
     fn check_removed(&self, revision: Revision) -> Result<(), Error> {
         self.check_ready()?;
         if revision < self.removed { Err(Error::Compacted(self.compacted())) } else { Ok(()) }
-    }
-
-    pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, StoreError> {
-        self.view(&*self.db_snapshot()?).lease(id)
     }
 
     /// All leases, in the order of their ids. There are at most `limits::LEASES_MAX`.

@@ -105,7 +105,7 @@ impl Store {
         if self.job == Some(Job::Flush { removes: true }) {
             return None;
         }
-        self.pins.set_transfer(id, KeyRev::default());
+        self.pins.transfers.insert(id, KeyRev::default());
         Some(self.transfer_base())
     }
 
@@ -115,12 +115,14 @@ impl Store {
 
     /// Lets GC advance to `cursor`, up to which the receiver has stored everything. The cursor never moves back.
     pub fn move_transfer(&mut self, id: TransferId, cursor: KeyRev) {
-        self.pins.move_transfer(id, cursor);
+        let pinned = self.pins.transfers.get_mut(&id);
+        let pinned = pinned.unwrap_or_else(|| panic!("{id:?} moves to {cursor} without having been pinned"));
+        *pinned = cursor.max(*pinned);
     }
 
     /// Releases the pin of a finished or abandoned transfer. The transfer cannot be resumed afterwards.
     pub fn unpin_transfer(&mut self, id: TransferId) {
-        self.pins.unpin_transfer(id);
+        self.pins.transfers.remove(&id);
     }
 
     /// Reads the records after `after`, up to `bytes_max`. Returns at least one record if there is any.

@@ -11,13 +11,14 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use solder_base::system::{
-    disable_copy_on_write, is_copy_on_write, rename_durably, restrict_to_owner, sync_directory,
+    create_private, disable_copy_on_write, is_copy_on_write, rename_durably, restrict_to_owner,
+    sync_directory,
 };
 
 use super::disk::{Disk, Slot};
@@ -85,7 +86,6 @@ impl WalDirectory {
 }
 
 /// A segment file that has yet to be created, possibly by another thread.
-#[derive(Debug)]
 pub struct PendingSegment {
     temp_path: PathBuf,
     path: PathBuf,
@@ -99,19 +99,14 @@ impl PendingSegment {
     }
 
     fn create_in_chunks(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        if let Err(error) =
-            self.fill(chunk_bytes, proceed).and_then(|()| rename_durably(&self.temp_path, &self.path))
-        {
-            // Delete the temporary file to free its space. If that fails too, `list` tries again.
-            let _ = fs::remove_file(&self.temp_path);
-            return Err(error);
-        }
-        Ok(())
+        let created =
+            self.fill(chunk_bytes, proceed).and_then(|()| rename_durably(&self.temp_path, &self.path));
+        // Delete the temporary file to free its space. If that fails too, `list` tries again.
+        created.inspect_err(|_| drop(fs::remove_file(&self.temp_path)))
     }
 
     fn fill(&self, chunk_bytes: u64, proceed: &mut dyn FnMut() -> bool) -> io::Result<()> {
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&self.temp_path)?;
+        let mut file = create_private(&self.temp_path)?;
         let zeros = [0; ZEROS_BYTES];
         let mut written = 0;
         while written < self.bytes {

@@ -12,7 +12,7 @@
 use solder_base::types::{Bugs, EntryId, HardState, Index, Membership, Payload};
 
 use super::layout::{Segment, SegmentLayout};
-use super::record::{Record, RecordIter};
+use super::record::{Record, records};
 use super::recovery::{TornTail, check_header};
 use super::scan::{Batch, NextBatch, SegmentCursor};
 use super::{batch::BatchHeader, disk::Disk, error::WalError, header::SegmentHeader, replay::Replay};
@@ -216,7 +216,7 @@ impl Inspector<'_> {
     ) -> Result<(), WalError> {
         summary.batches += 1;
         (self.on_item)(WalItem::Batch { offset: batch.offset, header: &batch.header });
-        for record in RecordIter::new(&batch.payload) {
+        for record in records(&batch.payload) {
             let record = record.map_err(|at| batch.invalid_record(disk, cursor, at))?;
             summary.add_record(&record);
             (self.on_item)(WalItem::Record(&record));

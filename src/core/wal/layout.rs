@@ -14,8 +14,6 @@
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
 //! header, then numbered *batches* of records.
 
-use solder_base::types::{ClusterId, NodeId};
-
 use super::disk::{Disk, Slot};
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN};
 use super::header::{HeaderCopy, SegmentHeader};
@@ -77,11 +75,6 @@ impl SegmentLayout {
         Ok(())
     }
 
-    /// The cluster and member that own this WAL, or `None` if there is no WAL.
-    pub(super) fn owner(&self) -> Option<(ClusterId, NodeId)> {
-        self.chain.last().map(|segment| (segment.header.cluster, segment.header.member))
-    }
-
     fn check_chain<D: Disk>(&self, disk: &D) -> Result<(), WalError> {
         for pair in self.chain.windows(2) {
             let (one, next) = (&pair[0], &pair[1]);
@@ -118,7 +111,6 @@ impl SegmentLayout {
 }
 
 /// The readable parts of a damaged WAL, for `salvage`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadableSegments {
     /// The consecutive segments from the oldest one up to the first gap.
     pub(super) chain: Vec<Segment>,
@@ -206,8 +198,6 @@ pub(super) fn wrong_size<D: Disk>(disk: &D, slot: Slot, bytes: u64, written: u64
 
 pub(super) fn read<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: u64) -> Result<Vec<u8>, WalError> {
     let mut buffer = vec![0; usize::try_from(bytes).expect("one read fits in memory")];
-    match disk.read(slot, offset, &mut buffer) {
-        Ok(()) => Ok(buffer),
-        Err(error) => Err(WalError::io("reading", disk.file(slot), &error)),
-    }
+    disk.read(slot, offset, &mut buffer).map_err(|error| WalError::io("reading", disk.file(slot), &error))?;
+    Ok(buffer)
 }

@@ -246,14 +246,9 @@ impl<D: Disk> Wal<D> {
         self.ring.on_spare_created(exists, self.options.segment_bytes);
     }
 
-    /// The last entry that was written.
-    pub fn last(&self) -> EntryId {
-        self.last
-    }
-
     /// The numbers of segments in use, and of spare ones.
     pub fn segments(&self) -> (usize, usize) {
-        (self.ring.live(), self.ring.spare_count())
+        self.ring.counts()
     }
 
     fn check_not_failed(&self) -> Result<(), WalError> {

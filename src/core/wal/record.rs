@@ -42,44 +42,22 @@ impl Record {
     }
 }
 
-/// Iterates over the records in a batch's payload. An error holds the offset of bytes that cannot be decoded.
-pub(super) struct RecordIter<'a> {
-    payload: &'a [u8],
-    offset: usize,
+/// The records of a batch's payload. An error is the offset of an invalid record, and ends the iteration.
+pub(super) fn records(payload: &[u8]) -> impl Iterator<Item = Result<Record, usize>> {
+    let mut rest = payload;
+    std::iter::from_fn(move || {
+        let offset = (!rest.is_empty()).then_some(payload.len() - rest.len())?;
+        let (record, after) = split_first(rest).unzip();
+        rest = after.unwrap_or_default();
+        Some(record.ok_or(offset))
+    })
 }
 
-impl<'a> RecordIter<'a> {
-    pub(super) fn new(payload: &'a [u8]) -> RecordIter<'a> {
-        RecordIter { payload, offset: 0 }
-    }
-
-    fn decode(&self) -> Option<(Record, usize)> {
-        let rest = &self.payload[self.offset..];
-        let (prefix, rest) = rest.split_first_chunk::<PREFIX_BYTES>()?;
-        let bytes = usize::try_from(u32::from_le_bytes(*prefix)).ok()?;
-        let (record, unread) = postcard::take_from_bytes(rest.get(..bytes)?).ok()?;
-        unread.is_empty().then_some((record, PREFIX_BYTES + bytes))
-    }
-}
-
-impl Iterator for RecordIter<'_> {
-    type Item = Result<Record, usize>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.offset == self.payload.len() {
-            return None;
-        }
-        match self.decode() {
-            Some((record, bytes)) => {
-                self.offset += bytes;
-                Some(Ok(record))
-            }
-            None => {
-                let offset = std::mem::replace(&mut self.offset, self.payload.len());
-                Some(Err(offset))
-            }
-        }
-    }
+fn split_first(bytes: &[u8]) -> Option<(Record, &[u8])> {
+    let (prefix, rest) = bytes.split_first_chunk::<PREFIX_BYTES>()?;
+    let (body, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*prefix)).ok()?)?;
+    let (record, unread) = postcard::take_from_bytes(body).ok()?;
+    unread.is_empty().then_some((record, rest))
 }
 
 #[cfg(test)]
@@ -93,7 +71,7 @@ mod tests {
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
         assert_eq!(bytes, [4, 0, 0, 0, 2, 2, 7, 0]);
-        assert_eq!(RecordIter::new(&bytes).collect::<Vec<_>>(), [Ok(record)]);
+        assert_eq!(records(&bytes).collect::<Vec<_>>(), [Ok(record)]);
     }
 
     #[test]
@@ -102,7 +80,7 @@ mod tests {
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
         assert_eq!(bytes, [3, 0, 0, 0, 3, 2, 7]);
-        assert_eq!(RecordIter::new(&bytes).collect::<Vec<_>>(), [Ok(record)]);
+        assert_eq!(records(&bytes).collect::<Vec<_>>(), [Ok(record)]);
     }
 
     #[test]
@@ -113,7 +91,7 @@ mod tests {
         for bad in [&[1, 0, 0][..], &[9, 0, 0, 0, 2], &[1, 0, 0, 0, 9], &[5, 0, 0, 0, 2, 2, 7, 0, 0]] {
             bytes.truncate(whole);
             bytes.extend(bad);
-            let records: Vec<_> = RecordIter::new(&bytes).collect();
+            let records: Vec<_> = records(&bytes).collect();
             assert_eq!(records, [Ok(Record::LogStart(EntryId::new(1, 1))), Err(whole)], "{bad:?}");
         }
     }

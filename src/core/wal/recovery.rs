@@ -18,7 +18,7 @@ use super::layout::{Segment, SegmentLayout, read};
 use super::log::{Options, Wal, WalTail};
 use super::ring::{LiveSegment, SegmentRing};
 use super::scan::{Batch, NextBatch, SegmentCursor, TornBatch};
-use super::{format::BLOCK, header::SegmentHeader, record::RecordIter, replay::Replay};
+use super::{format::BLOCK, header::SegmentHeader, record::records, replay::Replay};
 
 /// The store's checkpoint, which tells recovery which entries are still needed.
 #[derive(Clone, Copy, Debug)]
@@ -108,8 +108,11 @@ pub(super) fn recover<D: Disk>(
     let usable_bytes = |slot, bytes| if disk.is_overwritten_in_place(slot) { bytes } else { 0 };
     let spares =
         layout.spares.iter().map(|spare| (spare.slot, usable_bytes(spare.slot, spare.bytes))).collect();
-    let live = layout.chain.iter().map(LiveSegment::from);
-    let live = live.map(|live| LiveSegment { bytes: usable_bytes(live.slot, live.bytes), ..live }).collect();
+    let live = |&Segment { slot, ref header, .. }: &Segment| {
+        let bytes = usable_bytes(slot, header.segment_bytes.into());
+        LiveSegment { slot, preceding: header.preceding.index, bytes }
+    };
+    let live = layout.chain.iter().map(live).collect();
     if layout.chain.is_empty() {
         return create(disk, options, checkpoint, rng, SegmentRing::new(Vec::new(), spares));
     }
@@ -155,7 +158,7 @@ fn sync_all_slots<D: Disk>(disk: &mut D) -> Result<(), WalError> {
 }
 
 fn check_owner<D: Disk>(disk: &D, options: &Options, layout: &SegmentLayout) -> Result<(), WalError> {
-    match layout.owner() {
+    match layout.chain.last().map(|segment| (segment.header.cluster, segment.header.member)) {
         Some((cluster, member)) if (cluster, member) != (options.cluster, options.member) => {
             Err(WalError::Foreign { file: disk.directory(), cluster, member })
         }
@@ -206,9 +209,8 @@ fn read_chain<D: Disk>(
 ) -> Result<ChainContents, WalError> {
     let first = &chain.first().expect("a log has a segment").header;
     let mut replay = Replay::new(first.preceding, first.hard_state, applied, options.bugs);
-    let mut nexts = chain.iter().skip(1);
-    for segment in chain {
-        let next = nexts.next();
+    for (at, segment) in chain.iter().enumerate() {
+        let next = chain.get(at + 1);
         let mut cursor = SegmentCursor::new(segment, options.bugs);
         check_header(disk, &cursor, &replay)?;
         // The store has every entry before this segment.
@@ -272,7 +274,7 @@ fn read_batch<D: Disk>(
     replay: &mut Replay,
     options: &Options,
 ) -> Result<(), WalError> {
-    for record in RecordIter::new(&batch.payload) {
+    for record in records(&batch.payload) {
         let pushed = match record {
             Ok(record) => replay.push(record).map_err(|what| batch.corruption(disk, cursor, &what)),
             Err(at) => Err(batch.invalid_record(disk, cursor, at)),
@@ -321,11 +323,4 @@ fn overwrite<D: Disk>(disk: &mut D, slot: Slot, offset: u64, bytes: &[u8]) -> Re
     }
     disk.sync(slot).map_err(|error| WalError::io("syncing", disk.file(slot), &error))?;
     Ok(true)
-}
-
-impl From<&Segment> for LiveSegment {
-    fn from(segment: &Segment) -> LiveSegment {
-        let Segment { slot, header, .. } = segment;
-        LiveSegment { slot: *slot, preceding: header.preceding.index, bytes: header.segment_bytes.into() }
-    }
 }

@@ -43,7 +43,6 @@ pub(super) struct LiveSegment {
 }
 
 /// The live and spare slots of a WAL.
-#[derive(Debug, Default)]
 pub(super) struct SegmentRing {
     live: VecDeque<LiveSegment>,
     /// The spare slots and their sizes. A size can differ from that of new segments after a settings change.
@@ -64,12 +63,9 @@ impl SegmentRing {
         self.live.back().expect("a log has a segment").slot
     }
 
-    pub(super) fn live(&self) -> usize {
-        self.live.len()
-    }
-
-    pub(super) fn spare_count(&self) -> usize {
-        self.spares.len()
+    /// The numbers of live segments and of spares.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.live.len(), self.spares.len())
     }
 
     /// The number of spares that have the right size.

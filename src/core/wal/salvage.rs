@@ -26,7 +26,7 @@ use super::format::{BATCHES_START, BLOCK};
 use super::header::{HeaderCopy, SegmentHeader};
 use super::inspect::{Inspector, WalItem, WalSummary};
 use super::layout::{READ_BYTES, ReadableSegments, Segment, read, wrong_size};
-use super::record::{Record, RecordIter};
+use super::record::{Record, records};
 use super::scan::{NextBatch, SegmentCursor};
 
 /// The changes that would salvage a damaged WAL.
@@ -179,7 +179,7 @@ fn report_discarded<D: Disk>(
             continue;
         };
         on_discard(WalItem::Batch { offset, header: &batch.header });
-        for record in RecordIter::new(&batch.payload).filter_map(Result::ok) {
+        for record in records(&batch.payload).filter_map(Result::ok) {
             if let Record::Entry(entry) = &record {
                 summary.apply_membership(&entry.payload);
             }

@@ -21,7 +21,7 @@ use solder_base::types::{Bug, Bugs};
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, is_torn_batch};
 use super::format::{BATCHES_START, BLOCK};
 use super::layout::{READ_BYTES, Segment, read};
-use super::record::{Record, RecordIter};
+use super::record::{Record, records};
 use super::{disk::Disk, error::WalError};
 
 /// A position in a segment.
@@ -75,7 +75,7 @@ impl Batch {
 
     /// Returns whether the batch holds only a commit mark.
     pub(super) fn is_mark(&self) -> bool {
-        let only = RecordIter::new(&self.payload).next().filter(|_| self.header.records == 1);
+        let only = records(&self.payload).next().filter(|_| self.header.records == 1);
         matches!(only, Some(Ok(Record::Committed(_))))
     }
 

@@ -32,8 +32,8 @@ impl fmt::Display for WalItem<'_> {
                 "# segment {} in {file}: after {}, {}, {}; batches from {}",
                 header.sequence,
                 header.preceding,
-                DisplayHardState(header.hard_state),
-                DisplayMembers(&header.members),
+                hard_state_text(header.hard_state),
+                members_text(&header.members),
                 header.first_batch
             ),
             Self::HeaderCopy { file, offset } => {
@@ -80,7 +80,7 @@ fn payload(f: &mut fmt::Formatter<'_>, entry: &Entry) -> fmt::Result {
                     command(f, &decoded)?;
                     write!(f, " auth_revision={revision}")
                 }
-                Err(error) => write!(f, "({} bytes: {error}) {}", data.len(), Escaped(data)),
+                Err(error) => write!(f, "({} bytes: {error}) {}", data.len(), escaped(data)),
             }
         }
         Payload::Membership { id, change, info } => {
@@ -91,7 +91,7 @@ fn payload(f: &mut fmt::Formatter<'_>, entry: &Entry) -> fmt::Result {
                 MembershipChange::Remove(node) => ("remove", node),
                 MembershipChange::Demote(node) => ("demote", node),
             };
-            write!(f, "id={id} {what} {node} {}", Escaped(info))
+            write!(f, "id={id} {what} {node} {}", escaped(info))
         }
     }
 }
@@ -148,10 +148,10 @@ fn auth(f: &mut fmt::Formatter<'_>, change: &AuthChange) -> fmt::Result {
         AuthChange::DeleteRole { name } => write!(f, "role-delete {name:?}"),
         AuthChange::GrantPermission { role, permission: Permission { range, reads, writes } } => {
             let (reads, writes) = (if *reads { "read" } else { "" }, if *writes { "write" } else { "" });
-            write!(f, "role-grant-permission {role:?} {reads}{writes} {}", DisplayRange(range))
+            write!(f, "role-grant-permission {role:?} {reads}{writes} {}", range_text(range))
         }
         AuthChange::RevokePermission { role, range } => {
-            write!(f, "role-revoke-permission {role:?} {}", DisplayRange(range))
+            write!(f, "role-revoke-permission {role:?} {}", range_text(range))
         }
     }
 }
@@ -184,11 +184,11 @@ fn amend(
 }
 
 fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
-    write!(f, "put {}", Escaped(&request.key))?;
+    write!(f, "put {}", escaped(&request.key))?;
     if request.ignore_value {
         f.write_str(" ignore_value")?;
     } else {
-        write!(f, " = {}", Escaped(&request.value))?;
+        write!(f, " = {}", escaped(&request.value))?;
     }
     if request.ignore_lease {
         f.write_str(" ignore_lease")?;
@@ -199,7 +199,7 @@ fn put(f: &mut fmt::Formatter<'_>, request: &PutRequest) -> fmt::Result {
 }
 
 fn delete(f: &mut fmt::Formatter<'_>, request: &DeleteRangeRequest) -> fmt::Result {
-    write!(f, "delete {}{}", DisplayRange(&request.range), if request.prev_kv { " prev_kv" } else { "" })
+    write!(f, "delete {}{}", range_text(&request.range), if request.prev_kv { " prev_kv" } else { "" })
 }
 
 fn txn(f: &mut fmt::Formatter<'_>, request: &TxnRequest) -> fmt::Result {
@@ -214,7 +214,7 @@ fn branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
     for (at, op) in ops.iter().take(OPS_MAX).enumerate() {
         f.write_str(if at == 0 { "" } else { ", " })?;
         match op {
-            TxnOp::Range(request) => write!(f, "range {}", DisplayRange(&request.range))?,
+            TxnOp::Range(request) => write!(f, "range {}", range_text(&request.range))?,
             TxnOp::Put(request) => put(f, request)?,
             TxnOp::DeleteRange(request) => delete(f, request)?,
             TxnOp::Txn(request) => write!(f, "txn of {}", request.success.len() + request.failure.len())?,
@@ -223,59 +223,6 @@ fn branch(f: &mut fmt::Formatter<'_>, ops: &[TxnOp]) -> fmt::Result {
     match ops.len().saturating_sub(OPS_MAX) {
         0 => f.write_str("]"),
         more => write!(f, ", and {more} more]"),
-    }
-}
-
-/// Escaped text. If it is long, it is shortened and its length added.
-struct Escaped<'a>(&'a Bytes);
-
-impl fmt::Display for Escaped<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.get(..TEXT_BYTES_MAX) {
-            Some(begin) if self.0.len() > TEXT_BYTES_MAX => {
-                write!(f, "\"{}\".. ({} bytes)", begin.escape_ascii(), self.0.len())
-            }
-            _ => write!(f, "\"{}\"", self.0.escape_ascii()),
-        }
-    }
-}
-
-struct DisplayRange<'a>(&'a KeyRange);
-
-impl fmt::Display for DisplayRange<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.is_single() {
-            true => Escaped(&self.0.key).fmt(f),
-            false => write!(f, "[{}, {})", Escaped(&self.0.key), Escaped(&self.0.range_end)),
-        }
-    }
-}
-
-struct DisplayHardState(HardState);
-
-impl fmt::Display for DisplayHardState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.vote {
-            Some(vote) => write!(f, "term {}, vote {vote}", self.0.term),
-            None => write!(f, "term {}, no vote", self.0.term),
-        }
-    }
-}
-
-struct DisplayMembers<'a>(&'a Membership);
-
-impl fmt::Display for DisplayMembers<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let list =
-            |ids: &mut dyn Iterator<Item = &NodeId>| ids.map(NodeId::to_string).collect::<Vec<_>>().join(",");
-        if self.0.is_unknown() {
-            return f.write_str("voters unknown");
-        }
-        write!(f, "voters {}", list(&mut self.0.voters.iter()))?;
-        match self.0.learners.is_empty() {
-            true => Ok(()),
-            false => write!(f, ", learners {}", list(&mut self.0.learners.iter())),
-        }
     }
 }
 
@@ -294,7 +241,34 @@ impl fmt::Display for super::inspect::WalSummary {
             true => writeln!(f, ", known to be committed up to {}", self.committed)?,
             false => writeln!(f)?,
         }
-        write!(f, "{}; {}", DisplayHardState(self.hard_state), DisplayMembers(&self.members))
+        write!(f, "{}; {}", hard_state_text(self.hard_state), members_text(&self.members))
+    }
+}
+
+/// Quotes bytes, and truncates them to `TEXT_BYTES_MAX`.
+fn escaped(bytes: &[u8]) -> String {
+    match bytes.len() {
+        ..=TEXT_BYTES_MAX => format!("\"{}\"", bytes.escape_ascii()),
+        len => format!("\"{}\".. ({len} bytes)", bytes[..TEXT_BYTES_MAX].escape_ascii()),
+    }
+}
+
+fn range_text(range: &KeyRange) -> String {
+    let key = escaped(&range.key);
+    if range.is_single() { key } else { format!("[{key}, {})", escaped(&range.range_end)) }
+}
+
+fn hard_state_text(HardState { term, vote }: HardState) -> String {
+    vote.map_or_else(|| format!("term {term}, no vote"), |vote| format!("term {term}, vote {vote}"))
+}
+
+fn members_text(members: &Membership) -> String {
+    let [voters, learners] = [&members.voters, &members.learners]
+        .map(|ids| Vec::from_iter(ids.iter().map(NodeId::to_string)).join(","));
+    match () {
+        () if members.is_unknown() => "voters unknown".to_owned(),
+        () if learners.is_empty() => format!("voters {voters}"),
+        () => format!("voters {voters}, learners {learners}"),
     }
 }
 
@@ -361,10 +335,6 @@ mod tests {
             line(b"\x63hi".into()),
             "(3 bytes: a command in format 99, but this version supports up to 2. Upgrade Solder) \"chi\""
         );
-        assert_eq!(
-            Escaped(&Bytes::from(vec![b'x'; TEXT_BYTES_MAX])).to_string().len(),
-            TEXT_BYTES_MAX + 2,
-            "not cut"
-        );
+        assert_eq!(escaped(&[b'x'; TEXT_BYTES_MAX]).len(), TEXT_BYTES_MAX + 2, "not cut");
     }
 }

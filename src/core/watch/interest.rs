@@ -26,10 +26,6 @@ impl KeyInterest {
         inside(&self.events) && (!prev_kv || inside(&self.prev))
     }
 
-    pub fn wants(&self, key: &[u8]) -> bool {
-        self.events.as_ref().is_some_and(|range| range.contains(key))
-    }
-
     pub fn wants_prev(&self, key: &[u8]) -> bool {
         self.prev.as_ref().is_some_and(|range| range.contains(key))
     }
@@ -76,7 +72,7 @@ mod tests {
     #[test]
     fn interest_is_the_smallest_enclosing_range() {
         let mut interest = KeyInterest::default();
-        assert!(!interest.wants(b"b") && !interest.covers(&KeyRange::single(b"b"), false));
+        assert!(!interest.covers(&KeyRange::single(b"b"), false));
         interest.add(&KeyRange::single(b"b"), false);
         assert_eq!(interest.events, Some(KeyRange::single(b"b")));
         interest.add(&KeyRange::single(b"d"), true);
@@ -88,6 +84,9 @@ mod tests {
         assert_eq!(interest.events, Some(KeyRange::new(b"a", b"d\0")));
         interest.add(&KeyRange::new(b"c", b"\0"), false);
         assert_eq!(interest.events, Some(KeyRange::new(b"a", b"\0")));
-        assert!(interest.covers(&KeyRange::new(b"zz", b"\0"), false) && !interest.wants(b"\0"));
+        assert!(
+            interest.covers(&KeyRange::new(b"zz", b"\0"), false)
+                && !interest.covers(&KeyRange::single(b"\0"), false)
+        );
     }
 }

@@ -10,13 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending, poll_fn};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
-use std::{path::PathBuf, task::Poll};
 
 use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
 use solder_base::logging;
-use solder_base::signal::{Job, finished, sleep_until};
+use solder_base::signal::{Job, finished, first_finished, sleep_until};
 use solder_base::types::{Bugs, scaled_timeout};
 use solder_control::device::controller::{Config, Controller, Dimming, Effect};
 use solder_control::device::{BoardList, Level};
@@ -290,15 +290,7 @@ impl DeviceAgent {
                 agent.controller.watch_lost();
             }
         });
-        let job = poll_fn(|context| {
-            for index in 0..self.jobs.len() {
-                if let Poll::Ready(handler) = self.jobs[index].as_mut().poll(context) {
-                    drop(self.jobs.swap_remove(index));
-                    return Poll::Ready(handler);
-                }
-            }
-            Poll::Pending
-        });
+        let job = first_finished(&mut self.jobs);
         let request =
             async { if let Ok(next) = requests.receiver.recv().await { next } else { pending().await } };
         let edge = poll_fn(|context| self.lines.poll(context));

@@ -41,7 +41,6 @@ pub(super) enum LocalCommand {
 }
 
 /// The result of a successful command.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandReply {
     pub state: String,
     /// The cluster has the new state. Otherwise the board has saved it locally, and syncs it later.

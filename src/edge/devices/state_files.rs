@@ -22,6 +22,7 @@ use std::{collections::BTreeMap, env, os::unix::fs::OpenOptionsExt as _, sync::O
 use serde::{Deserialize, Serialize};
 use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
+use solder_node::member::file;
 
 const DURABLE_FILE: &str = "devices.toml";
 const FORMAT_VERSION: u32 = 1;
@@ -84,11 +85,7 @@ impl StateFiles {
 
     fn read_durable(&self) -> Result<SavedOutputs, String> {
         let path = self.data_dir.join(DURABLE_FILE);
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(SavedOutputs::new()),
-            Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
-        };
+        let Some(text) = file::read(&self.data_dir, DURABLE_FILE)? else { return Ok(SavedOutputs::new()) };
         let durable: DurableFile = toml::from_str(&text)
             .map_err(|error| format!("{} is damaged: {}", path.display(), error.message()))?;
         if durable.format != FORMAT_VERSION {

@@ -36,7 +36,6 @@ pub(super) struct EntitySpec {
 }
 
 /// A summary of a config that the broker retains.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RetainedConfig {
     pub(super) board: String,
     /// The platform of each component, by the component's key.

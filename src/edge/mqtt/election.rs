@@ -35,7 +35,6 @@ struct PublisherReply {
 }
 
 /// Why a board stops standing by.
-#[derive(PartialEq, Eq)]
 pub(super) enum StandbyEnd {
     TakeOver,
     /// The publisher uses this cluster's owner ID, but is not another member. One of the two boards has a copy of the

@@ -71,7 +71,6 @@ pub(super) enum SessionInput {
     Timer(TimerKind),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct IncomingMessage {
     pub(super) topic: String,
     pub(super) payload: Vec<u8>,

@@ -53,11 +53,8 @@ impl PigpioRequest {
 
     /// Encodes the response to this request.
     pub(super) fn response(&self, result: i32) -> [u8; REQUEST_BYTES] {
-        let mut bytes = [0; REQUEST_BYTES];
-        for (index, word) in [self.command, self.p1, self.p2, result as u32].into_iter().enumerate() {
-            bytes[4 * index..4 * index + 4].copy_from_slice(&word.to_le_bytes());
-        }
-        bytes
+        let words = [self.command, self.p1, self.p2, result as u32].map(u32::to_le_bytes);
+        words.as_flattened().try_into().expect("four words")
     }
 }
 

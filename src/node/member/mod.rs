@@ -47,9 +47,7 @@ pub use solder_core::snapshot::SnapshotScope;
 
 pub use self::access::tokens::{AccessTokenInfo, AccessUrl, NewAccessToken};
 pub use self::board::addresses::*;
-pub use self::board::data_dir::{
-    DataDir, cluster, has_data, ignore_not_found, is_in_use, lock_data_dir, member_name, tls_dir,
-};
+pub use self::board::data_dir::{DataDir, cluster, has_data, is_in_use, lock_data_dir, member_name, tls_dir};
 pub use self::board::file;
 pub use self::board::hardware::Hardware;
 pub use self::board::open_error::OpenError;
@@ -64,7 +62,7 @@ pub use self::engine::logins::Login;
 pub use self::engine::metrics::{DiskLatency, MemberMetrics};
 pub use self::engine::opened::OpenedMember;
 pub use self::engine::watches::{SharedEvent, WatchEvent, WatchMessage, WatchUpdate};
-pub use self::join::cluster::invitations::{InvitationInfo, InvitationOptions, InviteError, NewInvitation};
+pub use self::join::cluster::invitations::{InvitationInfo, InvitationOptions, NewInvitation};
 pub use self::join::cluster::tokens::JoinRole;
 pub use self::own_lease::{LeaseOutcome, OwnLease};
 pub use self::requests::console::{SCHEME as CONSOLE, prove as prove_console, withdraw as withdraw_console};
@@ -80,4 +78,4 @@ pub use self::startup::open::open_on;
 pub use self::startup::restore::{RestoreConfig, restore};
 pub use self::startup::unused_store::{StoreUse, find_store_use};
 pub use self::startup::{defragment::defragment, force_new_cluster::recover, open::open};
-pub use self::{threads::liveness::Liveness, trust::key_renewal::RenewalError};
+pub use self::{threads::liveness::Liveness, trust::InviteError};

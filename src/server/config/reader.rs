@@ -171,11 +171,7 @@ pub(super) fn invalid_choice<T>(text: &str, choices: &[(&str, T)]) -> String {
     format!("{text:?} is not one of {}", choices.join(", "))
 }
 
+/// Checks the range of a number that was converted from another unit.
 fn check_range(number: i64, range: RangeInclusive<i64>) -> Result<i64, String> {
-    let (min, max) = range.into_inner();
-    match number {
-        _ if number < min => Err(format!("{number} is too small. The minimum is {min}")),
-        _ if number > max => Err(format!("{number} is too large. The maximum is {max}")),
-        _ => Ok(number),
-    }
+    input::parse_integer(&number.to_string(), range)
 }

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::{net::SocketAddr, time::Duration};
 
 use solder_base::input::{self, Url, write_duration};
-use solder_base::{logging, tls::ClientPolicy, types::limits};
+use solder_base::types::{Error, limits};
+use solder_base::{logging, tls::ClientPolicy};
 use solder_core::wal;
 use solder_edge::programs::{Program, alert};
 use solder_node::member::{AutoCompaction, AutopilotOptions, PeerNetwork};
@@ -473,9 +474,7 @@ fn intervals(reader: &mut SettingsReader<'_>) -> Result<(Duration, Duration), St
     let heartbeat = reader.milliseconds("heartbeat-interval", limits::ELECTION_MS_MAX.into())?;
     let election = reader.milliseconds("election-timeout", limits::ELECTION_MS_MAX.into())?;
     if election < i64::from(limits::ELECTION_HEARTBEATS_MIN) * heartbeat {
-        return Err(format!(
-            "--election-timeout[{election}ms] should be at least as 5 times as --heartbeat-interval[{heartbeat}ms]"
-        ));
+        return Err(Error::BadTimeouts { heartbeat: heartbeat as u32, election: election as u32 }.to_string());
     }
     let duration = |ms: i64| Duration::from_millis(ms as u64);
     Ok((duration(heartbeat), duration(election)))
@@ -616,7 +615,7 @@ fn watch_progress_interval(reader: &mut SettingsReader<'_>) -> Result<Duration, 
 }
 
 fn log_options(reader: &mut SettingsReader<'_>) -> Result<logging::Options, String> {
-    let level = reader.choice("log-level", &logging::Level::NAMES)?;
+    let level = reader.choice("log-level", &logging::LEVELS)?;
     let format = reader.choice("log-format", &logging::Format::NAMES)?;
     Ok(logging::Options { level, format })
 }

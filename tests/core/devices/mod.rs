@@ -96,7 +96,7 @@ fn symptom(bug: Bug) -> &'static str {
 #[test]
 fn bugs_are_found() {
     let is_asked = |bug: &Bug| env::var("BUG").map_or(true, |name| name == format!("{bug:?}"));
-    for bug in Bug::DEVICE_BUGS.into_iter().filter(is_asked) {
+    for bug in DEVICE_BUGS.into_iter().filter(is_asked) {
         let is_symptom = |(_, reason): &(u64, String)| reason.contains(symptom(bug));
         let found = (0..SEEDS_FOR_A_BUG)
             .filter_map(|seed| Some((seed, World::run(seed, Bugs::only(bug)).err()?)))
@@ -107,3 +107,19 @@ fn bugs_are_found() {
         eprintln!("{bug:?}: seed {seed}: {reason}");
     }
 }
+
+/// The deliberate bugs of the device controller.
+const DEVICE_BUGS: [Bug; 12] = [
+    Bug::SharedBudget,
+    Bug::ThrottleLatches,
+    Bug::TimedSavedAsOn,
+    Bug::WireForgets,
+    Bug::RestartEndsFailsafe,
+    Bug::InterlockTrustsIntent,
+    Bug::FailedCommandStays,
+    Bug::ActsWithoutClaim,
+    Bug::StopLeavesOn,
+    Bug::ControlWaitsForDisk,
+    Bug::SensorNeverExpires,
+    Bug::StateWrittenTwice,
+];

@@ -83,7 +83,9 @@ impl Store {
     fn read(&self, from: KeyRev, interest: &KeyInterest, max: usize) -> (Vec<Change>, KeyRev) {
         let mut events: Vec<Change> = Vec::new();
         let readable_from = self.kept.map_or(self.compacted, |kept| kept.min(self.compacted));
-        let some = self.changes.iter().filter(|(rev, key, _)| *rev >= from && interest.wants(key));
+        let some = self.changes.iter().filter(|(rev, key, _)| {
+            *rev >= from && interest.events.as_ref().is_some_and(|range| range.contains(key))
+        });
         for (rev, key, value) in some {
             if events.len() >= max {
                 return (events, *rev);

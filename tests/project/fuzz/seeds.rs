@@ -11,7 +11,7 @@ use solder_client::rpc::{self, proto};
 use solder_core::{
     raft::{Envelope, Message, PeerMemory, RejectReason as Refused},
     replica::{PeerMessage, TransferMessage, TransferSession},
-    snapshot::{SnapshotCursor, next_chunk},
+    snapshot::{SnapshotCursor, SnapshotScope, next_chunk},
     store::{Lmdb, LmdbOptions, Options, Store},
 };
 use solder_node::peer::{
@@ -58,7 +58,7 @@ fn snapshot() -> Vec<u8> {
         store.apply_fully(&Entry { id: EntryId::new(1, index), payload }).expect("it is well-formed");
     }
     assert_eq!(store.applied().index, Index(7));
-    let mut cursor = SnapshotCursor::begin(&store).expect("it is not catching up");
+    let mut cursor = SnapshotCursor::begin(&store, SnapshotScope::Full).expect("it is not catching up");
     let mut stream = Vec::new();
     while let Some(piece) = next_chunk(&store, &mut cursor, 4096).expect("the revision is still available") {
         stream.extend(piece);

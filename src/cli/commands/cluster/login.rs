@@ -13,6 +13,7 @@ use std::{io, net::IpAddr, path::PathBuf, sync::Arc};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use solder_base::input::{self, Url};
+use solder_base::system::if_exists;
 use solder_base::tls::{Trust, pem, sha256};
 use solder_base::{system::write_atomic, types::from_hex};
 use solder_client::client::{Client, Endpoint, Security};
@@ -244,12 +245,9 @@ fn has_host_name(address: &str) -> bool {
 pub(crate) fn logout() -> CliResult {
     let dir = config_dir().unwrap_or_default();
     let path = dir.join("login.toml");
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(CliError::other("not logged in"));
-        }
-        removed => removed.map_err(|error| CliError::file(&path, &error))?,
-    }
+    if_exists(fs::remove_file(&path))
+        .map_err(|error| CliError::file(&path, &error))?
+        .ok_or("not logged in")?;
     // The CA certificate is not secret, so a failure to delete it does not matter.
     let _ = fs::remove_file(dir.join("ca.crt"));
     print_line("logged out. To also revoke the access token, run `solder access revoke` on a board")

@@ -4,7 +4,7 @@
 //! `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local board, which runs the health
 //! checks and writes that key. `list`, `resolve` and `watch` can use any board.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
@@ -18,6 +18,7 @@ use solder_base::{system::is_own_address, types::KeyRange};
 use solder_client::client::{ClientError, Endpoint, PlainRequest, ask_plain};
 use solder_client::rpc::{EventType, RangeResponse};
 use solder_edge::services::{Instance, SERVICES_PREFIX, Service, ServiceListing, parse_key, validate_name};
+use solder_node::member::distinct;
 
 use crate::support::{error::needs_diagnosis, systemd::server_down};
 use crate::{CliError, CliResult, Format, Output, Session, child, go, print_line, store};
@@ -341,10 +342,9 @@ async fn resolve(service: &str, session: &Session) -> CliResult {
         fetch_listing(Some(service), session).await?.into_values().flat_map(BTreeMap::into_values).collect();
     let mut output = Output::new();
     // Several boards can register the same address, for example that of a printer.
-    let mut seen = BTreeSet::new();
-    let addresses = all.iter().filter(|instance| instance.healthy).map(address_text);
-    addresses.filter(|address| seen.insert(address.clone())).for_each(|address| output.line(address));
-    match (seen.len(), all.len()) {
+    let addresses = distinct(all.iter().filter(|instance| instance.healthy).map(address_text));
+    addresses.iter().for_each(|address| output.line(address));
+    match (addresses.len(), all.len()) {
         (0, 0) => Err(CliError::other(format!("no board serves {service}. See `solder service list`"))),
         (0, _) => Err(CliError::other(format!(
             "no instance of {service} is healthy. See `solder service list {service}`"

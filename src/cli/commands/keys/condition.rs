@@ -21,7 +21,6 @@ pub(crate) struct WriteCondition {
 }
 
 /// The lock that `solder lock` holds for this command.
-#[derive(Clone)]
 pub(crate) struct HeldLock {
     key: Bytes,
     /// The key's create revision.

@@ -1,9 +1,10 @@
 //! Loads the settings as the systemd service would, and finds the user and group that it runs as.
 
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeMap, fs, io::ErrorKind, os::unix::fs::MetadataExt as _};
+use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _};
 
 use solder_base::input;
+use solder_base::system::if_exists;
 use solder_server::config::{self, Flags, HostInfo, Settings};
 
 use super::Unit;
@@ -49,13 +50,10 @@ impl Unit {
     /// for directories, the config file and `HOME`.
     fn config_context(&self, file: Option<&Path>) -> Result<HostInfo, String> {
         let mut environment = parse_environment(&self.environment);
-        let env_file = match fs::read(ENVIRONMENT_FILE) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(format!("cannot read {ENVIRONMENT_FILE}: {error}. Run this command with sudo"));
-            }
-            file => file.unwrap_or_default(),
-        };
-        environment.extend(parse_env_file(&env_file)?);
+        let env_file = if_exists(fs::read(ENVIRONMENT_FILE)).map_err(|error| {
+            format!("cannot read {ENVIRONMENT_FILE}: {error}. Run this command with sudo")
+        })?;
+        environment.extend(parse_env_file(&env_file.unwrap_or_default())?);
         let mut set = |name: &str, path: PathBuf| environment.insert(name.into(), path.display().to_string());
         set("CONFIGURATION_DIRECTORY", self.config_dir());
         set("STATE_DIRECTORY", self.state_dir());

@@ -9,12 +9,12 @@
 //! the new file.
 
 use std::fs::{self, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::{io, os::unix::fs::OpenOptionsExt as _};
 
 use heed::{CompactionOption, EnvFlags};
 use rustix::fs::OFlags;
-use solder_base::system::rename_durably;
+use solder_base::system::{if_exists, rename_durably};
 
 use super::{
     Backend as _, CopyCheck, Lmdb, OpenEnv, ReadTxn, StoreError, Usage, data_path, db_error, io_error,
@@ -27,12 +27,7 @@ fn copy_path(dir: &Path) -> PathBuf {
 /// Removes an unfinished copy.
 pub(super) fn remove(dir: &Path) -> Result<(), StoreError> {
     let path = copy_path(dir);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(io_error(&path, "cannot be removed", error))
-        }
-        _ => Ok(()),
-    }
+    if_exists(fs::remove_file(&path)).map(drop).map_err(|error| io_error(&path, "cannot be removed", error))
 }
 
 pub(super) fn make(lmdb: &Lmdb) -> Result<(), StoreError> {

@@ -124,12 +124,11 @@ impl Pwm {
 /// Finds a chip by its name (`pwmchip0`), whose number may change, or by its parent device (`fe20c000.pwm`).
 fn chip(sys: &Path, name: &str) -> Result<PathBuf, String> {
     let all = sys.join("class/pwm");
-    let chips = fs::read_dir(&all).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_match = |path: &PathBuf| {
         let device = fs::read_link(path.join("device")).unwrap_or_default();
         path.ends_with(name) || device.ends_with(name)
     };
-    let found = chips.into_iter().find(is_match);
+    let found = entries(&all).into_iter().map(|(_, path)| path).find(is_match);
     found.ok_or_else(|| format!("there is no PWM chip {name:?}. This board has {}", names(&all)))
 }
 

@@ -18,9 +18,9 @@ use solder_base::types::{CompareValue, LeaseId, TxnOp};
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights, Secret};
 use crate::member::board::secret::random_secret;
 use crate::member::engine::{handle::AuthHandle, token_cache::TokenRecord};
-use crate::member::join::cluster::invitations::InviteError;
 use crate::member::requests::internal_keys::{compare, delete_key, put};
 use crate::member::threads::token_feed::ACCESS_PREFIX;
+use crate::member::trust::InviteError;
 
 /// Long enough to find the phone and to pass the browser's warning.
 pub(super) const CODE_TTL_S: i64 = 600;

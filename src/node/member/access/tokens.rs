@@ -25,12 +25,12 @@ use solder_base::{input::Url, signal::within};
 
 use super::browser_login::{CODE_TTL_S, delete_browser_ops};
 use crate::auth::{AccessToken, Credential, Rights, SECRET_BYTES, Secret};
-use crate::member::board::addresses::{addresses, as_host, distinct};
+use crate::member::board::addresses::{addresses, distinct};
 use crate::member::board::secret::random_secret;
 use crate::member::engine::token_cache::{BOARD_PREFIX, TokenRecord};
 use crate::member::engine::{core::Core, handle::AuthHandle};
 use crate::member::requests::internal_keys::{compare, delete_key, put};
-use crate::member::{join::cluster::invitations::InviteError, threads::token_feed::ACCESS_PREFIX};
+use crate::member::{threads::token_feed::ACCESS_PREFIX, trust::InviteError};
 use crate::peer::TlsIdentity;
 
 /// The most access tokens. It keeps the list short enough for an operator to read.
@@ -54,7 +54,6 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const HOSTS_MAX: usize = 4;
 
 /// A newly created access token. This is the only time that its secret is available.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewAccessToken {
     pub url: String,
     /// A single-use URL that opens the web UI in a browser.
@@ -65,7 +64,6 @@ pub struct NewAccessToken {
 }
 
 /// An existing access token, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessTokenInfo {
     pub name: String,
     pub rights: Rights,
@@ -304,7 +302,7 @@ impl AuthHandle<'_> {
     /// Returns the HTTPS addresses of this board, followed by those of other boards.
     fn client_hosts(self) -> Vec<String> {
         let port = self.engine.options.https.port;
-        let own = addresses().into_iter().map(|address| format!("{}:{port}", as_host(address)));
+        let own = addresses().into_iter().map(|address| std::net::SocketAddr::new(address, port).to_string());
         let others = self.member.membership().others().flat_map(|info| info.client_urls);
         let others = others.filter_map(|url| Url::https_host(&url));
         let mut hosts = distinct(own.take(HOSTS_MAX / 2).chain(others));

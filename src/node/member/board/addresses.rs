@@ -184,14 +184,6 @@ pub fn urls_for_name(name: &str, port: u16) -> Vec<PeerUrl> {
     SUFFIXES.iter().filter(|_| !name.is_empty()).filter_map(to_url).collect()
 }
 
-/// The address as the host of a URL.
-pub(crate) fn as_host(address: IpAddr) -> String {
-    match address {
-        IpAddr::V4(address) => address.to_string(),
-        IpAddr::V6(address) => format!("[{address}]"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -200,12 +192,10 @@ mod tests {
     fn towards_itself_it_is_itself() {
         let home = IpAddr::V4(Ipv4Addr::LOCALHOST);
         assert_eq!(source_address_for(home), Some(home));
-        assert_eq!(as_host(home), "127.0.0.1");
         assert!(
             ["http://localhost:1", "https://127.0.0.1:1", "http://[::1]:1"].into_iter().all(is_local_url)
         );
         assert!(!["https://192.0.2.7:1", "https://kitchen:1", "kitchen"].into_iter().any(is_local_url));
-        assert_eq!(as_host(IpAddr::V6(Ipv6Addr::LOCALHOST)), "[::1]");
     }
 
     #[test]

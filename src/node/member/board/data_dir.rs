@@ -24,7 +24,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use solder_base::system::{sync_directory, write_atomic};
+use solder_base::system::{if_exists, sync_directory, write_atomic};
 use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
 use solder_core::{snapshot::clean_up_unfinished, store::FileLock};
 
@@ -107,7 +107,6 @@ struct FormatHeader {
 }
 
 /// A data directory that is locked until this is dropped.
-#[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     _lock: FileLock,
@@ -145,10 +144,10 @@ impl DataDir {
                 sync_directory(&self.path)?;
             }
             for folder in [TLS, WAL, DB] {
-                ignore_not_found(fs::remove_dir_all(self.path.join(folder)))?;
+                if_exists(fs::remove_dir_all(self.path.join(folder)))?;
             }
             for file in DEVICES {
-                ignore_not_found(fs::remove_file(self.path.join(file)))?;
+                if_exists(fs::remove_file(self.path.join(file)))?;
             }
             sync_directory(&self.path)?;
             fs::remove_file(&old)?;
@@ -400,11 +399,6 @@ fn lock(path: &Path) -> Result<FileLock, OpenError> {
             )))
         }
     }
-}
-
-/// Treats "not found" as success when removing a file or directory.
-pub fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 pub(crate) fn io_error(path: &Path, problem: &str, error: &io::Error) -> OpenError {

@@ -1,17 +1,15 @@
 //! Small TOML files in a board's data directory. Errors are one line that names the file.
 
-use std::{fs, io, path::Path};
+use std::{fs, path::Path};
 
 use serde::Serialize;
-use solder_base::system::write_atomic;
+use solder_base::system::{if_exists, write_atomic};
 
 /// Returns `None` if the file does not exist.
 pub fn read(folder: &Path, name: &str) -> Result<Option<String>, String> {
     let path = folder.join(name);
-    match fs::read_to_string(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|error| format!("{} cannot be read: {error}", path.display())),
-    }
+    if_exists(fs::read_to_string(&path))
+        .map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
 
 pub fn write(folder: &Path, name: &str, content: &impl Serialize) -> Result<(), String> {

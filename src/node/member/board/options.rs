@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
 use solder_core::{lease, store, wal};
 
-use super::{addresses::as_host, hardware::Hardware};
+use super::hardware::Hardware;
 use crate::peer::PeerUrl;
 
 /// As in etcd; two election timeouts are added.
@@ -215,7 +215,7 @@ impl PeerNetwork {
         }
         let url = |listen: &PeerUrl| match listen.host.parse::<IpAddr>() {
             Ok(host) if !host.is_unspecified() => listen.to_string(),
-            _ => format!("https://{}:{}", as_host(address), listen.port),
+            _ => format!("https://{}", std::net::SocketAddr::new(address, listen.port)),
         };
         self.listen.iter().map(url).collect()
     }

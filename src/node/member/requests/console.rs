@@ -11,9 +11,10 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
+use solder_base::system::if_exists;
 use solder_base::types::hex;
 
-use crate::member::board::{data_dir::ignore_not_found, secret::random_secret};
+use crate::member::board::secret::random_secret;
 use crate::member::engine::handle::AuthHandle;
 
 const FILE: &str = "console";
@@ -43,7 +44,7 @@ pub fn prove(data_dir: &Path) -> io::Result<String> {
     let owner = fs::metadata(data_dir)?;
     let path = data_dir.join(FILE);
     // A leftover file may have different permissions.
-    ignore_not_found(fs::remove_file(&path))?;
+    if_exists(fs::remove_file(&path))?;
     let digits = hex(random_secret());
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
     file.write_all(digits.as_bytes())?;

@@ -48,7 +48,7 @@ impl MaintenanceHandle<'_> {
     /// after `verify_ca_proof` has returned true.
     pub async fn snapshot(self, content: SnapshotScope) -> Result<SnapshotReader, Error> {
         let begin = self.engine.query(move |store_thread| {
-            let cursor = SnapshotCursor::begin_with(store_thread.store(), content)?;
+            let cursor = SnapshotCursor::begin(store_thread.store(), content)?;
             let pin = store_thread.pin(cursor.pinned());
             Ok(PinnedSnapshotCursor { cursor, pin })
         });

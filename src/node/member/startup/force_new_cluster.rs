@@ -15,7 +15,7 @@
 
 use std::{fs, sync::Arc};
 
-use solder_base::system::sync_directory;
+use solder_base::system::{if_exists, sync_directory};
 use solder_base::types::{
     Bytes, ClusterId, Command, DeleteRangeRequest, Entry, EntryId, Index, KeyRange, Membership, NodeId,
     Payload, ProposalId,
@@ -26,9 +26,7 @@ use solder_core::store::{ApplyStatus, Backend, Lmdb, RevRecord, Store};
 
 use super::inherited::carry_over_tokens;
 use super::open::{initial_identity, open_disk, open_wal};
-use crate::member::board::data_dir::{
-    DataDir, Identity, ignore_not_found, io_error, lock_data_dir, random_id,
-};
+use crate::member::board::data_dir::{DataDir, Identity, io_error, lock_data_dir, random_id};
 use crate::member::board::{open_error::OpenError, options::Options};
 use crate::member::engine::member_table::MemberTable;
 use crate::peer::TlsIdentity;
@@ -251,8 +249,7 @@ fn flush(store: &mut Store, backend: &dyn Backend) -> Result<(), OpenError> {
 
 fn create_wal(options: &Options, dir: &DataDir, member: NodeId, store: &Store) -> Result<(), OpenError> {
     let (path, cluster) = (dir.wal(), store.cluster());
-    ignore_not_found(fs::remove_dir_all(&path))
-        .map_err(|error| io_error(&path, "cannot be removed", &error))?;
+    if_exists(fs::remove_dir_all(&path)).map_err(|error| io_error(&path, "cannot be removed", &error))?;
     sync_directory(dir.path()).map_err(|error| io_error(dir.path(), "cannot be synced", &error))?;
     let wal = options.wal(cluster, member);
     let disk = open_disk(&path)?;

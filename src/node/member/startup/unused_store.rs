@@ -40,7 +40,6 @@ const SLICE_LIMITS: SliceLimits = SliceLimits { rows: 256, bytes: 64 << 10 };
 const INITIAL_REVISION: Revision = Revision(1);
 
 /// Why a store counts as used.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreUse {
     /// The cluster has, or had, other members.
     OtherMembers,

@@ -25,7 +25,6 @@ use crate::peer::TlsIdentity;
 const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// What this member has to do next.
-#[derive(Debug, PartialEq, Eq)]
 enum CaRotationStep {
     Agree(String),
     Create,

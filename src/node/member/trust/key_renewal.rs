@@ -19,6 +19,7 @@ use std::{sync::PoisonError, time::Duration};
 use async_io::Timer;
 use solder_base::types::{Bytes, Command, Error, LeaseId, MemberRow, NodeId, crash_point, hex};
 
+use super::InviteError;
 use crate::member::engine::handle::{CertificateHandle, Member};
 use crate::member::engine::{core::Core, event_loop::Engine, token_cache::RENEWAL_PREFIX};
 use crate::member::requests::internal_keys::{delete_key, put};
@@ -30,19 +31,10 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Why a key was not renewed.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
-pub enum RenewalError {
-    /// One line that says what to do.
-    Refused(String),
-    #[from]
-    Failed(Error),
-}
-
 impl CertificateHandle<'_> {
     /// Makes a new key for this member. Returns its SHA-256 once the member table has it.
-    pub async fn renew_key(self) -> Result<Bytes, RenewalError> {
-        let refused = RenewalError::Refused;
+    pub async fn renew_key(self) -> Result<Bytes, InviteError> {
+        let refused = InviteError::Refused;
         let key_guard = self.engine.key_lock.lock_arc().await;
         self.check_renewal()?;
         // A member that was removed, or cannot reach the others, fails here, before anything has changed.
@@ -67,7 +59,7 @@ impl CertificateHandle<'_> {
     }
 
     /// Asks the member `id` to renew its key, and returns the SHA-256 of the new key.
-    pub async fn renew_member_key(self, id: NodeId) -> Result<Bytes, RenewalError> {
+    pub async fn renew_member_key(self, id: NodeId) -> Result<Bytes, InviteError> {
         if id == self.member.id() {
             return self.renew_key().await;
         }
@@ -85,8 +77,8 @@ impl CertificateHandle<'_> {
         self.member.internal_write(vec![delete_key(&row)]).await?;
         match (key, why) {
             (Some(key), _) if key != before => Ok(key),
-            (_, Some(why)) => Err(RenewalError::Refused(String::from_utf8_lossy(&why).into_owned())),
-            _ => Err(RenewalError::Refused(format!(
+            (_, Some(why)) => Err(InviteError::Refused(String::from_utf8_lossy(&why).into_owned())),
+            _ => Err(InviteError::Refused(format!(
                 "{} did not renew its key within {} s. The board is offline, is unreachable, or runs an \
                  older version. Run `solder member renew-key` on that board",
                 self.engine.with_core(|core| core.member_table.name(id).to_owned()),
@@ -104,10 +96,7 @@ impl CertificateHandle<'_> {
             let result = match self.renew_key().await {
                 Ok(_) => self.member.internal_write(vec![delete_key(&renewal_key(me))]).await,
                 Err(error) => {
-                    let why = match error {
-                        RenewalError::Refused(why) => why,
-                        RenewalError::Failed(error) => error.to_string(),
-                    };
+                    let why = error.to_string();
                     log::warn!("cannot renew this board's key as another board requested: {why}");
                     let why = put(renewal_key(me), why.into_bytes().into(), LeaseId::NONE);
                     self.member.internal_write(vec![why]).await
@@ -120,8 +109,8 @@ impl CertificateHandle<'_> {
         }
     }
 
-    fn check_renewal(self) -> Result<(), RenewalError> {
-        let refused = |why: &str| Err(RenewalError::Refused(why.into()));
+    fn check_renewal(self) -> Result<(), InviteError> {
+        let refused = |why: &str| Err(InviteError::Refused(why.into()));
         if !self.engine.board_tls.borrow().as_ref().is_some_and(TlsIdentity::has_certificate) {
             return refused(
                 "this member has no key to renew. Either its peers do not use TLS, or it uses \
@@ -190,7 +179,7 @@ fn renewal_key(member: NodeId) -> String {
 
 /// Builds the command that registers `key`. If the member's row already has a key, its hardware ID is kept as it is. An
 /// ID that was cleared because another board has the same one must not be restored.
-fn identify_command(member: &Member, key: Bytes) -> Command {
+pub(crate) fn identify_command(member: &Member, key: Bytes) -> Command {
     let (me, engine) = (member.id(), &member.engine);
     let has_key = |row: &&MemberRow| !row.key.is_empty();
     let stored = engine.with_core(|core| Some(core.member_table.row(me).filter(has_key)?.board.clone()));

@@ -32,7 +32,6 @@ use crate::peer::protocol::{
 use crate::peer::tls::{PeerStream, stream::send};
 
 /// Why a session ended.
-#[derive(Debug)]
 enum SessionEnd {
     /// This board ended it.
     ClosedLocally,

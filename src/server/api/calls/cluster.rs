@@ -2,9 +2,9 @@
 
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
-use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, MemberInfo, RenewalError};
+use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, InviteError, MemberInfo};
 
-use super::{Api, ApiError, ApiResult, Caller, Code, HandlerResult, Need, Needs, UnaryHandler, invite};
+use super::{Api, ApiError, ApiResult, Caller, HandlerResult, Need, Needs, UnaryHandler, invite};
 
 impl UnaryHandler for rpc::MemberListRequest {
     fn needs(&self) -> Needs {
@@ -113,12 +113,9 @@ impl UnaryHandler for rpc::MemberRenewKeyOfRequest {
 
 fn renewal_response(
     api: &Api,
-    key: Result<Bytes, RenewalError>,
+    key: Result<Bytes, InviteError>,
 ) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-    let key = key.map_err(|error| match error {
-        RenewalError::Refused(reason) => ApiError::new(Code::FailedPrecondition, reason),
-        RenewalError::Failed(error) => ApiError::from_write(error),
-    })?;
+    let key = key.map_err(ApiError::from)?;
     Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key) })
 }
 

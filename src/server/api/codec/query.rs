@@ -5,7 +5,7 @@ use solder_base::input;
 use super::errors::{ApiError, ApiResult};
 use crate::http::decode_query;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {

@@ -7,22 +7,11 @@ use solder_base::types::Error;
 
 use super::{ApiError, Closed, Exchange, ResponseHead, Token, document, status};
 
-/// The errors of etcd's v2 API that can occur here.
+/// An error of etcd's v2 API: its HTTP status, its code and its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum V2ErrorKind {
-    KeyNotFound,
-    Exists,
-    ReadOnly,
-    Method,
-    InvalidIndex,
-    InvalidField,
-    InvalidForm,
-    /// A temporary error. etcd retries if the request was a read.
-    Internal,
-}
+pub(super) struct V2ErrorKind(u16, u64, &'static str);
 
 /// An error response of the discovery service.
-#[derive(Debug)]
 pub(super) struct V2Error {
     kind: V2ErrorKind,
     cause: Cow<'static, str>,
@@ -33,36 +22,32 @@ pub(super) struct V2Error {
 /// Why a discovery handler failed: it rejected the request, or the connection closed.
 #[derive(derive_more::From)]
 pub(super) enum DiscoveryError {
-    #[from]
     Rejected(V2Error),
-    Closed,
+    Closed(Closed),
 }
 
 pub(super) type DiscoveryResult<T = ()> = Result<T, DiscoveryError>;
 
 impl V2ErrorKind {
+    pub(super) const KEY_NOT_FOUND: Self = Self(status::NOT_FOUND, 100, "Key not found");
+    pub(super) const EXISTS: Self = Self(status::PRECONDITION_FAILED, 105, "Key already exists");
+    pub(super) const READ_ONLY: Self = Self(status::FORBIDDEN, 107, "Root is read only");
+    pub(super) const METHOD: Self = Self(status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed");
+    pub(super) const INVALID_INDEX: Self =
+        Self(status::BAD_REQUEST, 203, "The given index in POST form is not a number");
+    pub(super) const INVALID_FIELD: Self = Self(status::BAD_REQUEST, 209, "Invalid field");
+    pub(super) const INVALID_FORM: Self = Self(status::BAD_REQUEST, 210, "Invalid POST form");
+    /// A temporary error. etcd retries if the request was a read.
+    pub(super) const INTERNAL: Self = Self(status::UNAVAILABLE, 300, "Raft Internal Error");
+
     pub(super) fn with_cause(self, cause: impl Into<Cow<'static, str>>) -> V2Error {
         V2Error { kind: self, cause: cause.into(), index: 0 }
-    }
-
-    /// Returns the HTTP status, and etcd's error code and message.
-    fn describe(self) -> (u16, u64, &'static str) {
-        match self {
-            Self::KeyNotFound => (status::NOT_FOUND, 100, "Key not found"),
-            Self::Exists => (status::PRECONDITION_FAILED, 105, "Key already exists"),
-            Self::ReadOnly => (status::FORBIDDEN, 107, "Root is read only"),
-            Self::Method => (status::METHOD_NOT_ALLOWED, 107, "Method Not Allowed"),
-            Self::InvalidIndex => (status::BAD_REQUEST, 203, "The given index in POST form is not a number"),
-            Self::InvalidField => (status::BAD_REQUEST, 209, "Invalid field"),
-            Self::InvalidForm => (status::BAD_REQUEST, 210, "Invalid POST form"),
-            Self::Internal => (status::UNAVAILABLE, 300, "Raft Internal Error"),
-        }
     }
 }
 
 impl V2Error {
     pub(super) fn key_not_found(token: &Token, name: &str, index: u64) -> V2Error {
-        V2ErrorKind::KeyNotFound.with_cause(format!("/{token}/{name}")).at_index(index)
+        V2ErrorKind::KEY_NOT_FOUND.with_cause(format!("/{token}/{name}")).at_index(index)
     }
 
     pub(super) fn at_index(self, index: u64) -> V2Error {
@@ -70,11 +55,11 @@ impl V2Error {
     }
 
     pub(super) async fn reply(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-        let (status, code, message) = self.kind.describe();
+        let V2ErrorKind(status, code, message) = self.kind;
         let body = document::failure(code, message, &self.cause, self.index);
         let index = self.index.to_string();
         let headers = [("X-Etcd-Index", &*index), ("Allow", "GET, HEAD, PUT")];
-        let header_count = if self.kind == V2ErrorKind::Method { 2 } else { 1 };
+        let header_count = if self.kind == V2ErrorKind::METHOD { 2 } else { 1 };
         let headers = &headers[..header_count];
         exchange.reply(ResponseHead { status, content_type: "application/json", headers }, &body).await
     }
@@ -83,18 +68,12 @@ impl V2Error {
 /// Errors from the store or from Raft are temporary. They get a 5xx status, because etcd retries only after those.
 impl From<ApiError> for DiscoveryError {
     fn from(error: ApiError) -> DiscoveryError {
-        V2ErrorKind::Internal.with_cause(error.message).into()
+        V2ErrorKind::INTERNAL.with_cause(error.message).into()
     }
 }
 
 impl From<Error> for DiscoveryError {
     fn from(error: Error) -> DiscoveryError {
         ApiError::from(error).into()
-    }
-}
-
-impl From<Closed> for DiscoveryError {
-    fn from(_: Closed) -> DiscoveryError {
-        DiscoveryError::Closed
     }
 }

@@ -104,14 +104,14 @@ pub(super) async fn handle(
         _ if api.member.rejects_clients() => Err(ApiError::from(Error::IsLearner).into()),
         "GET" | "HEAD" => get(api, &token, &name, exchange).await,
         "PUT" => put(api, &token, &name, exchange).await,
-        "DELETE" => Err(V2ErrorKind::ReadOnly
+        "DELETE" => Err(V2ErrorKind::READ_ONLY
             .with_cause("members cannot be removed from a token. Create a new token")
             .into()),
-        _ => Err(V2ErrorKind::Method.with_cause("only GET and PUT are supported").into()),
+        _ => Err(V2ErrorKind::METHOD.with_cause("only GET and PUT are supported").into()),
     };
     match result {
         Err(DiscoveryError::Rejected(error)) => error.reply(exchange).await,
-        Err(DiscoveryError::Closed) => Err(Closed),
+        Err(DiscoveryError::Closed(closed)) => Err(closed),
         Ok(()) => Ok(()),
     }
 }
@@ -138,13 +138,13 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
     let query = query::parse_lenient(exchange.query());
     if query.first("prevExist").is_some_and(|value| value != "false") {
         let cause = "a registration can be created but not changed. Use prevExist=false";
-        return Err(V2ErrorKind::InvalidField.with_cause(cause).into());
+        return Err(V2ErrorKind::INVALID_FIELD.with_cause(cause).into());
     }
     let form = read_form(exchange).await?;
     let value = match &form[..] {
         [(name, value)] if name == "value" => value,
         _ => {
-            return Err(V2ErrorKind::InvalidForm
+            return Err(V2ErrorKind::INVALID_FORM
                 .with_cause("expected exactly one field: value=NAME=URL")
                 .into());
         }
@@ -158,12 +158,12 @@ async fn put(api: &Api, token: &Token, id: &str, exchange: &mut Exchange<'_>) ->
 async fn read_form(exchange: &mut Exchange<'_>) -> DiscoveryResult<Vec<(String, String)>> {
     let body = match exchange.body(FORM_BYTES_MAX).await {
         Ok(body) => body,
-        Err(BodyError::Closed) => return Err(DiscoveryError::Closed),
+        Err(BodyError::Closed) => return Err(Closed.into()),
         Err(BodyError::Busy) => return Err(ApiError::BUSY.into()),
-        Err(error) => return Err(V2ErrorKind::InvalidForm.with_cause(error.to_string()).into()),
+        Err(error) => return Err(V2ErrorKind::INVALID_FORM.with_cause(error.to_string()).into()),
     };
     let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());
-    pairs.ok_or_else(|| V2ErrorKind::InvalidForm.with_cause("the form is not correctly URL-encoded").into())
+    pairs.ok_or_else(|| V2ErrorKind::INVALID_FORM.with_cause("the form is not correctly URL-encoded").into())
 }
 
 /// Sends a response. `index` is the token's current index.
@@ -176,7 +176,7 @@ fn parse_flag(query: &Query, name: &str) -> Result<bool, V2Error> {
     match query.first(name) {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(_) => Err(V2ErrorKind::InvalidField.with_cause(format!("invalid value for {name:?}"))),
+        Some(_) => Err(V2ErrorKind::INVALID_FIELD.with_cause(format!("invalid value for {name:?}"))),
     }
 }
 
@@ -185,7 +185,7 @@ fn wait_index(query: &Query) -> Result<u64, V2Error> {
     match query.first("waitIndex") {
         None | Some("") => Ok(0),
         Some(text) => {
-            text.parse().map_err(|_| V2ErrorKind::InvalidIndex.with_cause("invalid value for \"waitIndex\""))
+            text.parse().map_err(|_| V2ErrorKind::INVALID_INDEX.with_cause("invalid value for \"waitIndex\""))
         }
     }
 }

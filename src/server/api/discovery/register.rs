@@ -35,14 +35,14 @@ pub(super) async fn register<'m>(
         let registry = Registry::read(api, token).await?;
         let index = registry.index();
         if registry.node(id).is_some() {
-            return Err(V2ErrorKind::Exists.with_cause(format!("/{token}/{id}")).at_index(index).into());
+            return Err(V2ErrorKind::EXISTS.with_cause(format!("/{token}/{id}")).at_index(index).into());
         }
         if registry.is_full() {
             let size = registry.node(SIZE_PATH).map_or("?", |node| node.value);
             let count = registry.members().count();
             let cause =
                 format!("{count} members have registered for a cluster of {size}. Create a new token");
-            return Err(V2ErrorKind::ReadOnly.with_cause(cause).at_index(index).into());
+            return Err(V2ErrorKind::READ_ONLY.with_cause(cause).at_index(index).into());
         }
         // The transaction fails if the registry has changed since it was read.
         if api.propose_txn(registry.register_txn(token, id, value)).await?.succeeded {

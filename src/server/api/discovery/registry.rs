@@ -88,10 +88,10 @@ impl Registry {
 /// Validates a registration. It can never be removed, so an invalid one would break the token for all boards.
 pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error> {
     if id.is_empty() || id == SIZE_PATH {
-        return Err(V2ErrorKind::ReadOnly.with_cause("a token cannot be changed"));
+        return Err(V2ErrorKind::READ_ONLY.with_cause("a token cannot be changed"));
     }
     if !is_id(id) {
-        return Err(V2ErrorKind::InvalidField
+        return Err(V2ErrorKind::INVALID_FIELD
             .with_cause("an ID must be at most 64 letters, digits, hyphens and dots"));
     }
     let is_named =
@@ -101,7 +101,7 @@ pub(super) fn validate_registration(id: &str, value: &str) -> Result<(), V2Error
             "the value must be NAME=URL[,NAME=URL] and at most {} bytes long",
             limits::DISCOVERY_VALUE_BYTES_MAX
         );
-        return Err(V2ErrorKind::InvalidField.with_cause(cause));
+        return Err(V2ErrorKind::INVALID_FIELD.with_cause(cause));
     }
     Ok(())
 }

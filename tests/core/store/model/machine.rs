@@ -7,7 +7,7 @@ use std::{
 
 use solder_base::types::*;
 use solder_core::{
-    snapshot::{SnapshotCursor, next_chunk},
+    snapshot::{SnapshotCursor, SnapshotScope, next_chunk},
     store::*,
 };
 
@@ -460,8 +460,9 @@ impl Long {
         let revision = Revision(0);
         let hash_cursor = store.hash_at(revision).expect("the newest");
         let expected_hash = hash(store, revision, machine.limits()).expect("the newest");
-        let snapshot = SnapshotCursor::begin(store).expect("it serves");
-        let expected_stream = rest(other, &mut SnapshotCursor::begin(other).expect("it serves"));
+        let snapshot = SnapshotCursor::begin(store, SnapshotScope::Full).expect("it serves");
+        let expected_stream =
+            rest(other, &mut SnapshotCursor::begin(other, SnapshotScope::Full).expect("it serves"));
         let pin = store.pin(hash_cursor.pinned().min(cursor.at().main).min(snapshot.pinned()));
         Some(Long {
             pin,

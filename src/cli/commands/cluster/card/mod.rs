@@ -9,12 +9,15 @@
 mod image;
 
 use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use solder_base::{input, system::rename_durably};
+use solder_base::{
+    input,
+    system::{if_exists, rename_durably},
+};
 use solder_client::rpc::{InviteRequest, InviteRevokeRequest};
 use solder_server::config::{self, Flags, HostInfo, Settings};
 
@@ -103,10 +106,7 @@ fn load_config(path: Option<&Path>, name: &str) -> CliResult<(String, Settings)>
 }
 
 fn read_if_exists(path: &Path) -> CliResult<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).map_err(|error| CliError::file(path, &error)),
-    }
+    if_exists(fs::read(path)).map_err(|error| CliError::file(path, &error))
 }
 
 /// Replaces a file atomically and durably. It sets the mode only at creation, because FAT rejects `chmod`.

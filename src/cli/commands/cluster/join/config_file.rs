@@ -1,12 +1,12 @@
 //! Edits the service's config file for `solder join`. Validates each change by loading it as the service would.
 
-use std::fs::{self, OpenOptions, Permissions};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, access};
-use solder_base::system::rename_durably;
+use solder_base::system::{create_private, if_exists, rename_durably};
 use solder_node::member::join::JoinUrl;
 use solder_server::config::{self, Settings};
 
@@ -30,10 +30,8 @@ impl ConfigFile<'_> {
         if !path.ancestors().skip(1).find(|folder| folder.exists()).is_some_and(is_writable) {
             return Err(format!("only root can change {}. Run `sudo solder join`", path.display()).into());
         }
-        let original = match fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            read => Some(read.map_err(|error| format!("cannot read {}: {error}", path.display()))?),
-        };
+        let original = if_exists(fs::read(&path));
+        let original = original.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         Ok(ConfigFile { unit, path, original })
     }
 
@@ -102,9 +100,7 @@ impl ConfigFile<'_> {
         )?;
         let write = || {
             fs::create_dir_all(self.path.parent().unwrap_or(Path::new("/")))?;
-            let temp = self.temp_path();
-            let mut file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(temp)?;
+            let mut file = create_private(&self.temp_path())?;
             let owner = fs::metadata(&self.path).map_or(0, |file| file.uid());
             fchown(&file, Some(owner), Some(group))?;
             file.set_permissions(Permissions::from_mode(0o640))?;

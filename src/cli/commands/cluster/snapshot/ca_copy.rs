@@ -14,7 +14,7 @@ use crate::{CliError, CliResult, print_line, support::systemd};
 
 /// The file for a snapshot's CA.
 pub(crate) fn path(snapshot: &Path) -> PathBuf {
-    super::with_suffix(snapshot, ".authority")
+    solder_base::system::with_suffix(snapshot, ".authority")
 }
 
 /// A CA, and the key by which the cluster identifies the member that has it.

@@ -7,11 +7,10 @@ pub(crate) mod ca_copy;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use std::{ffi::OsString, os::unix::fs::OpenOptionsExt as _};
 
 use clap::{Args, Subcommand};
 use ring::digest::{Context, SHA256};
-use solder_base::system::rename_durably;
+use solder_base::system::{create_private, rename_durably, with_suffix};
 use solder_base::types::{Bytes, is_private};
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotScope};
@@ -19,6 +18,9 @@ use solder_node::member::{self, InheritedTokens};
 use solder_server::{config, run::member_options};
 
 use crate::{CliError, CliResult, Progress, Response, Session, Status, go, progress};
+
+/// A snapshot ends with the SHA-256 of all preceding bytes.
+const HASH_BYTES: usize = 32;
 
 #[derive(Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -165,87 +167,47 @@ async fn download(file: &Path, ca_proof: Option<Bytes>, is_backup: bool, session
             session.endpoint_list()
         )));
     }
-    let mut download = Download::create(file, is_backup)?;
+    // The file gets its name only when it is complete, verified and synced.
+    let partial = with_suffix(file, ".part");
+    // etcdctl's error names the temporary file.
+    let path = if is_backup { file } else { &partial }.display();
+    // Only the owner may read the file: values may be secrets.
+    let output = create_private(&partial).map_err(|error| {
+        CliError::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
+    })?;
+    let unwritable =
+        |error| CliError::other(format!("cannot write {}: {}", partial.display(), go::reason(&error)));
+    let received = receive(BufWriter::new(output), ca_proof, session, &unwritable).await;
+    let saved = received.and_then(|()| rename_durably(&partial, file).map_err(unwritable));
+    // A partial snapshot is of no use.
+    saved.inspect_err(|_| drop(fs::remove_file(&partial)))
+}
+
+/// Writes the server's snapshot to `output`, verifies its checksum, and syncs it.
+async fn receive(
+    mut output: BufWriter<File>,
+    ca_proof: Option<Bytes>,
+    session: &Session,
+    unwritable: &dyn Fn(io::Error) -> CliError,
+) -> CliResult {
+    let progress = Progress::start("snapshot");
     let mut stream = match ca_proof {
         Some(proof) => session.client.snapshot_with_invitations(&proof).await?,
         None => session.client.snapshot().await?,
     };
+    // `tail` holds back the last bytes, which are the checksum if no more follow.
+    let (mut hash, mut tail, mut bytes) = (Context::new(&SHA256), Vec::new(), 0_u64);
     while let Some(chunk) = stream.next::<SnapshotResponse>().await? {
-        download.write_chunk(&chunk)?;
+        tail.extend_from_slice(&chunk.blob);
+        hash.update(tail.drain(..tail.len().saturating_sub(HASH_BYTES)).as_slice());
+        output.write_all(&chunk.blob).map_err(unwritable)?;
+        bytes += chunk.blob.len() as u64;
+        progress.set_amount(go::size(bytes), go::size(bytes.saturating_add(chunk.remaining_bytes)));
     }
-    download.finish(file)
-}
-
-fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
-    OsString::from_iter([file.as_os_str(), suffix.as_ref()]).into()
-}
-
-const HASH_BYTES: usize = 32;
-
-/// A snapshot file being downloaded. It ends with a hash of all preceding bytes. Dropping this early removes the file.
-struct Download {
-    partial: PathBuf,
-    file: BufWriter<File>,
-    hash: Context,
-    /// The last received bytes, which may be the hash.
-    tail: Vec<u8>,
-    received_bytes: u64,
-    progress: Progress,
-    done: bool,
-}
-
-impl Download {
-    fn create(file: &Path, is_backup: bool) -> CliResult<Download> {
-        let partial = with_suffix(file, ".part");
-        // etcdctl's error names the temporary file.
-        let path = if is_backup { file } else { &partial }.display();
-        // Only the owner may read the file: values may be secrets.
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial);
-        let file = file.map_err(|error| {
-            CliError::new(Status::Interrupted, format!("could not open {path} ({})", go::reason(&error)))
-        })?;
-        let progress = Progress::start("snapshot");
-        let (file, hash) = (BufWriter::new(file), Context::new(&SHA256));
-        Ok(Download { partial, file, hash, tail: Vec::new(), received_bytes: 0, progress, done: false })
+    if hash.finish().as_ref() != tail {
+        return Err("the snapshot is corrupt or incomplete (checksum mismatch). Try again".into());
     }
-
-    fn write_chunk(&mut self, chunk: &SnapshotResponse) -> CliResult {
-        self.tail.extend_from_slice(&chunk.blob);
-        let hashed = self.tail.len().saturating_sub(HASH_BYTES);
-        self.hash.update(&self.tail[..hashed]);
-        self.tail.drain(..hashed);
-        self.file.write_all(&chunk.blob).map_err(|error| self.write_error(&error))?;
-        self.received_bytes += chunk.blob.len() as u64;
-        let total_bytes = self.received_bytes.saturating_add(chunk.remaining_bytes);
-        self.progress.set_amount(go::size(self.received_bytes), go::size(total_bytes));
-        Ok(())
-    }
-
-    fn finish(mut self, file: &Path) -> CliResult {
-        if self.hash.clone().finish().as_ref() != &self.tail[..] {
-            return Err(CliError::other(
-                "the snapshot is corrupt or incomplete (checksum mismatch). Try again",
-            ));
-        }
-        let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        let renamed = synced.and_then(|()| rename_durably(&self.partial, file));
-        renamed.map_err(|error| self.write_error(&error))?;
-        self.done = true;
-        Ok(())
-    }
-
-    fn write_error(&self, error: &io::Error) -> CliError {
-        CliError::other(format!("cannot write {}: {}", self.partial.display(), go::reason(error)))
-    }
-}
-
-impl Drop for Download {
-    fn drop(&mut self) {
-        if !self.done {
-            // A partial snapshot is of no use.
-            let _ = fs::remove_file(&self.partial);
-        }
-    }
+    output.flush().and_then(|()| output.get_ref().sync_all()).map_err(unwritable)
 }
 
 /// Lists the credentials that the restore makes valid again, even if they were revoked after the backup. These are the

@@ -21,7 +21,6 @@ use solder_edge::devices::{check_hardware, parse_device_name, resolve_device};
 use solder_server::config::{self, Flags, HostInfo};
 
 use self::automations::{ListArgs, NewRule, RulesCommand, WiresCommand, remove, schedule, wire};
-use self::requests::DeviceClient;
 use crate::{CliError, CliResult, Format, Session, print_line, values};
 
 #[derive(Subcommand)]
@@ -120,8 +119,7 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
         Format::Json if matches!(command, GpioCommand::Get { .. }) => {}
         format => return Err(format.unsupported()),
     }
-    let devices = DeviceClient { session };
-    let overview = async || devices.overview().await;
+    let overview = async || requests::overview(session).await;
     match command {
         GpioCommand::List { board, all } => list::print(&overview().await?, board.as_deref(), all, session),
         GpioCommand::Wires { command, list } => match command.unwrap_or(WiresCommand::List(list)) {
@@ -143,15 +141,18 @@ pub(crate) async fn run(command: GpioCommand, session: &Session) -> CliResult {
                 Action::parse(&text)
                     .map_err(|_| CliError::usage("--for needs on, off or a level such as 40%"))?;
             }
-            print_line(devices.send_command(&device, &text, when_back).await?)
+            print_line(requests::send_command(session, &device, &text, when_back).await?)
         }
-        GpioCommand::Pulse { device } => print_line(devices.send_command(&device, "pulse", false).await?),
+        GpioCommand::Pulse { device } => {
+            print_line(requests::send_command(session, &device, "pulse", false).await?)
+        }
         GpioCommand::Press { device, held } => {
-            print_line(format!("{} was pressed", devices.press(&device, held).await?))
+            print_line(format!("{} was pressed", requests::press(session, &device, held).await?))
         }
-        GpioCommand::Cancel { device } => {
-            print_line(format!("{} no longer has a pending command", devices.cancel(&device).await?))
-        }
+        GpioCommand::Cancel { device } => print_line(format!(
+            "{} no longer has a pending command",
+            requests::cancel(session, &device).await?
+        )),
         GpioCommand::Wire(args) => wire(args, &overview().await?, session).await,
         GpioCommand::Schedule(args) => schedule(args, &overview().await?, session).await,
     }

@@ -19,6 +19,7 @@ use super::tokens::{JoinRole, JoinToken, TOKENS_MAX};
 use crate::member::board::addresses::{addresses, distinct, primary_address};
 use crate::member::board::{options::PeerNetwork, secret::random_secret};
 use crate::member::engine::{core::autopilot, handle::JoiningHandle};
+use crate::member::trust::{InviteError, key_renewal::identify_command};
 use crate::peer::{PeerListener, PeerUrl, Tls, TlsIdentity};
 
 /// The most hosts in one URL. One reachable host is enough, and more make the URL long.
@@ -38,7 +39,6 @@ pub struct InvitationOptions {
 }
 
 /// A newly created invitation.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewInvitation {
     pub url: String,
     pub id: String,
@@ -49,7 +49,6 @@ pub struct NewInvitation {
 }
 
 /// An existing invitation, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvitationInfo {
     pub id: String,
     pub role: JoinRole,
@@ -57,15 +56,6 @@ pub struct InvitationInfo {
     pub used: u32,
     /// Its remaining lifetime; `None`: it does not expire.
     pub remaining_s: Option<i64>,
-}
-
-/// Why an invitation or access token operation failed.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
-pub enum InviteError {
-    /// One line that says what to do.
-    Refused(String),
-    #[from]
-    Failed(Error),
 }
 
 impl JoiningHandle<'_> {
@@ -219,12 +209,7 @@ impl JoiningHandle<'_> {
         let has_autopilot = self.engine.with_core(|core| core.member_table.cluster.voters_max != 0);
         let key = self.engine.board_tls.borrow().as_ref().map(TlsIdentity::key_hash).unwrap_or_default();
         if row.key != key {
-            let board = if row.key.is_empty() {
-                self.engine.options.hardware.fingerprint(self.peer_network()?.port())
-            } else {
-                row.board.clone()
-            };
-            self.engine.propose(&Command::Identify { member: me, key, board }).await?;
+            self.engine.propose(&identify_command(self.member, key)).await?;
         }
         if !has_ca || !row.peer_urls.iter().all(|url| url.starts_with("https:")) {
             self.engine.propose(&Command::UpdateMember { member: me, peer_urls }).await?;

@@ -5,9 +5,10 @@
 use std::{fs, path::Path};
 
 use serde::{Deserialize, Serialize};
+use solder_base::system::if_exists;
 use solder_base::types::{from_hex, hex};
 
-use crate::member::board::{data_dir::ignore_not_found, file, hardware::Hardware, options::Formation};
+use crate::member::board::{file, hardware::Hardware, options::Formation};
 use crate::peer::TlsIdentity;
 
 const FILE: &str = "formation.toml";
@@ -57,7 +58,7 @@ impl FounderState {
 
     /// Deletes the file once the token is in the store. If that fails, the next start tries again.
     pub fn remove(dir: &Path) {
-        if let Err(error) = ignore_not_found(fs::remove_file(dir.join(FILE))) {
+        if let Err(error) = if_exists(fs::remove_file(dir.join(FILE))) {
             log::warn!("cannot remove {}: {error}", dir.join(FILE).display());
         }
     }

@@ -17,9 +17,10 @@
 use std::{fs, io, path::Path};
 
 use serde::{Deserialize, Serialize};
+use solder_base::system::if_exists;
 use solder_base::{system::sync_directory, types::hex};
 
-use crate::member::board::{data_dir::ignore_not_found, file, hardware::Hardware};
+use crate::member::board::{file, hardware::Hardware};
 use crate::member::join::RegisteredBoard;
 use crate::peer::PeerUrl;
 
@@ -157,7 +158,7 @@ impl KeyOrigin {
 /// deleted first, because this board must not use it. `origin.toml` is deleted last, because it marks the directory as
 /// a copy.
 fn remove_key_dir(dir: &Path) -> io::Result<()> {
-    ignore_not_found(fs::remove_file(dir.join(KEY_FILE)))?;
+    if_exists(fs::remove_file(dir.join(KEY_FILE)))?;
     sync_directory(dir)?;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

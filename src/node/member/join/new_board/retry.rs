@@ -41,7 +41,6 @@ pub struct JoinOptions<'a> {
 }
 
 /// The result of a successful join: what the new member needs to start.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinOutcome {
     pub name: String,
     pub peer_urls: Vec<String>,

@@ -10,9 +10,9 @@
 //! - Only one join request is in flight, because two members that admit the same board concurrently would conflict.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::{collections::VecDeque, future::poll_fn, task::Poll, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
-use solder_base::signal::within;
+use solder_base::signal::{first_finished, within};
 use solder_base::types::{Command, MemberRow, NodeId};
 
 use super::retry::JoinState;
@@ -72,8 +72,7 @@ pub(super) struct SearchErrors {
     can_retry: bool,
 }
 
-type ConnectOutcome = (Candidate, Result<JoinConnection, JoinError>);
-type ConnectFuture<'a> = LocalBoxFuture<'a, ConnectOutcome>;
+type ConnectFuture<'a> = LocalBoxFuture<'a, (Candidate, Result<JoinConnection, JoinError>)>;
 
 /// The state of one pass over the candidates.
 struct Search<'a> {
@@ -117,7 +116,7 @@ impl JoinState<'_> {
             if search.connecting.is_empty() && !search.connect_next() {
                 return Ok(Err(search.errors));
             }
-            match within(STAGGER, next_finished(&mut search.connecting)).await {
+            match within(STAGGER, first_finished(&mut search.connecting)).await {
                 None => {
                     search.connect_next();
                 }
@@ -243,18 +242,4 @@ fn member_hints(admitted_by: &PeerUrl, list: &MemberList, me: NodeId) -> Vec<Pee
     let mut hints: Vec<PeerUrl> = [admitted_by.clone()].into_iter().chain(urls.take(HINTS_MAX)).collect();
     hints.dedup();
     hints
-}
-
-/// Returns the connection attempt that ends first, and removes it.
-async fn next_finished(connecting: &mut Vec<ConnectFuture<'_>>) -> ConnectOutcome {
-    poll_fn(|context| {
-        for index in 0..connecting.len() {
-            if let Poll::Ready(result) = connecting[index].as_mut().poll(context) {
-                drop(connecting.remove(index));
-                return Poll::Ready(result);
-            }
-        }
-        Poll::Pending
-    })
-    .await
 }

@@ -2,14 +2,13 @@
 //! file or the new one.
 
 use std::fs::{self, DirBuilder};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use rcgen::KeyPair;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
-use solder_base::system::{rename_durably, sync_directory, write_atomic};
+use solder_base::system::{if_exists, rename_durably, sync_directory, write_atomic};
 use solder_base::tls::pem;
 
 use super::certificates;
@@ -79,17 +78,15 @@ impl KeyDir {
     /// `None`: there is no such file.
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
         let path = self.path(name);
-        let metadata = match fs::metadata(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            metadata => metadata.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
-        };
+        let unreadable = |error| format!("cannot read {}: {error}", path.display());
+        let Some(metadata) = if_exists(fs::metadata(&path)).map_err(unreadable)? else { return Ok(None) };
         if metadata.len() > FILE_BYTES_MAX {
             return Err(self.with_advice(format!(
                 "{name} is too large for a key or certificate ({} bytes)",
                 metadata.len()
             )));
         }
-        fs::read(&path).map(Some).map_err(|error| format!("cannot read {}: {error}", path.display()))
+        fs::read(&path).map(Some).map_err(unreadable)
     }
 
     pub(super) fn write_certificate(&self, name: &str, der: &[u8]) -> Result<(), String> {
@@ -126,11 +123,8 @@ impl KeyDir {
 
     pub(super) fn remove(&self, name: &str) -> Result<(), String> {
         let path = self.path(name);
-        let removed = match fs::remove_file(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            removed => removed.and_then(|()| sync_directory(&self.0)),
-        };
-        removed.map_err(|error| format!("cannot remove {}: {error}", path.display()))
+        let removed = if_exists(fs::remove_file(&path).and_then(|()| sync_directory(&self.0)));
+        removed.map(drop).map_err(|error| format!("cannot remove {}: {error}", path.display()))
     }
 }
 

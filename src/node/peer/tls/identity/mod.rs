@@ -163,9 +163,7 @@ impl TlsIdentity {
     /// Derives a secret from this board's private key. The result is stable until the key is renewed.
     pub fn derive_secret(&self, purpose: &[u8]) -> [u8; 16] {
         let key = hmac::Key::new(hmac::HMAC_SHA256, self.key.serialized_der());
-        let mut secret = [0; 16];
-        secret.copy_from_slice(&hmac::sign(&key, purpose).as_ref()[..16]);
-        secret
+        *hmac::sign(&key, purpose).as_ref().first_chunk().expect("HMAC-SHA256 has 32 bytes")
     }
 
     /// The CA's fingerprint: the SHA-256 of its certificate.
