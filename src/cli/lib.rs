@@ -22,6 +22,7 @@ mod support;
 use std::{ffi::OsString, path::Path, process::ExitCode, sync::OnceLock};
 
 use clap::{CommandFactory as _, Parser, Subcommand, error::ContextKind};
+use solder_base::logging::hide_secrets;
 use solder_server::config;
 
 #[cfg(feature = "gpio")]
@@ -128,7 +129,7 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if let Some(line) = error.message {
-                errln!("{line}");
+                errln!("{}", hide_secrets(&line));
             }
             ExitCode::from(error.status as u8)
         }
@@ -232,7 +233,7 @@ fn parse<T: clap::FromArgMatches>(
         match flags::unsupported_flag(&flag) {
             Some(reason) => CliError::new(status, format_args!("unknown flag {flag}. {reason}")),
             None => {
-                eprint!("{}", verbs::with_tip(error).render());
+                eprint!("{}", hide_secrets(&verbs::with_tip(error).render().to_string()));
                 CliError::silent(status)
             }
         }

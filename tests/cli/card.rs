@@ -8,6 +8,8 @@ use tempfile::TempDir;
 use super::{
     access::kitchen,
     board::{Board, Ended},
+    moves::solder,
+    scripted::{Reply, Scripted},
 };
 use crate::support::skip;
 
@@ -178,6 +180,26 @@ fn a_failed_write_leaves_no_invitation_and_no_hook() {
     let (status, _, errors) = card.invite("--name shed --package solder_arm64.deb");
     assert!(status == 1 && errors.contains("cannot write boot/solder.toml"), "{errors}");
     assert!(card.invitations().is_empty() && !card.path("boot/vendor-data").exists());
+}
+
+#[test]
+fn a_failed_revocation_is_reported_with_the_failed_write() {
+    let card = TempDir::new().expect("a temporary directory");
+    fs::write(card.path().join("config.txt"), "").expect("a writable file");
+    fs::create_dir(card.path().join("solder.toml.new")).expect("a new directory");
+    let ok = |body: &str| Reply::Whole(200, body.to_owned());
+    let invitation = ok(r#"{"id":"89ab","url":"https://127.0.0.1:2380/join/89ab"}"#);
+    let denied = Reply::Whole(403, r#"{"code":7,"message":"etcdserver: permission denied"}"#.to_owned());
+    // The responses to the member list, the invitation list, the new invitation and its revocation.
+    let server = Scripted::new(vec![ok("{}"), ok("{}"), invitation, denied]);
+    let mut command = solder(&[server.address.to_string()], &["invite", "--name", "shed", "--card"]);
+    let output = command.arg(card.path()).output().expect("solder runs");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && errors.starts_with("Error: cannot write"), "{errors}");
+    assert!(
+        errors.contains("permission denied") && errors.contains("`solder invite remove 89ab`"),
+        "{errors}"
+    );
 }
 
 #[test]

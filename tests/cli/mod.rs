@@ -28,6 +28,7 @@ mod render;
 mod restore;
 mod running;
 mod scripted;
+mod secrets;
 mod services;
 mod settings;
 mod systemd;

@@ -15,6 +15,16 @@ use rustix::{
 
 use crate::support::wait::{TIMEOUT, until, until_ok};
 
+/// Opens a pseudo-terminal. Returns the test's end, and the program's end.
+pub(super) fn terminal() -> (File, File) {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a pty");
+    grantpt(&master).and_then(|()| unlockpt(&master)).expect("access to the pty");
+    let name = ptsname(&master, Vec::new()).expect("a name");
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let slave = rustix::fs::open(&name, flags, Mode::empty()).expect("the other end");
+    (master.into(), slave.into())
+}
+
 /// The command is killed when this is dropped.
 pub(super) struct OnTerminal {
     child: Child,
@@ -24,14 +34,11 @@ pub(super) struct OnTerminal {
 
 impl OnTerminal {
     pub(super) fn start(mut command: Command) -> OnTerminal {
-        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).expect("a pty");
-        grantpt(&master).and_then(|()| unlockpt(&master)).expect("access to the pty");
-        let name = ptsname(&master, Vec::new()).expect("a name");
-        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let slave = || rustix::fs::open(&name, flags, Mode::empty()).expect("the other end");
-        let child = command.stdout(slave()).stderr(slave()).spawn().expect("the command starts");
+        let (mut master, slave) = terminal();
+        let second = slave.try_clone().expect("a second handle");
+        let child = command.stdout(slave).stderr(second).spawn().expect("the command starts");
         let output = Arc::new(Mutex::new(Vec::new()));
-        let (mut master, received) = (File::from(master), output.clone());
+        let received = output.clone();
         let reader = thread::spawn(move || {
             let mut buffer = [0; 4096];
             // The read fails once the command has closed the terminal.

@@ -1,33 +1,19 @@
 //! Output that appears only on a terminal.
 
 use std::{
-    fs::File,
     io::{Read as _, Write as _},
     process::{Command, Output, Stdio},
 };
 
-use rustix::{
-    fs::{Mode, OFlags},
-    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-    termios::{LocalModes, tcgetattr},
-};
+use rustix::termios::{LocalModes, tcgetattr};
 
 use super::{
     board::Board,
     moves::solder,
+    pty::terminal,
     scripted::{Reply, Scripted},
 };
 use crate::support::runner;
-
-/// A terminal: the test's end, and that of the program.
-fn terminal() -> (File, File) {
-    let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
-    grantpt(&ours).expect("ours");
-    unlockpt(&ours).expect("ours");
-    let name = ptsname(&ours, Vec::new()).expect("a name");
-    let theirs = rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).expect("its other end");
-    (ours.into(), theirs.into())
-}
 
 /// A snapshot that arrives slowly, with a wrong checksum.
 fn slow_snapshot() -> Scripted {

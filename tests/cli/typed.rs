@@ -61,7 +61,7 @@ fn a_url_for_joining_needs_no_flag() {
         assert!(status == 1 && errors.starts_with(expected), "{arguments:?}: {errors}");
     }
     let (status, _, errors) = board.run(&["join", &format!("<{url}>")]);
-    assert!(status == 2 && errors.contains(&format!("\n  solder serve --discovery '{url}'\n")), "{errors}");
+    assert!(status == 2 && errors.contains("\n  solder serve --discovery 'URL'\n"), "{errors}");
 }
 
 /// As a value, `—prefix` would be the end of a range, and `del` would delete it.

@@ -21,6 +21,7 @@ mod line;
 mod names;
 mod rate_limit;
 mod reminder;
+mod secrets;
 mod time;
 
 use std::io::{self, Write as _};
@@ -31,6 +32,7 @@ use log::{LevelFilter, Log, Metadata, Record};
 pub use self::names::{set_member_names, with_member_names};
 pub use self::rate_limit::{RateLimit, Suppressed};
 pub use self::reminder::Reminder;
+pub use self::secrets::hide_secrets;
 pub use self::time::{format_utc, now_s, now_utc};
 
 /// The longest line. The journal's default limit is 48 KiB, far more than anyone reads.

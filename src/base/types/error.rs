@@ -11,8 +11,8 @@ pub enum Error {
     EmptyKey,
     /// The keys belong to the cluster itself; see `private`.
     #[error(
-        "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: `solder invite --list` shows \
-         invitations, `solder invite --revoke` ends them"
+        "etcdserver: permission denied: keys under /_solder/ belong to the cluster itself: `solder invite list` shows \
+         invitations, `solder invite remove ID` revokes them"
     )]
     PrivateKeys,
     #[error("etcdserver: key is too long ({bytes} bytes, limit {})", limits::KEY_BYTES_MAX)]

@@ -22,6 +22,8 @@ use solder_node::member;
 
 use crate::{CliError, CliResult, Progress};
 
+const LOST_AND_FOUND: &str = "lost+found";
+
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(crate) struct Replacement {
     dir: PathBuf,
@@ -105,6 +107,10 @@ impl Replacement {
     fn clear(&self) -> io::Result<()> {
         for file in fs::read_dir(&self.dir)? {
             let path = file?.path();
+            // At a mount point, this directory belongs to the file system, and may hold files that fsck has recovered.
+            if path.ends_with(LOST_AND_FOUND) {
+                continue;
+            }
             if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
         }
         chown_all(&self.dir, self.owner)
@@ -127,7 +133,7 @@ pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
 
 /// Whether a file counts as data. An unused directory may contain files from a failed start or from the file system.
 fn is_data(file: &fs::DirEntry) -> bool {
-    !["LOCK", "lost+found"].iter().any(|name| file.file_name() == *name)
+    !["LOCK", LOST_AND_FOUND].iter().any(|name| file.file_name() == *name)
 }
 
 fn is_mount_point(dir: &Path) -> bool {
@@ -219,6 +225,20 @@ mod tests {
     fn a_directory_that_cannot_be_replaced_is_used_in_place() {
         let mount_point = tempfile::TempDir::new().expect("a temporary directory");
         assert!(create_empty(mount_point.path(), mount_point.path()).is_ok());
+    }
+
+    #[test]
+    fn a_rollback_at_a_mount_point_keeps_lost_and_found() {
+        let mount_point = tempfile::TempDir::new().expect("a temporary directory");
+        let dir = mount_point.path().to_owned();
+        let found = fs::metadata(&dir).expect("it is there");
+        for path in ["lost+found/#12", "db"] {
+            fs::create_dir_all(dir.join(path)).expect("a writable directory");
+        }
+        let replacement = Replacement { dir: dir.clone(), owner: (found.uid(), found.gid()), backup: None };
+        replacement.undo().expect("permission");
+        assert_eq!(names(&dir), ["lost+found"]);
+        assert_eq!(names(&dir.join("lost+found")), ["#12"]);
     }
 
     #[test]

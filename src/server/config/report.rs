@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use solder_base::logging::hide_secrets;
+
 use super::{Settings, keys::KEYS, raw::RawSettings, reader::SettingsReport};
 
 pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettings) -> String {
@@ -30,5 +32,5 @@ pub(super) fn text(settings: &Settings, report: &SettingsReport, raw: &RawSettin
         let setting = format!("{} = {}", entry.key, toml::Value::from(&*entry.text));
         let _ = writeln!(text, "{setting:<60} # {path} line {}", entry.line);
     }
-    text.trim_start().to_string()
+    hide_secrets(text.trim_start())
 }

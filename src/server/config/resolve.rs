@@ -148,7 +148,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         #[cfg(feature = "gpio")]
         mqtt: super::devices::mqtt(reader)?,
         resources,
-        warnings: std::mem::take(&mut reader.warnings),
+        warnings: reader.warnings.iter().map(|warning| logging::hide_secrets(warning)).collect(),
         name,
         data_dir,
     };

@@ -1,6 +1,7 @@
 //! `solder serve`: runs the server on this board until it is stopped.
 
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use solder_base::logging::hide_secrets;
 use solder_server::{config, run};
 
 /// The environment variable that gives a demo member the PID of the demo process. The member exits with that process.
@@ -12,7 +13,7 @@ pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
     }
     let served = config::load(flags).and_then(|settings| run::serve(&settings));
     // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
-    served.inspect_err(|error| run::notify::status(error))
+    served.inspect_err(|error| run::notify::status(&hide_secrets(error)))
 }
 
 /// Makes the kernel kill this process when the thread that spawned it exits. No signal is sent if that has already

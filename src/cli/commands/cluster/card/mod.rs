@@ -72,11 +72,17 @@ pub(super) async fn prepare(args: &CardArgs, request: &InviteRequest, session: &
     let written = text
         .and_then(|text| write(card, CONFIG, text.as_bytes()))
         .and_then(|()| hooks.iter().try_for_each(|(file, text)| write(card, file, text.as_bytes())));
-    if written.is_err() {
-        // The write error matters more than a failed revocation. No board has the invitation.
-        let _ = session.client.invite_revoke(&InviteRevokeRequest { id: invitation.id.clone() }).await;
+    if let Err(failure) = written {
+        let id = &invitation.id;
+        let Err(error) = session.client.invite_revoke(&InviteRevokeRequest { id: id.clone() }).await else {
+            return Err(failure);
+        };
+        return Err(CliError::other(format!(
+            "{}\nInvitation {id} is still valid, because it could not be revoked: {error}. Run `solder invite \
+             remove {id}`",
+            failure.reason()
+        )));
     }
-    written?;
     // An invitation for several boards may also be on other cards, so it stays valid.
     let previous = input::decode_text(&previous.unwrap_or_default()).unwrap_or_default();
     for old in invites.into_iter().filter(|old| (old.uses, old.used) == (1, 0) && previous.contains(&old.id))

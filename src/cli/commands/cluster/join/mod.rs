@@ -13,7 +13,6 @@ mod config_file;
 mod wait;
 
 use clap::Args;
-use solder_base::input;
 use solder_node::member;
 use solder_node::member::join::{Discovery, JoinUrl};
 use solder_server::config::Settings;
@@ -44,7 +43,7 @@ pub(crate) struct JoinArgs {
 pub(crate) fn run(args: JoinArgs) -> CliResult {
     let (url_arg, replaces) = (args.url.or(args.discovery), args.replace);
     let Some(unit) = Unit::find() else {
-        return Err(no_service_error(url_arg.as_deref(), replaces.as_deref()));
+        return Err(no_service_error(replaces.as_deref()));
     };
     let file = ConfigFile::open(&unit)?;
     let prompt = "Invite URL (run `solder invite` on a member)";
@@ -135,14 +134,13 @@ impl JoinAttempt<'_> {
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.
-fn no_service_error(url: Option<&str>, replaces: Option<&str>) -> CliError {
-    let url = url.map_or("URL".into(), input::clean_url);
+fn no_service_error(replaces: Option<&str>) -> CliError {
     let replace = replaces.map(|name| format!(" --replace '{name}'")).unwrap_or_default();
     CliError::new(
         Status::BadConnection,
         format!(
             "Solder does not run as a service here. To join, start the server with the URL:\n  solder serve \
-             --discovery '{url}'{replace}"
+             --discovery 'URL'{replace}"
         ),
     )
 }
