@@ -23,6 +23,25 @@ pub fn step(
     }
 }
 
+/// The members that a leader reaches, and the connections between them.
+pub struct Mesh<'a> {
+    pub voters: Vec<NodeId>,
+    pub learners: Vec<NodeId>,
+    pub are_connected: &'a dyn Fn(NodeId, NodeId) -> bool,
+}
+
+impl Mesh<'_> {
+    pub fn reaches_voters(&self, id: NodeId, except: Option<NodeId>) -> bool {
+        self.voters.iter().all(|voter| Some(*voter) == except || (self.are_connected)(id, *voter))
+    }
+
+    /// Tells whether this voter lacks a connection to another voter, while a learner in its place would lack none.
+    pub fn has_better_learner(&self, voter: NodeId) -> bool {
+        !self.reaches_voters(voter, None)
+            && self.learners.iter().any(|id| self.reaches_voters(*id, Some(voter)))
+    }
+}
+
 /// The number of members in each role, a while after all boards that can come back have done so.
 #[derive(Clone, Copy, Debug)]
 pub struct Roles {

@@ -605,10 +605,16 @@ fn every_profile_resolves() {
             let report = config::check(&flags(&format!("--board {name}")), &machine).expect(name);
             let path = file(&directory, &report);
             let told = resolve(&format!("--config-file {path}"), &machine).expect("what it says it reads");
-            // Settings in a file count as chosen: a name that is taken is not changed, and the number of learners is kept.
+            // Settings in a file count as chosen: a name that is taken is not changed, and the timeouts and the number of
+            // learners are kept.
             let chosen =
                 AutopilotOptions { learners_max: settings.learners_max as u32, ..settings.autopilot };
-            let settings = Settings { is_default_name: false, autopilot: chosen, ..settings };
+            let settings = Settings {
+                is_default_name: false,
+                has_explicit_timeouts: true,
+                autopilot: chosen,
+                ..settings
+            };
             assert_eq!(told, settings, "{report}");
         }
     }

@@ -17,7 +17,7 @@ use crate::support::{
     cluster::{Status, unsigned},
     server::scaled,
     skip,
-    wait::TIMEOUT,
+    wait::{TIMEOUT, until},
 };
 
 /// How long a board has to be a learner before it becomes a voter.
@@ -119,4 +119,41 @@ fn a_learner_that_lags_behind_does_not_become_a_voter() {
     assert!(took > scaled(STEADY), "{took:?} is too short to prove anything: the network was too fast");
     site.net().mend_all();
     is_one_cluster(&site, &site.all(), 3, &book);
+}
+
+/// Two boards that cannot reach each other do not vote together, and a third board can be the partner of either.
+#[test]
+fn boards_that_cannot_reach_each_other_are_not_both_promoted() {
+    let Some(mut site) = Site::build(6) else { return };
+    let mut book = Book::new();
+    let url = first_board(&mut site, &[], &mut book);
+    [1, 2].into_iter().for_each(|place| site.join(place, &url));
+    is_one_cluster(&site, &[0, 1, 2], 3, &book);
+    site.net().cut_both(3, 4);
+    [3, 4].into_iter().for_each(|place| site.join(place, &url));
+    listed_with(&site, 0, "learner: learners are promoted in pairs, and the two must reach each other");
+    is_one_cluster(&site, &[0, 1, 2, 3, 4], 3, &book);
+    site.join(5, &url);
+    is_one_cluster(&site, &site.all(), 5, &book);
+    assert_eq!(learners(&site, &[3, 4]), 1, "{}", site.log_tails());
+}
+
+#[test]
+fn a_voter_that_cannot_reach_another_voter_is_replaced() {
+    let Some(mut site) = Site::build(4) else { return };
+    let mut book = Book::new();
+    let url = first_board(&mut site, &["--voters=3", "--replace-after=5s"], &mut book);
+    [1, 2].into_iter().for_each(|place| site.join(place, &url));
+    is_one_cluster(&site, &[0, 1, 2], 3, &book);
+    site.net().cut_both(1, 2);
+    listed_with(&site, 0, "voter: one of 3, until a learner that reaches every voter can replace it");
+    site.join(3, &url);
+    until("the new board votes", || learners(&site, &[3]) == 0);
+    assert_eq!(learners(&site, &[1, 2]), 1, "{}", site.log_tails());
+    is_one_cluster(&site, &site.all(), 3, &book);
+}
+
+/// How many of these boards are learners.
+fn learners(site: &Site, places: &[usize]) -> usize {
+    places.iter().filter(|place| site.status_in_time(**place).is_learner).count()
 }

@@ -287,6 +287,7 @@ fn flags_that_the_pages_name_exist() {
             "docker ",
             "podman ",
             "gpg ",
+            "tailscale ",
             "systemd-",
             "--etcd-",
             "k3s",

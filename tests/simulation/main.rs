@@ -62,6 +62,12 @@ fn sources() {
     }
 }
 
+#[test]
+fn boards_behind_nat() {
+    let (seeds, total) = assert_all_pass("boards_behind_nat", 0..40, simulator::run_with_nat);
+    assert!(seeds < 40 || total.roles_changed > 30 && total.disconnected_replaced > 0, "{total:?}");
+}
+
 type Run = fn(u64) -> Result<Report, Failure>;
 
 /// Returns the number of seeds that ran, and the sum of their reports.

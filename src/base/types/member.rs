@@ -10,6 +10,10 @@
 //!
 //! A *level* is a version of the cluster's protocol. The *autopilot* chooses the voters automatically. A member has
 //! *served* once it has started and published its name and incarnation.
+//!
+//! *Automatic* timeouts come from a board profile, and a voter with a slower profile may raise them. Their election
+//! timeout is ten heartbeats, and is stored as 1 ms less. A new field would lock out older versions, which cannot decode
+//! it. They round the stored value up to whole heartbeats, so they run with the same timeouts.
 
 use serde::{Deserialize, Serialize};
 
@@ -122,8 +126,21 @@ impl ClusterRow {
 
     /// Heartbeat interval and election timeout, in milliseconds, if they are set.
     pub fn timeouts_ms(&self) -> Option<(u32, u32)> {
-        Some((self.heartbeat_ms, self.election_ms))
+        Some((self.heartbeat_ms, self.election_ms.saturating_add(self.has_automatic_timeouts().into())))
             .filter(|(heartbeat, election)| *heartbeat > 0 && *election > 0)
+    }
+
+    pub fn has_automatic_timeouts(&self) -> bool {
+        u64::from(self.election_ms) + 1 == 10 * u64::from(self.heartbeat_ms)
+    }
+
+    /// The values to store for these timeouts. Only a timeout of ten heartbeats can be automatic.
+    pub fn stored_timeouts((heartbeat_ms, election_ms): (u32, u32), is_automatic: bool) -> (u32, u32) {
+        match heartbeat_ms.saturating_mul(10).checked_sub(election_ms) {
+            Some(0) if is_automatic => (heartbeat_ms, election_ms - 1),
+            Some(1) => (heartbeat_ms, election_ms + 1),
+            _ => (heartbeat_ms, election_ms),
+        }
     }
 
     pub fn encode(&self) -> Bytes {
@@ -160,6 +177,21 @@ mod tests {
         for other in [&b""[..], b"\x01", b"\x02\x00\x00", b"\x01\x00\x00\x00", b"words"] {
             assert_eq!(RoleChange::decode(other), None, "{other:?}");
         }
+    }
+
+    #[test]
+    fn only_timeouts_from_a_profile_are_automatic() {
+        let read_back = |timeouts, is_automatic| {
+            let (heartbeat_ms, election_ms) = ClusterRow::stored_timeouts(timeouts, is_automatic);
+            let row = ClusterRow { heartbeat_ms, election_ms, ..ClusterRow::default() };
+            assert_eq!(election_ms.div_ceil(heartbeat_ms), timeouts.1.div_ceil(timeouts.0), "older versions");
+            (row.timeouts_ms(), row.has_automatic_timeouts())
+        };
+        assert_eq!(read_back((100, 1000), true), (Some((100, 1000)), true));
+        assert_eq!(read_back((100, 1000), false), (Some((100, 1000)), false));
+        assert_eq!(read_back((100, 999), false), (Some((100, 1000)), false));
+        assert_eq!(read_back((100, 3000), true), (Some((100, 3000)), false));
+        assert!(!ClusterRow::default().has_automatic_timeouts());
     }
 
     #[test]

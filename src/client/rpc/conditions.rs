@@ -92,6 +92,7 @@ codes! {
         PEERS_DISCONNECTED = "peers-disconnected",
         DUPLICATE_PEER_URL = "duplicate-peer-url",
         TIMEOUTS_TOO_SHORT = "timeouts-too-short",
+        WIFI_POWER_SAVING = "wifi-power-saving",
         ADDRESS_MISSING = "address-missing",
         DISCOVERY_IGNORED = "discovery-ignored",
         OTHER_CLUSTER_NEARBY = "other-cluster-nearby",
@@ -106,6 +107,7 @@ codes! {
     }
     info {
         NO_FAILOVER = "no-failover",
+        TIMEOUTS_BELOW_PROFILE = "timeouts-below-profile",
         STARTING = "starting",
         CATCHING_UP = "catching-up",
         SENDING_STORE = "sending-store",

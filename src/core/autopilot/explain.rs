@@ -28,6 +28,7 @@ pub(super) fn step_reason(plan: &Planner<'_>, step: MembershipStep) -> String {
         MembershipStep::Demote(id) => {
             match find(id).filter(|member| plan.is_dead(member)).and_then(|member| member.unreachable_for) {
                 Some(time) => format!("it was unreachable for {}, and a learner can replace it", span(time)),
+                None if voters % 2 == 1 => "it cannot reach every voter, and a learner can replace it".into(),
                 None => format!(
                     "with {voters} voters the cluster tolerates no more failures than with {}",
                     voters - 1
@@ -101,10 +102,13 @@ fn voter_reason(plan: &Planner<'_>, member: &MemberState) -> String {
             format!("one of {voters}, an even number until another member can vote")
         }
         _ if voters == 1 => "the only one".to_owned(),
-        _ if member.id == plan.leader && !plan.survives_leader_loss(&plan.voters().collect::<Vec<_>>()) => {
+        _ if member.id == plan.leader && !plan.survives_leader_loss() => {
             format!(
                 "one of {voters}. If it fails, too few of the others can reach each other to elect a leader"
             )
+        }
+        _ if member.disconnected_for > Some(plan.settings.stabilization) => {
+            format!("one of {voters}, until a learner that reaches every voter can replace it")
         }
         _ => format!("one of {voters}"),
     }
@@ -114,17 +118,17 @@ fn learner_reason(plan: &Planner<'_>, member: &MemberState) -> String {
     let voters = plan.voters().count();
     let max = plan.voters_max();
     let all_reachable = plan.voters().all(|voter| voter.unreachable_for.is_none());
+    let is_wanted = plan.target_voters() > voters && plan.is_eligible(member) && all_reachable;
     match (member.unreachable_for, member.rejoined_as) {
         (_, Some(id)) => format!("its board has joined again as member {id}, so this member will be removed"),
         (Some(time), _) => format!("{UNREACHABLE} for {}", span(time)),
         _ if member.is_replica => "a replica, which holds the data and never votes".to_owned(),
         _ if !member.is_caught_up => "catching up".to_owned(),
-        _ if voters < max && plan.is_isolated(member) => {
-            "it reaches too few other members to help elect a new leader if the leader fails".to_owned()
-        }
-        _ if plan.target_voters() > voters && plan.is_eligible(member) && all_reachable => {
-            "about to become a voter".to_owned()
-        }
+        _ if plan.is_isolated(member) => match plan.missing_links(member, None) {
+            0 => "learners are promoted in pairs, and the two must reach each other".to_owned(),
+            _ => "it must reach every voter before it can vote".to_owned(),
+        },
+        _ if is_wanted && (!member.is_tested || plan.may_promote()) => "about to become a voter".to_owned(),
         _ if voters >= max => format!("the cluster has its maximum of {max} voters"),
         _ if !plan.is_eligible(member) => "caught up, but not for long enough yet".to_owned(),
         _ if !all_reachable => "no voter is added while another voter is unreachable".to_owned(),

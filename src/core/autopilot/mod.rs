@@ -13,10 +13,11 @@
 //! - A change is advised only if a quorum is reachable both before and after it.
 //! - A learner gets the CA key before it is promoted. Otherwise losing the members that hold the key could prevent new
 //!   boards from ever joining.
-//! - A voter that only the leader can reach is useless when that leader fails. So a learner must first show that it can
-//!   reach the voters and the other learner of its pair. If it cannot, it stays a learner.
+//! - Any voter may become the leader, which cuts off each voter that has no connection to it. So a learner must first
+//!   show that it is connected to all reachable voters and to the other learner of its pair. Otherwise it stays a
+//!   learner. A voter that lacks such a connection for long is replaced, but only by a learner that lacks none.
 //! - Roles do not flap. A board must be healthy for a while before it is promoted, and a demoted board that returns is
-//!   an ordinary learner. If the number of voters is right and all are reachable, nothing changes.
+//!   an ordinary learner. If the number of voters is right and all are connected, nothing changes.
 //!
 //! This module does no I/O and does not call Raft. The caller passes in the time.
 
@@ -42,7 +43,7 @@ pub const STABILIZATION_TIME: Duration = Duration::from_secs(5);
 pub struct AutopilotSettings {
     /// The largest number of voters. An even number is rounded down.
     pub voters_max: usize,
-    /// A voter that is unreachable for this long is replaced.
+    /// A voter that is unreachable for this long is replaced. So is a voter that has no connection to another voter.
     pub replace_after: Duration,
     /// `STABILIZATION_TIME`, or zero while a cluster is being formed, which no client uses yet.
     pub stabilization: Duration,
@@ -118,6 +119,8 @@ struct MemberState {
     unreachable_peers: Vec<NodeId>,
     /// `None`: it is reachable.
     unreachable_for: Option<Duration>,
+    /// How long this voter has lacked a connection to another voter, while the leader reached both. `None`: it lacks none.
+    disconnected_for: Option<Duration>,
     /// How long it has been reachable and caught up without a break. `None`: it is not.
     stable_for: Option<Duration>,
     /// How long it has had its role, voter or learner, as far as this leader has seen.

@@ -1,8 +1,10 @@
 //! Chooses the next membership change, if any.
 //!
-//! The aim is an odd number of voters, up to `voters_max`, that could elect a new leader if this one fails.
+//! The aim is an odd number of voters, up to `voters_max`, that are all connected to each other.
 //!
 //! - A voter is *dead* once it has been unreachable for `replace_after`.
+//! - A voter is *disconnected* once it has had no connection to another voter for `replace_after`, although the leader
+//!   reaches both.
 //! - A learner is *eligible* once it has been reachable and caught up for `stabilization`, unless it is a *replica*,
 //!   which never votes.
 //! - A learner is *tested* once it has tried its connections to the voters and to the other candidates.
@@ -59,9 +61,16 @@ impl<'a> Planner<'a> {
         self.learners().filter(|member| self.is_eligible(member))
     }
 
-    /// Tells whether another voter is wanted, if only to replace a dead one.
+    /// Tells whether another voter is wanted, if only to replace a dead or disconnected voter.
     fn wants_voters(&self) -> bool {
-        self.target_voters() > self.voters().count() || self.dead().next().is_some()
+        self.target_voters() > self.voters().count()
+            || self.dead().chain(self.disconnected()).next().is_some()
+    }
+
+    /// How many reachable voters have no connection to this member. The voter `except` is not counted.
+    pub(super) fn missing_links(&self, member: &MemberState, except: Option<NodeId>) -> usize {
+        let counts = |voter: &&MemberState| voter.unreachable_for.is_none() && Some(voter.id) != except;
+        self.voters().filter(counts).filter(|voter| member.unreachable_peers.contains(&voter.id)).count()
     }
 
     /// The eligible learners, best first: those that reach the other members, then those that have the CA key, then
@@ -80,45 +89,58 @@ impl<'a> Planner<'a> {
         self.preferred().iter().take(wanted).map(|member| member.id).collect()
     }
 
-    /// Some learners have not finished their test.
-    fn is_testing(&self) -> bool {
-        self.wants_voters() && self.preferred().iter().take(TESTED_MAX).any(|member| !member.is_tested)
+    /// Some learners qualify for promotion, or have not finished their test.
+    pub(super) fn may_promote(&self) -> bool {
+        let is_testing = || self.preferred().iter().take(TESTED_MAX).any(|member| !member.is_tested);
+        self.wants_voters() && (is_testing() || !self.next_voters().is_empty())
     }
 
-    /// The learners to promote next: one if that makes the number odd or replaces a dead voter, otherwise two. The
-    /// resulting voters must be able to survive the loss of this leader. Empty if no voters are needed or none qualify.
+    /// The tested learners that are connected to all reachable voters other than `replaced`, best first.
+    fn candidates(&self, replaced: Option<NodeId>) -> Vec<&'a MemberState> {
+        let mut learners = self.preferred();
+        learners.retain(|member| member.is_tested && self.missing_links(member, replaced) == 0);
+        learners
+    }
+
+    /// The voter to replace next. A dead voter comes first. A disconnected voter still votes, so it is chosen only if a
+    /// learner can take its place. Each such replacement reduces the number of missing links, so roles cannot flap.
+    fn replaced(&self) -> Option<NodeId> {
+        let has_successor = |id: NodeId| !self.candidates(Some(id)).is_empty();
+        let disconnected = || self.worst(&mut self.disconnected().filter(|voter| has_successor(voter.id)));
+        let dead = self.longest_dead();
+        dead.filter(|id| has_successor(*id)).or_else(disconnected).or(dead)
+    }
+
+    /// The learners to promote next: one if that makes the number odd or replaces a voter, otherwise two that are
+    /// connected to each other. Empty if no voters are needed or none qualify.
     fn next_voters(&self) -> Vec<&'a MemberState> {
         if !self.wants_voters() {
             return Vec::new();
         }
-        let replaced = self.longest_dead();
-        let voters: Vec<&MemberState> = self.voters().filter(|voter| Some(voter.id) != replaced).collect();
-        let tested: Vec<_> = self.preferred().into_iter().filter(|member| member.is_tested).collect();
-        let survives = |more: &[&'a MemberState]| self.survives_leader_loss(&[&voters, more].concat());
-        if voters.len().is_multiple_of(2) {
-            return tested.iter().find(|one| survives(&[one])).map(|one| vec![*one]).unwrap_or_default();
+        let replaced = self.replaced();
+        let candidates = self.candidates(replaced);
+        if self.voters().filter(|voter| Some(voter.id) != replaced).count().is_multiple_of(2) {
+            return candidates.into_iter().take(1).collect();
         }
-        // Members that cannot report a test all count as tested, so this list can be long. The first few pairs are
-        // enough.
-        let pairs = tested.iter().enumerate().flat_map(|(position, one)| {
-            tested[position + 1..].iter().take(TESTED_MAX).map(|other| vec![*one, *other])
-        });
-        pairs.take(TESTED_MAX * TESTED_MAX).find(|pair| survives(pair)).unwrap_or_default()
-    }
-
-    /// Returns whether these voters could elect a new leader if this one fails. One of them must reach a quorum.
-    pub(super) fn survives_leader_loss(&self, voters: &[&MemberState]) -> bool {
-        let others: Vec<&&MemberState> = voters.iter().filter(|voter| voter.id != self.leader).collect();
-        let reachable = |one: &MemberState| {
-            others.iter().filter(|other| !one.unreachable_peers.contains(&other.id)).count()
+        let pair = |(position, one): (usize, &&'a MemberState)| {
+            let is_connected = |other: &&&MemberState| !one.unreachable_peers.contains(&other.id);
+            candidates[position + 1..].iter().find(is_connected).map(|other| vec![*one, *other])
         };
-        others.iter().any(|one| reachable(one) > voters.len() / 2)
+        candidates.iter().enumerate().find_map(pair).unwrap_or_default()
     }
 
-    /// Returns whether the learner is eligible, but reaches too few members to be useful if this leader fails.
+    /// Returns whether the other voters could elect a new leader if this one fails. One of them must reach a quorum.
+    pub(super) fn survives_leader_loss(&self) -> bool {
+        let voters = self.voters().count();
+        let mut others = self.voters().filter(|voter| voter.id != self.leader);
+        others.any(|voter| voters - 1 > voters / 2 + self.missing_links(voter, Some(self.leader)))
+    }
+
+    /// Returns whether a voter is wanted, but missing connections keep this learner from being promoted.
     pub(super) fn is_isolated(&self, member: &MemberState) -> bool {
         let is_next = || self.next_voters().iter().any(|next| next.id == member.id);
-        self.is_eligible(member) && member.is_tested && !member.unreachable_peers.is_empty() && !is_next()
+        let has_failed = member.is_tested && !member.unreachable_peers.is_empty();
+        has_failed && self.is_eligible(member) && self.wants_voters() && !is_next()
     }
 
     /// The next voters that have no CA key yet, best first.
@@ -128,6 +150,12 @@ impl<'a> Planner<'a> {
 
     fn dead(&self) -> impl Iterator<Item = &'a MemberState> {
         self.voters().filter(|member| self.is_dead(member))
+    }
+
+    /// The disconnected voters. None while the number of voters is even, because that must be repaired first.
+    fn disconnected(&self) -> impl Iterator<Item = &'a MemberState> {
+        let (is_odd, limit) = (self.voters().count() % 2 == 1, Some(self.settings.replace_after));
+        self.voters().filter(move |voter| is_odd && voter.disconnected_for >= limit)
     }
 
     /// How many members should vote, given those that are alive or eligible.
@@ -200,7 +228,7 @@ impl<'a> Planner<'a> {
             return Some(MembershipStep::Remove(member.id));
         }
         if voters > self.voters_max() {
-            return self.demotion_candidate().map(MembershipStep::Demote);
+            return self.worst(&mut self.voters()).map(MembershipStep::Demote);
         }
         match voters % 2 {
             0 => self.step_for_even(voters),
@@ -211,22 +239,21 @@ impl<'a> Planner<'a> {
     /// The step for an even number of voters: promote a learner, or else demote a voter. The demotion waits, to give a
     /// learner time to become eligible.
     fn step_for_even(&self, voters: usize) -> Option<MembershipStep> {
-        let next = self.next_voters();
-        if self.target_voters() > voters && (!next.is_empty() || self.is_testing()) {
-            return self.promote_first(&next);
+        if self.target_voters() > voters && self.may_promote() {
+            return self.promote_first(&self.next_voters());
         }
         let is_due = self.even_for >= self.settings.replace_after || self.dead().next().is_some();
-        if is_due { self.demotion_candidate().map(MembershipStep::Demote) } else { None }
+        if is_due { self.worst(&mut self.voters()).map(MembershipStep::Demote) } else { None }
     }
 
-    /// The step for an odd number of voters. A dead voter is demoted once its replacement is ready, and `step_for_even`
-    /// then promotes the replacement. Without a dead voter, the cluster grows by two if it should and all voters are
+    /// The step for an odd number of voters. A dead or disconnected voter is demoted once its replacement is ready, and
+    /// `step_for_even` then promotes the replacement. Otherwise the cluster grows by two if it should and all voters are
     /// reachable.
     fn step_for_odd(&self, voters: usize) -> Option<MembershipStep> {
         let next = self.next_voters();
         let is_ready = !next.is_empty() && next.iter().all(|member| member.has_ca_key);
-        if let Some(dead) = self.longest_dead() {
-            return is_ready.then_some(MembershipStep::Demote(dead));
+        if let Some(replaced) = self.replaced() {
+            return is_ready.then_some(MembershipStep::Demote(replaced));
         }
         let all_reachable = self.reachable() == voters;
         // Two learners are promoted in a row, so both must be ready: the second must follow soon.
@@ -243,14 +270,14 @@ impl<'a> Planner<'a> {
         self.dead().max_by_key(|member| (member.unreachable_for, member.id)).map(|member| member.id)
     }
 
-    /// The best voter to demote, never this one. It prefers the voter that has been unreachable for longest, then one
-    /// that is behind, then the newest. A voter with a one-way link appears reachable but never catches up.
-    fn demotion_candidate(&self) -> Option<NodeId> {
-        let others = self.voters().filter(|voter| voter.id != self.leader);
-        others
-            .max_by_key(|voter| {
-                (voter.unreachable_for, !voter.is_caught_up, Reverse(voter.role_for), voter.id)
-            })
-            .map(|voter| voter.id)
+    /// The best of these voters to demote, never the leader. It prefers the voter that has been unreachable for longest,
+    /// then a voter that is behind, then the voter with the most missing links, then the newest. A voter with a one-way
+    /// link appears reachable but never catches up.
+    fn worst(&self, voters: &mut dyn Iterator<Item = &'a MemberState>) -> Option<NodeId> {
+        let rank = |voter: &&MemberState| {
+            let missing_links = self.missing_links(voter, None);
+            (voter.unreachable_for, !voter.is_caught_up, missing_links, Reverse(voter.role_for), voter.id)
+        };
+        voters.filter(|voter| voter.id != self.leader).max_by_key(rank).map(|voter| voter.id)
     }
 }

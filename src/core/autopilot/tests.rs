@@ -504,7 +504,11 @@ fn learners_that_reach_only_the_leader_stay_learners() {
     assert_eq!(story("1 | 2 3 4", &[(2, 3), (2, 4)]), "+3@5 +4@5", "these two reach each other");
     assert_eq!(story("1 | 2 3 4", &[(2, 3)]), "+4@5 +2@5");
     assert_eq!(story("1 2 3 | 4 5", &[(4, 2), (4, 3), (5, 2), (5, 3), (4, 5)]), "");
-    assert_eq!(story("1 2 3 | 4 5", &[(4, 5)]), "+4@5 +5@5", "2 and 3 reach both");
+    assert_eq!(story("1 2 3 | 4 5", &[(4, 5)]), "", "either could lead, and would cut off the other");
+    assert_eq!(story("1 2 3 | 4 5", &[(4, 2)]), "");
+    assert_eq!(story("1 2 3 | 4 5 6", &[(4, 5)]), "+6@5 +4@5");
+    assert_eq!(story("1 2 3 -4 | 5", &[(4, 5)]), "+5@5", "an offline voter blocks nothing");
+    assert_eq!(story("1 2 3 -4 -5 | 6", &[(4, 6), (5, 6)]), "-5@600 -4@600");
     // Voters that were promoted before keep their role, and two good learners repair the cluster.
     assert_eq!(story("1 2 3", &[(2, 3)]), "");
     assert_eq!(story("1 2 3 | 4 5", &[(2, 3)]), "+4@5 +5@5");
@@ -514,20 +518,63 @@ fn learners_that_reach_only_the_leader_stay_learners() {
 }
 
 #[test]
+fn a_disconnected_voter_is_replaced_only_by_a_better_learner() {
+    let story = |voters_max, text: &str, pairs: &[(u64, u64)]| {
+        let mut world = World::new(settings(voters_max), text);
+        cut(&mut world, pairs);
+        world.story(120 * MINUTE)
+    };
+    assert_eq!(story(3, "1 2 3 | 4", &[(2, 3)]), "-3@600 +4@600");
+    assert_eq!(story(3, "1 2 3 | 4", &[(2, 3), (2, 4)]), "-2@600 +4@600", "4 can vote only with 3");
+    assert_eq!(story(3, "1 2 3 | 4", &[(2, 3), (2, 4), (3, 4)]), "");
+    assert_eq!(story(3, "1 2 3 | 4~ 5r -6 7k", &[(2, 3)]), "");
+    assert_eq!(story(5, "1 2 3 4 5 | 6", &[(2, 3), (2, 4)]), "-2@600 +6@600", "2 lacks the most connections");
+    assert_eq!(story(3, "1 2 3 4 5", &[(2, 3), (2, 4)]), "-2@0 -5@0");
+    assert_eq!(story(5, "1 2 3 4 -5 | 6 7", &[(2, 3)]), "-5@600 +6@600 -3@600 +7@600");
+}
+
+#[test]
+fn a_connection_that_flaps_changes_no_roles() {
+    let mut world = World::new(settings(3), "1 2 3 | 4");
+    for _ in 0..10 {
+        cut(&mut world, &[(2, 3)]);
+        assert_eq!(world.story(9 * MINUTE), "");
+        cut(&mut world, &[]);
+        assert_eq!(world.story(SECOND), "");
+    }
+    cut(&mut world, &[(2, 3)]);
+    assert_eq!(world.story(9 * MINUTE), "");
+    assert_eq!(world.look().to_test, []);
+    world.autopilot.reset_leader_view();
+    assert_eq!(world.first(30 * MINUTE), Some((MembershipStep::Demote(NodeId(3)), 10 * MINUTE)));
+    let why = "it cannot reach every voter, and a learner can replace it";
+    assert_eq!(world.look().step.map(|(_, why)| why).as_deref(), Some(why));
+}
+
+#[test]
 fn the_reason_for_a_learner_that_reaches_only_the_leader() {
     let mut world = World::new(settings(5), "1 | 2 3");
     cut(&mut world, &[(2, 3)]);
     world.look();
     world.now += MINUTE;
-    let why = "learner: it reaches too few other members to help elect a new leader if the leader fails";
-    assert_eq!(world.why(2), why);
+    assert_eq!(world.why(2), "learner: learners are promoted in pairs, and the two must reach each other");
+    let mut world = World::new(settings(5), "1 2 3 | 4 5");
+    cut(&mut world, &[(3, 4)]);
+    world.story(MINUTE);
+    assert_eq!(world.why(4), "learner: it must reach every voter before it can vote");
+    assert_eq!(
+        world.why(5),
+        "learner: with 4 voters the cluster would tolerate no more failures than with 3"
+    );
     let mut world = World::new(settings(3), "1 2 3");
     cut(&mut world, &[(2, 3)]);
     assert_eq!(
         world.why(1),
         "voter: one of 3. If it fails, too few of the others can reach each other to elect a leader"
     );
-    assert_eq!(world.why(2), "voter: one of 3");
+    assert_eq!(world.why(2), "voter: one of 3", "the connection may be back in a moment");
+    world.now += MINUTE;
+    assert_eq!(world.why(2), "voter: one of 3, until a learner that reaches every voter can replace it");
 }
 
 #[test]

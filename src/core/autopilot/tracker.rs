@@ -47,6 +47,7 @@ struct MemberTimers {
     is_voter: bool,
     role_since: Duration,
     unreachable_since: Option<Duration>,
+    disconnected_since: Option<Duration>,
     stable_since: Option<Duration>,
     /// Since when another member with the same hardware ID has also been reachable. A brief overlap proves nothing: a
     /// dead member appears reachable for a moment, and its board may rejoin in that time.
@@ -138,6 +139,7 @@ impl Autopilot {
             is_tested: observed.is_tested,
             unreachable_peers: observed.unreachable_peers.clone(),
             unreachable_for: time(timers.unreachable_since),
+            disconnected_for: time(timers.disconnected_since),
             stable_for: time(timers.stable_since),
             role_for: now.saturating_sub(timers.role_since),
             rejoined_as: successor.map(|other| other.id),
@@ -176,6 +178,7 @@ impl LeaderView {
             is_voter,
             role_since: now,
             unreachable_since: None,
+            disconnected_since: None,
             stable_since: None,
             overlap_since: None,
             is_distinct: false,
@@ -184,6 +187,11 @@ impl LeaderView {
             (timers.is_voter, timers.role_since) = (is_voter, now);
         }
         timers.unreachable_since = (!is_reachable).then(|| timers.unreachable_since.unwrap_or(now));
+        let lacks_link = |other: &Observation| {
+            other.is_voter && other.is_reachable && observed.unreachable_peers.contains(&other.id)
+        };
+        let is_disconnected = is_voter && is_reachable && members.iter().any(lacks_link);
+        timers.disconnected_since = is_disconnected.then(|| timers.disconnected_since.unwrap_or(now));
         let is_healthy = is_reachable && observed.is_caught_up;
         timers.stable_since = is_healthy.then(|| timers.stable_since.unwrap_or(now));
         let overlaps = is_reachable && same_hardware(observed, members).any(|other| other.is_reachable);

@@ -50,5 +50,5 @@ pub enum PeerResponse {
 /// like any reply that it is not waiting for. The content depends on the direction:
 ///
 /// - To the leader: the members that the sender cannot reach, each with the reason.
-/// - From the leader: the members that the receiver must try to reach, because it may vote with them soon.
+/// - From the leader: the members that the receiver must try to reach, because they may soon vote together.
 pub const UNSOLICITED: u64 = 0;

@@ -122,6 +122,8 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         cluster_token: reader.text("initial-cluster-token"),
         heartbeat_interval,
         election_timeout,
+        has_explicit_timeouts: reader.is_explicit("heartbeat-interval")
+            || reader.is_explicit("election-timeout"),
         strict_reconfig_check: reader.parse_bool("strict-reconfig-check")?,
         learners_max,
         starts_with_autopilot,

@@ -49,6 +49,8 @@ pub struct Settings {
     pub cluster_token: String,
     pub heartbeat_interval: Duration,
     pub election_timeout: Duration,
+    /// The operator has set the heartbeat interval or the election timeout, so they do not come from a profile.
+    pub has_explicit_timeouts: bool,
     pub strict_reconfig_check: bool,
     pub learners_max: usize,
     /// `None`: writes continue until the disk or the map is full.

@@ -30,6 +30,7 @@ mod storage;
 mod stray_data_dir;
 mod waiting;
 mod watchdog;
+mod wifi;
 
 use std::time::{Duration, Instant};
 use std::{net::SocketAddr, path::PathBuf, pin::pin, rc::Rc};
@@ -118,6 +119,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
         }
     }
     let address_watch = executor.spawn(addresses::watch(member.clone(), missing));
+    let wifi_watch = executor.spawn(wifi::watch(member.clone()));
     let warning = plain_http_warning(settings);
     let warning = warning.map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text)));
     let founding = founding.map(|state| executor.spawn(finish_founding(member.clone(), state, tls_dir)));
@@ -126,7 +128,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let exit = async_io::block_on(executor.run(engine));
     // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(advertising.cancel()));
-    drop((serving, founding, address_watch, warning));
+    drop((serving, founding, address_watch, wifi_watch, warning));
     exit.map_err(ServeError::from)
 }
 

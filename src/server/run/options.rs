@@ -18,6 +18,7 @@ const INITIAL_MAP_BYTES: u64 = 64 << 20;
 /// Returns the options of the cluster member: its identity, its Raft timing, and the limits of its WAL and database.
 pub fn member_options(settings: &Settings) -> member::Options {
     let resources = &settings.resources;
+    let timeouts_ms = [settings.heartbeat_interval, settings.election_timeout].map(|t| t.as_millis() as u32);
     member::Options {
         // The hash of a provided certificate is filled in later, once its file has been read.
         https: member::HttpsOptions { port: settings.https_port(), pin: None, policy: settings.tls_policy },
@@ -41,6 +42,7 @@ pub fn member_options(settings: &Settings) -> member::Options {
         strict_reconfig: settings.strict_reconfig_check,
         heartbeat: settings.heartbeat_interval,
         election: settings.election_timeout,
+        profile_timeouts_ms: (!settings.has_explicit_timeouts).then_some(timeouts_ms.into()),
         request_timeout: member::REQUEST_TIMEOUT + 2 * settings.election_timeout,
         quota_bytes: settings.quota_bytes.unwrap_or(u64::MAX),
         auto_compaction: settings.auto_compaction,

@@ -15,6 +15,7 @@ mod lonely;
 mod old_storage;
 mod power;
 mod service_costs;
+mod timeouts;
 mod upgrade;
 mod users;
 

@@ -49,6 +49,8 @@ pub struct Autopilot {
     /// The boards that are learners from the beginning.
     pub learners: u64,
     pub replace_after: Micros,
+    /// So many random boards, voters or learners, cannot reach each other.
+    pub behind_nat: usize,
 }
 
 /// Timeouts. They are settings of the cluster and can change while it runs.
@@ -235,6 +237,18 @@ impl Knobs {
         knobs
     }
 
+    /// A cluster that chooses its voters automatically, in which some boards cannot reach each other.
+    pub fn with_nat(rng: &mut fastrand::Rng) -> Knobs {
+        let mut knobs = Knobs::calm([1, 3, 3, 5][rng.usize(..4)], 5, 40 * SECOND);
+        let (learners, behind_nat) = (rng.u64(2..=3), rng.usize(2..=3));
+        knobs.switch_on_autopilot(Autopilot { learners, behind_nat, ..Autopilot::draw(rng) });
+        let Faults { partition, crash, leader_transfer, .. } = &mut knobs.faults;
+        for mean in [partition, crash, leader_transfer] {
+            *mean = rng.bool().then_some(12 * SECOND);
+        }
+        knobs
+    }
+
     /// Also enlarges the window: with a tiny one, a learner stays behind as long as clients write.
     fn switch_on_autopilot(&mut self, autopilot: Autopilot) {
         self.autopilot = Some(autopilot);
@@ -347,7 +361,12 @@ impl Knobs {
                 knobs.disk = Disk::kind();
                 knobs.faults = Faults { lost_disk: Some(4 * SECOND), ..Faults::default() };
                 let replace_after = BLIND_MAX + SECOND;
-                knobs.switch_on_autopilot(Autopilot { voters_max: 3, learners: 1, replace_after });
+                knobs.switch_on_autopilot(Autopilot {
+                    voters_max: 3,
+                    learners: 1,
+                    replace_after,
+                    behind_nat: 0,
+                });
             }
             // Others are elected while a board has lost what it had acknowledged, and one of them is behind.
             Bug::RollbackIgnored => {
@@ -439,6 +458,7 @@ impl Autopilot {
             learners: rng.u64(..4),
             // Longer than a leader can have a wrong view of which boards are available.
             replace_after: [10, 12, 15][rng.usize(..3)] * SECOND,
+            behind_nat: 0,
         }
     }
 }

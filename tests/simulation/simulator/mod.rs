@@ -71,6 +71,11 @@ pub fn run_with_sources(seed: u64) -> Result<Report, Failure> {
     run_with(seed, Knobs::with_sources(&mut fastrand::Rng::with_seed(seed)), Bugs::default())
 }
 
+/// The same in a world with boards that cannot reach each other.
+pub fn run_with_nat(seed: u64) -> Result<Report, Failure> {
+    run_with(seed, Knobs::with_nat(&mut fastrand::Rng::with_seed(seed)), Bugs::default())
+}
+
 /// Runs a world that is hard on a bug, with this bug in the code.
 pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, Failure> {
     let knobs = Knobs::against(bug, &mut fastrand::Rng::with_seed(seed));

@@ -11,11 +11,19 @@ use super::{Micros, knobs};
 #[derive(Default)]
 pub struct Wires {
     cut: BTreeSet<(NodeId, NodeId)>,
+    /// These boards reach all others, but not each other. `heal` does not change that.
+    pub behind_nat: Vec<NodeId>,
 }
 
 impl Wires {
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.cut.contains(&(from, to))
+            || from != to && [from, to].iter().all(|id| self.behind_nat.contains(id))
+    }
+
+    /// A connection needs both directions.
+    pub fn are_connected(&self, one: NodeId, other: NodeId) -> bool {
+        !self.is_cut(one, other) && !self.is_cut(other, one)
     }
 
     pub fn heal(&mut self) {

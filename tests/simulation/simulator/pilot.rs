@@ -1,7 +1,10 @@
 //! Autopilot in the simulated clusters. Each leader checks the members and requests the changes that autopilot advises. A judge
 //! compares them with the real state of the network and the boards, which no leader knows exactly.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use solder_base::types::{Bytes, Membership, NodeId, RoleChange, Term};
 use solder_core::{
@@ -15,10 +18,11 @@ use super::{
     boards::Board,
     checkers::{
         Verdict,
-        roles::{self, Roles},
+        roles::{self, Mesh, Roles},
     },
     clients::Asker,
     knobs::SECOND,
+    network::Wires,
     world::World,
 };
 
@@ -36,6 +40,7 @@ const LOOK_EVERY: Micros = SECOND;
 pub(super) struct Pilot {
     autopilot: Autopilot,
     term: Option<Term>,
+    term_since: Micros,
     looked_at: Option<Micros>,
     heard: BTreeMap<NodeId, Micros>,
 }
@@ -50,7 +55,7 @@ impl Pilot {
     }
 }
 
-fn sightings(node: &Node, pilot: &Pilot, now: Micros, seldom: Micros) -> Vec<Observation> {
+fn sightings(node: &Node, pilot: &Pilot, wires: &Wires, now: Micros, seldom: Micros) -> Vec<Observation> {
     let members = node.membership();
     let sighting = |id| {
         let is_me = id == node.id();
@@ -70,7 +75,15 @@ fn sightings(node: &Node, pilot: &Pilot, now: Micros, seldom: Micros) -> Vec<Obs
             unreachable_peers: Vec::new(),
         }
     };
-    members.members().map(sighting).collect()
+    let mut seen: Vec<Observation> = members.members().map(sighting).collect();
+    // Members report their missing connections, except those to the leader.
+    let followers = seen.iter().filter(|member| member.is_reachable && member.id != node.id());
+    let followers: Vec<NodeId> = followers.map(|member| member.id).collect();
+    for member in seen.iter_mut().filter(|member| followers.contains(&member.id)) {
+        let missing = followers.iter().filter(|other| !wires.are_connected(member.id, **other));
+        member.unreachable_peers = missing.copied().collect();
+    }
+    seen
 }
 
 impl World {
@@ -92,21 +105,79 @@ impl World {
         let (node, pilot) = (running.replica.node(), &mut running.pilot);
         let term = (node.role() == Role::Leader).then(|| node.term());
         if pilot.term != term {
-            (pilot.term, pilot.looked_at) = (term, None);
+            (pilot.term, pilot.term_since, pilot.looked_at) = (term, now, None);
             pilot.autopilot.reset_leader_view();
         }
         if term.is_none() || pilot.looked_at.is_some_and(|at| now - at < LOOK_EVERY) {
             return Ok(());
         }
         pilot.looked_at = Some(now);
-        let seen = sightings(node, pilot, now, seldom);
+        let seen = sightings(node, pilot, &self.wires, now, seldom);
         let members = node.membership().clone();
         let Advice { step, .. } = pilot.autopilot.advise(Duration::from_micros(now), &settings, id, &seen);
         match step {
             Some((step, why)) => {
+                let has_waited = now - pilot.term_since >= knobs.replace_after;
+                let is_replacement =
+                    members.voters.len() % 2 == 1 && members.voters.len() <= knobs.voters_max;
+                self.check_connections(id, &seen, step, is_replacement, has_waited)
+                    .map_err(|reason| format!("{id} asks for {step:?} ({why}): {reason}"))?;
                 let blind =
                     if matches!(step, MembershipStep::Promote(_)) { BLIND_MAX + seldom } else { BLIND_MAX };
                 self.take_step(id, &members, step, why, blind)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks a step against the connections between the followers that the leader reaches. `is_replacement` is false if the
+    /// number of voters is a reason for a demotion.
+    fn check_connections(
+        &mut self,
+        leader: NodeId,
+        seen: &[Observation],
+        step: MembershipStep,
+        is_replacement: bool,
+        has_waited: bool,
+    ) -> Verdict {
+        let followers = |is_voter| {
+            let reached = seen.iter().filter(|member| member.is_reachable && member.id != leader);
+            reached.filter(|member| member.is_voter == is_voter).map(|member| member.id).collect()
+        };
+        let are_connected = |one, other| self.wires.are_connected(one, other);
+        let mesh =
+            Mesh { voters: followers(true), learners: followers(false), are_connected: &are_connected };
+        match step {
+            MembershipStep::Promote(id) if !mesh.reaches_voters(id, None) => {
+                Err("it cannot reach a voter".into())
+            }
+            MembershipStep::Demote(id) if is_replacement && mesh.voters.contains(&id) => {
+                self.report.disconnected_replaced += 1;
+                let is_right = has_waited && mesh.has_better_learner(id);
+                is_right.then_some(()).ok_or_else(|| "it is too early, or no learner is better".into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Leaves out the first voter, so that the cluster can elect its first leader.
+    pub(super) fn put_behind_nat(&mut self) {
+        let Some(knobs) = self.knobs.autopilot.filter(|knobs| knobs.behind_nat > 0) else { return };
+        self.wires.behind_nat = self.rng.choose_multiple(self.genesis.members().skip(1), knobs.behind_nat);
+    }
+
+    /// Long after the faults have stopped: checks that no voter lacks a connection that a learner in its place would have.
+    pub(super) fn voters_are_connected(&self) -> Verdict {
+        let leader = self.newest_leader().ok_or("no leader")?;
+        let members = self.boards[&leader].running.as_ref().expect("it leads").replica.node().membership();
+        let are_connected = |one, other| self.wires.are_connected(one, other);
+        let reached =
+            |ids: &BTreeSet<NodeId>| ids.iter().copied().filter(|id| are_connected(leader, *id)).collect();
+        let (voters, learners) = (reached(&members.voters), reached(&members.learners));
+        let mesh = Mesh { voters, learners, are_connected: &are_connected };
+        match mesh.voters.iter().find(|id| mesh.has_better_learner(**id)) {
+            Some(id) => {
+                Err(format!("{id} still votes: {members:?}, behind NAT: {:?}", self.wires.behind_nat))
             }
             None => Ok(()),
         }
@@ -140,9 +211,7 @@ impl World {
     fn note_links(&mut self, id: NodeId) {
         let is_up = |board: &Board| board.running.is_some() && board.paused_until <= self.now;
         let others = self.boards.values().filter(|board| board.id != id && is_up(board));
-        let linked = others
-            .map(|board| board.id)
-            .filter(|other| !self.wires.is_cut(id, *other) && !self.wires.is_cut(*other, id));
+        let linked = others.map(|board| board.id).filter(|other| self.wires.are_connected(id, *other));
         let linked: Vec<NodeId> = linked.collect();
         self.links.extend(linked.into_iter().map(|other| ((id, other), self.now)));
     }

@@ -74,6 +74,8 @@ pub struct Report {
     /// The changes that autopilot requested. `demoted` counts those that turned a voter into a learner.
     pub roles_changed: u64,
     pub demoted: u64,
+    /// The demotions of voters that lacked a connection to another voter.
+    pub disconnected_replaced: u64,
     /// The boards that got an old copy of their storage. `found_old` counts those that noticed it.
     pub went_back: u64,
     pub found_old: u64,
@@ -121,6 +123,7 @@ impl Report {
             relieved,
             roles_changed,
             demoted,
+            disconnected_replaced,
             went_back,
             found_old,
             silence,
@@ -164,6 +167,7 @@ impl Report {
         self.relieved += relieved;
         self.roles_changed += roles_changed;
         self.demoted += demoted;
+        self.disconnected_replaced += disconnected_replaced;
         self.went_back += went_back;
         self.found_old += found_old;
         self.silence = self.silence.max(*silence);
@@ -318,6 +322,7 @@ impl World {
             self.add_board(id, self.genesis.clone());
             self.start(id)?;
         }
+        self.put_behind_nat();
         self.add_clients();
         self.wake_nemesis();
         Ok(())
@@ -336,6 +341,12 @@ impl World {
     fn run_halves(&mut self) -> Verdict {
         self.run_until(self.knobs.stormy)?;
         self.calm_down()?;
+        if !self.wires.behind_nat.is_empty() {
+            self.run_until(self.now + RECOVERY / 2)?;
+            self.voters_are_connected()?;
+            // A leader behind NAT cuts off the other boards behind NAT, and all boards must serve in the end.
+            self.wires.behind_nat.clear();
+        }
         let calm_since = self.now;
         let deadline = Deadline::after_faults(calm_since, RECOVERY);
         loop {

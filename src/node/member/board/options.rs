@@ -51,6 +51,8 @@ pub struct Options {
     /// The heartbeat interval, which is also the length of a tick.
     pub heartbeat: Duration,
     pub election: Duration,
+    /// The heartbeat interval and election timeout of the board's profile. `None` if the operator has set either.
+    pub profile_timeouts_ms: Option<(u32, u32)>,
     /// How long a request waits for its response. As in etcd, it is five seconds plus two election timeouts.
     pub request_timeout: Duration,
     /// The limit on used database pages plus pending changes. Above it, puts are rejected and the NOSPACE alarm is

@@ -65,7 +65,8 @@ impl MembershipHandle<'_> {
         if let Some(change) = autopilot {
             self.member.propose(Command::Autopilot(change)).await?;
         }
-        if timeouts_ms.is_some() {
+        if let Some(timeouts_ms) = timeouts_ms {
+            let timeouts_ms = Some(ClusterRow::stored_timeouts(timeouts_ms, false));
             self.member.propose(Command::UpdateCluster(ClusterChange { timeouts_ms, level: None })).await?;
         }
         let (heartbeat_ms, election_ms) = timeouts_ms.unwrap_or((current.heartbeat_ms, current.election_ms));

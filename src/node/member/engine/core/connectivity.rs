@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   voter: cannot reach another voter  -- broken links ------> leader: warns operators
-//!   leader: may soon promote a learner -- peers to test -----> learner: connects to them for a while
+//!   leader: may soon promote a learner -- peers to test -----> learner, voters: connect to them for a while
 //!   learner: has finished the test     -- broken links ------> leader: decides whether to promote it
 //! ```
 //!
@@ -215,7 +215,8 @@ impl Core {
         }
     }
 
-    /// On the leader: asks these learners to test their connections to the voters and to each other.
+    /// On the leader: asks these learners to test their connections to the voters and to each other. The voters are
+    /// asked to connect to the learners too, because a voter behind NAT can dial but cannot be dialled.
     ///
     /// The request goes out immediately if one of the learners is new, and is otherwise repeated every
     /// `UNREACHABLE_AFTER`. Learners that are not in the list are no longer under test.
@@ -231,9 +232,10 @@ impl Core {
         }
         reports.requested_at = Some(now);
         let peers: Vec<NodeId> = self.voters().into_iter().chain(learners.iter().copied()).collect();
-        for learner in learners {
-            let others = peers.iter().filter(|id| *id != learner);
-            self.send_link_message(*learner, others.map(|id| (*id, String::new())).collect());
+        let me = self.id();
+        for tester in peers.iter().filter(|id| **id != me) {
+            let others = peers.iter().filter(|id| *id != tester);
+            self.send_link_message(*tester, others.map(|id| (*id, String::new())).collect());
         }
     }
 
@@ -328,8 +330,9 @@ impl Core {
             .collect();
         let broken = (!broken.is_empty()).then(|| {
             let links = broken.join(", ");
-            let risk = "If the leader fails, members that cannot reach each other cannot elect a new leader";
-            let fix = "check that the network lets these boards connect (guest Wi-Fi often isolates devices)";
+            let risk = "Boards must reach each other to be voters together";
+            let fix = "let these boards connect (guest Wi-Fi and NAT often prevent it), or lower the number of \
+                       voters with `solder cluster set --voters N`";
             conditions::PEERS_DISCONNECTED.with(format!("{links}. {risk}"), fix)
         });
         shared.chain(broken).collect()

@@ -187,6 +187,7 @@ impl Core {
             self.health.slow_disk_condition(),
             self.replay_condition(),
             self.rollback_condition(),
+            self.profile_timeouts_condition(),
         ];
         let own = own.into_iter().flatten().chain(self.health.reported.values().cloned());
         let mut all: Vec<Condition> =

@@ -5,6 +5,7 @@
 //!   this member's name, client URLs, level  --> Publish        whenever the member table differs
 //!   the time a founder became a voter       --> Amend          if the table lacks it
 //!   leader: the timeouts, if none are set   --> UpdateCluster  the first board's; later boards adopt them
+//!   voter: its profile's longer timeouts    --> UpdateCluster  if the cluster's timeouts are automatic
 //!   leader: the common feature level        --> UpdateCluster  raised once all members have published it
 //!   leader: the founder's settings          --> Autopilot      while it is alone
 //!   leader: the end of cluster formation    --> Autopilot      once all founding boards have joined
@@ -16,15 +17,19 @@
 
 use std::time::{Duration, Instant};
 
-use solder_base::types::{ClusterChange, Command, MemberRow};
+use solder_base::types::{ClusterChange, ClusterRow, Command, MemberRow};
 use solder_base::{input::Url, logging};
+use solder_client::rpc::{Condition, conditions::TIMEOUTS_BELOW_PROFILE};
 
-use super::{Core, is_due};
+use super::{Core, LogProgress, is_due};
 use crate::member::board::{open_error::check_level, options::Options};
 use crate::member::engine::{client_urls, event_loop::FatalError, replica_options::replica_options};
 
 /// The retry delay for a failed proposal.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The election timeout of a board without a profile.
+const ELECTION_DEFAULT_MS: u32 = 1000;
 
 impl Core {
     /// Proposes the next update, if any. Further updates wait until that one is applied.
@@ -34,6 +39,7 @@ impl Core {
             return;
         }
         let command = self.next_member_update().or_else(|| self.next_cluster_update());
+        let command = command.or_else(|| self.raise_timeouts());
         #[cfg(feature = "testing")]
         let command = command.or_else(|| self.probe());
         if let Some(command) = command {
@@ -106,15 +112,42 @@ impl Core {
             return None;
         }
         let stored = &self.member_table.cluster;
-        let own = self.options.timeouts_ms();
+        let (own, is_automatic) = (self.options.timeouts_ms(), self.options.profile_timeouts_ms.is_some());
         let is_alone = self.membership().members().count() == 1;
         let keeps_stored_timeouts = stored.timeouts_ms().is_some_and(|stored| !is_alone || stored == own);
-        let timeouts_ms = (!keeps_stored_timeouts).then_some(own);
+        let timeouts_ms = (!keeps_stored_timeouts).then(|| ClusterRow::stored_timeouts(own, is_automatic));
         let level = Some(self.member_table.level(self.membership())).filter(|level| *level > stored.level);
         if timeouts_ms.is_some() || level.is_some() {
             return Some(Command::UpdateCluster(ClusterChange { timeouts_ms, level }));
         }
         self.next_autopilot_update()
+    }
+
+    /// The timeouts of this voter's profile, if the cluster's election timeout is shorter.
+    fn longer_profile_timeouts(&self) -> Option<(u32, u32)> {
+        let (_, stored_ms) = self.member_table.cluster.timeouts_ms()?;
+        self.options.profile_timeouts_ms.filter(|(_, own_ms)| *own_ms > stored_ms && self.is_voter(self.id()))
+    }
+
+    /// Raises automatic timeouts to those of this voter's profile. If two voters do so at once and the shorter timeouts
+    /// win, the other voter proposes again. A member that is behind waits, because an operator may have set the
+    /// timeouts in an entry that it has not applied yet.
+    fn raise_timeouts(&self) -> Option<Command> {
+        let stored = ClusterRow::stored_timeouts(self.longer_profile_timeouts()?, true);
+        let LogProgress { applied, replay_until, .. } = self.storage.progress;
+        let is_up_to_date = applied.0 + 1 >= replay_until.0 && applied >= self.replica.node().leader_commit();
+        (is_up_to_date && self.member_table.cluster.has_automatic_timeouts())
+            .then_some(Command::UpdateCluster(ClusterChange { timeouts_ms: Some(stored), level: None }))
+    }
+
+    /// Suggests the timeouts of this voter's profile where it may not raise them. The default election timeout is never
+    /// suggested, because only an operator can have chosen a shorter one.
+    pub(super) fn profile_timeouts_condition(&self) -> Option<Condition> {
+        let (heartbeat, election) = self.longer_profile_timeouts()?;
+        let details = "the cluster's timeouts are shorter than this voter's profile recommends";
+        let flags = format!("--heartbeat-interval {heartbeat} --election-timeout {election}");
+        (election > ELECTION_DEFAULT_MS && !self.member_table.cluster.has_automatic_timeouts())
+            .then(|| TIMEOUTS_BELOW_PROFILE.with(details, format!("run `solder cluster set {flags}`")))
     }
 
     /// Each leader proposes `Probe` once. Upgrade tests use it to verify that a new kind of entry is used as soon as

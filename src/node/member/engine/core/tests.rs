@@ -144,6 +144,18 @@ fn the_log_says_once_that_nobody_leads() {
     assert!(!after(&mut core, 3601), "it leads");
 }
 
+/// A voter behind NAT can dial a learner, but the learner cannot dial it.
+#[test]
+fn voters_take_part_in_the_test_of_a_learner() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut core, [one, other]) = one_of_three(dir.path());
+    elect(&mut core);
+    let learner = NodeId(77);
+    core.request_link_tests(&[learner], Instant::now());
+    let asked = sent_link_messages(&mut core).into_iter().map(|(to, peers)| (to, peers.contains(&learner)));
+    assert_eq!(asked.collect::<Vec<_>>(), [(one, true), (other, true), (learner, false)]);
+}
+
 #[test]
 fn a_leader_says_which_voters_do_not_reach_each_other() {
     let dir = tempfile::tempdir().unwrap();
