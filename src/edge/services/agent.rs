@@ -11,15 +11,20 @@
 //! requested service is saved in `services.toml`, unless it is temporary.
 //!
 //! A service with a *heartbeat* check is not probed. It must send a request in every interval instead.
+//!
+//! A check that leaves a service's health unchanged takes constant work. The keys and names are rebuilt only after a
+//! change, so idle work grows linearly with the number of services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
-use std::{future::poll_fn, mem, path::PathBuf, rc::Rc, task::Poll};
+use std::{mem, path::PathBuf, rc::Rc};
 
 use futures_lite::future::or;
+use smol::channel::{Receiver, Sender, unbounded};
+use smol::{LocalExecutor, Task};
 use solder_base::logging;
-use solder_base::signal::{Job, returning, sleep_until};
+use solder_base::signal::{returning, sleep_until};
 use solder_client::rpc::conditions::SERVICES_MISSING;
 use solder_node::mdns::Network;
 use solder_node::member::{Cluster, networks, primary_address};
@@ -38,13 +43,17 @@ const SERVICES_MAX: usize = 100;
 /// How often to reread this board's addresses, which may change.
 const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The least time between two searches for due checks. Each search visits all services.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
 /// A service on this board, with the state of its health check.
 struct LocalService {
     service: Service,
     health: HealthTracker,
     /// When the next check is due. All times count from the start of the agent.
     next_check: Duration,
-    running_check: Option<Job<Result<(), String>>>,
+    /// Dropping the task cancels the check.
+    running_check: Option<Task<Result<(), String>>>,
     /// A heartbeat has arrived since the last check.
     has_heartbeat: bool,
     /// When the service became unhealthy. It stays fixed while the service is failing, because every change would be
@@ -54,7 +63,8 @@ struct LocalService {
 
 enum AgentEvent {
     Request(QueuedRequest),
-    Checked(String, Result<(), String>),
+    /// A check of this service has finished.
+    Checked(String),
     /// The cluster has gained or lost its leader.
     LeaderChanged,
     /// A timer has expired, or the publisher has finished an operation.
@@ -68,6 +78,15 @@ struct ServiceAgent {
     runner: ProgramRunner,
     started_at: Instant,
     services: BTreeMap<String, LocalService>,
+    /// Runs the checks, so that only those that can make progress are polled.
+    executor: Rc<LocalExecutor<'static>>,
+    /// The names of services whose checks have finished. It holds one name for each check that was started.
+    checked: (Sender<String>, Receiver<String>),
+    /// When `start_checks` last searched for due checks, and when it must search again.
+    scanned_at: Duration,
+    next_scan: Duration,
+    /// A service, its health or this board's addresses have changed since `desired` was built.
+    is_changed: bool,
     /// The services that were added by requests, in the form stored in `services.toml`.
     saved: ServiceDefinitions,
     /// The address at which most machines reach this board.
@@ -96,6 +115,11 @@ pub async fn run(
         runner: ProgramRunner(settings.command_socket),
         started_at: Instant::now(),
         services: BTreeMap::new(),
+        executor: Rc::default(),
+        checked: unbounded(),
+        scanned_at: Duration::ZERO,
+        next_scan: Duration::ZERO,
+        is_changed: true,
         saved: ServiceDefinitions::new(),
         primary_ip: None,
         networks: Vec::new(),
@@ -108,7 +132,7 @@ pub async fn run(
     };
     settings.services.into_iter().for_each(|(name, service)| agent.add(name, service));
     agent.load_saved();
-    agent.serve(requests).await;
+    agent.executor.clone().run(agent.serve(requests)).await;
 }
 
 impl ServiceAgent {
@@ -133,6 +157,7 @@ impl ServiceAgent {
             failing_since: String::new(),
         };
         self.services.insert(name, local);
+        (self.next_scan, self.is_changed) = (Duration::ZERO, true);
     }
 
     /// Adds the services that are saved in `services.toml`.
@@ -159,7 +184,10 @@ impl ServiceAgent {
     async fn serve(&mut self, requests: ServiceRequests) {
         loop {
             self.start_checks();
-            self.update();
+            // Checks that finish together share one update.
+            if self.checked.1.is_empty() && mem::take(&mut self.is_changed) {
+                self.update();
+            }
             if self.has_leader {
                 self.publisher.start(&self.desired);
             }
@@ -169,7 +197,7 @@ impl ServiceAgent {
                     // The client may have disconnected.
                     let _ = request.reply.try_send(outcome);
                 }
-                AgentEvent::Checked(name, result) => self.record_check(&name, result),
+                AgentEvent::Checked(name) => self.record_check(&name).await,
                 AgentEvent::LeaderChanged => {
                     self.has_leader = !self.has_leader;
                     self.publisher.retry_now();
@@ -183,69 +211,68 @@ impl ServiceAgent {
     /// Waits for a change of leader, a request, a finished check or a timer, in that order of priority.
     async fn next_event(&mut self, requests: &ServiceRequests) -> AgentEvent {
         let request = async { requests.0.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Request) };
-        if self.services.is_empty() && self.publisher.is_idle(&self.desired) {
+        if self.services.is_empty() && self.checked.1.is_empty() && self.publisher.is_idle(&self.desired) {
             return request.await;
         }
-        let idle = self.services.values().filter(|local| local.running_check.is_none());
-        let checks = idle.map(|local| local.next_check);
         // There may be no services left, with only a key deletion still waiting for quorum.
-        let address_poll =
-            (!self.services.is_empty()).then_some(self.addresses_read_at + ADDRESS_POLL_INTERVAL);
-        let due = checks.chain(address_poll).min().map(|due| self.started_at + due);
+        let due = (!self.services.is_empty()).then_some(self.started_at + self.next_scan);
         let publish = self.publisher.due(&self.desired).filter(|_| self.has_leader);
         let due = due.into_iter().chain(publish).min();
         let publisher = &mut self.publisher;
         let due = returning(or(publisher.finish_pending(), sleep_until(due)), AgentEvent::Due);
         let (cluster, had_leader) = (&self.cluster, self.has_leader);
         let leader_change = returning(cluster.wait_leader_changed(had_leader), AgentEvent::LeaderChanged);
-        let services = &mut self.services;
-        let checked = poll_fn(|context| {
-            for (name, local) in services.iter_mut() {
-                let Some(checking) = &mut local.running_check else { continue };
-                if let Poll::Ready(result) = checking.as_mut().poll(context) {
-                    local.running_check = None;
-                    return Poll::Ready(AgentEvent::Checked(name.clone(), result));
-                }
-            }
-            Poll::Pending
-        });
+        let checked = async { self.checked.1.recv().await.map_or(AgentEvent::Stopped, AgentEvent::Checked) };
         or(leader_change, or(request, or(checked, due))).await
     }
 
     /// Rereads this board's addresses if that is due, and starts the checks that are due.
     fn start_checks(&mut self) {
         let now = self.now();
-        let is_stale = self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL;
-        if is_stale && !self.services.is_empty() {
-            // Fall back to localhost, so that programs on this board find each other without a network.
-            let primary_ip = primary_address().unwrap_or(Ipv4Addr::LOCALHOST.into());
-            (self.primary_ip, self.networks, self.addresses_read_at) = (Some(primary_ip), networks(), now);
+        if now < self.next_scan || self.services.is_empty() {
+            return;
         }
-        for (name, local) in &mut self.services {
-            if local.next_check > now || local.running_check.is_some() {
+        if self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL {
+            // Fall back to localhost, so that programs on this board find each other without a network.
+            let (primary_ip, networks) = (primary_address().or(Some(Ipv4Addr::LOCALHOST.into())), networks());
+            self.is_changed |= primary_ip != self.primary_ip || networks != self.networks;
+            (self.primary_ip, self.networks, self.addresses_read_at) = (primary_ip, networks, now);
+        }
+        let mut next_due = self.addresses_read_at + ADDRESS_POLL_INTERVAL;
+        // `record_check` schedules the services whose checks are running.
+        for (name, local) in self.services.iter_mut().filter(|(_, local)| local.running_check.is_none()) {
+            if local.next_check > now {
+                next_due = next_due.min(local.next_check);
                 continue;
             }
             let (service, interval) = (&local.service, local.service.interval);
             local.next_check = now + local.health.next_check_delay(interval);
-            local.running_check = Some(match service.check {
-                HealthCheck::Heartbeat if mem::take(&mut local.has_heartbeat) => Box::pin(async { Ok(()) }),
-                HealthCheck::Heartbeat => {
-                    Box::pin(async move { Err(format!("no heartbeat for {interval:?}")) })
-                }
-                _ => Box::pin(check(name.clone(), service.clone(), self.primary_ip, self.runner.clone())),
-            });
+            let is_missed = service.check == HealthCheck::Heartbeat && !mem::take(&mut local.has_heartbeat);
+            let probe = check(name.clone(), service.clone(), self.primary_ip, self.runner.clone());
+            let (name, checked) = (name.clone(), self.checked.0.clone());
+            local.running_check = Some(self.executor.spawn(async move {
+                let result =
+                    if is_missed { Err(format!("no heartbeat for {interval:?}")) } else { probe.await };
+                // The agent holds the receiver.
+                let _ = checked.try_send(name);
+                result
+            }));
         }
+        (self.scanned_at, self.next_scan) = (now, next_due.max(now + SCAN_INTERVAL_MIN));
     }
 
-    /// Records the result of a finished check.
-    fn record_check(&mut self, name: &str, result: Result<(), String>) {
+    /// Records the result of a finished check, unless the service has been removed or replaced since.
+    async fn record_check(&mut self, name: &str) {
         let now = self.now();
         let Some(local) = self.services.get_mut(name) else { return };
+        let Some(task) = local.running_check.take_if(|task| task.is_finished()) else { return };
+        let result = task.await;
         let previous = local.health.state.clone();
         local.health.record(now, result);
-        local.record_transition(name, &previous);
+        self.is_changed |= local.record_transition(name, &previous);
         // Recheck sooner after a failure.
         local.next_check = local.next_check.min(now + local.health.next_check_delay(local.service.interval));
+        self.next_scan = self.next_scan.min(local.next_check.max(self.scanned_at + SCAN_INTERVAL_MIN));
     }
 
     /// Recomputes the values to publish and the multicast DNS names from the services' health.
@@ -253,6 +280,7 @@ impl ServiceAgent {
     /// Each service has two values: its instance, and its *registration*. The registration holds only the address and
     /// has no lease, so that the service is shown as down while this board is offline.
     fn update(&mut self) {
+        log::debug!("rebuilding the keys of {} services", self.services.len());
         let (mut values, mut names) = (ServiceValues::new(), BTreeSet::new());
         for (name, LocalService { service, health, failing_since, .. }) in &self.services {
             let registration = format!("{REGISTRATION_MARK}{name}");
@@ -278,7 +306,7 @@ impl ServiceAgent {
             values.insert(registration, address.into_bytes());
             values.insert(name.clone(), instance.to_json());
         }
-        self.desired = values;
+        (self.desired, self.publisher.is_synced) = (values, false);
         self.names.set(names, self.networks.clone());
     }
 
@@ -309,6 +337,7 @@ impl ServiceAgent {
             }
             ServiceRequest::Remove | ServiceRequest::RemoveTemporary => {
                 self.services.remove(&name);
+                self.is_changed = true;
                 if self.saved.remove(&name).is_some() {
                     self.save().await.map_err(ServiceError::Invalid)?;
                 }
@@ -331,7 +360,7 @@ impl ServiceAgent {
                 local.health.fail(now, error.to_owned());
             }
         }
-        local.record_transition(&name, &previous);
+        self.is_changed |= local.record_transition(&name, &previous);
         Ok(())
     }
 
@@ -383,10 +412,10 @@ fn reject(message: String) -> Result<(), ServiceError> {
 
 impl LocalService {
     /// Logs a change of the health state from `previous`, and updates `failing_since`. The error of a failing service
-    /// never changes.
-    fn record_transition(&mut self, name: &str, previous: &HealthState) {
+    /// never changes. Returns whether the state has changed.
+    fn record_transition(&mut self, name: &str, previous: &HealthState) -> bool {
         match &self.health.state {
-            state if state == previous => {}
+            state if state == previous => return false,
             HealthState::Failing(error) => {
                 self.failing_since = logging::now_utc().unwrap_or_default();
                 log::warn!("the service {name} is not healthy: {error}");
@@ -397,5 +426,6 @@ impl LocalService {
             }
             HealthState::Unknown => {}
         }
+        true
     }
 }

@@ -53,8 +53,10 @@ pub(super) struct ServicePublisher {
     retry_at: Instant,
     writing: Option<Job<WriteOutcome>>,
     renewals: u32,
-    /// It is time to verify that the published keys are still intact.
-    is_verify_due: bool,
+    /// The services whose keys are yet to be verified in this round.
+    unverified: Vec<String>,
+    /// `published` equals the desired values, so `start` need not compare them. Whoever changes either clears this.
+    pub(super) is_synced: bool,
     /// Consecutive attempts to publish that have failed.
     failures: u32,
 }
@@ -83,7 +85,8 @@ impl ServicePublisher {
             retry_at: Instant::now(),
             writing: None,
             renewals: 0,
-            is_verify_due: false,
+            unverified: Vec::new(),
+            is_synced: false,
             failures: 0,
         };
         (publisher, registered)
@@ -100,10 +103,11 @@ impl ServicePublisher {
             return;
         }
         self.lease.start();
-        let may_write = self.writing.is_none() && Instant::now() >= self.retry_at;
+        let may_write = !self.is_synced && self.writing.is_none() && Instant::now() >= self.retry_at;
         let Some(lease) = self.lease.id().filter(|_| may_write) else { return };
         let changes = self.changes(desired);
-        if changes.is_empty() {
+        self.is_synced = changes.is_empty();
+        if self.is_synced {
             return;
         }
         let cluster = self.cluster.clone();
@@ -128,8 +132,7 @@ impl ServicePublisher {
         if self.is_idle(desired) {
             return None;
         }
-        let is_waiting =
-            self.lease.id().is_some() && self.writing.is_none() && !self.changes(desired).is_empty();
+        let is_waiting = self.lease.id().is_some() && self.writing.is_none() && !self.is_synced;
         self.lease.due().into_iter().chain(is_waiting.then_some(self.retry_at)).min()
     }
 
@@ -145,21 +148,24 @@ impl ServicePublisher {
             Leased(LeaseOutcome),
             Written(WriteOutcome),
         }
-        if self.is_verify_due {
-            self.verify_published().await;
-            self.is_verify_due = false;
-            return;
+        if !self.unverified.is_empty() {
+            return self.verify_published().await;
         }
         let leased = async { Completion::Leased(self.lease.outcome().await) };
         let written = async { Completion::Written(finished(&mut self.writing).await) };
-        match or(leased, written).await {
+        let completion = or(leased, written).await;
+        self.is_synced = false;
+        match completion {
             // A new lease has no keys, so all instance keys must be written again. Registrations have no lease.
             Completion::Leased(LeaseOutcome::New) => {
                 self.published.retain(|name, _| name.starts_with(REGISTRATION_MARK))
             }
             Completion::Leased(LeaseOutcome::Renewed) => {
                 self.renewals += 1;
-                self.is_verify_due |= self.renewals.is_multiple_of(RENEWALS_PER_VERIFY);
+                if self.renewals.is_multiple_of(RENEWALS_PER_VERIFY) {
+                    let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION_MARK));
+                    self.unverified = services.cloned().collect();
+                }
             }
             Completion::Leased(LeaseOutcome::Failed) if self.lease.id().is_none() => {
                 self.record_failure("the cluster did not grant a lease")
@@ -198,16 +204,15 @@ impl ServicePublisher {
     /// Finds published keys that a client has deleted or changed by mistake, and schedules them to be written again.
     async fn verify_published(&mut self) {
         let board = self.cluster.name();
-        let services = self.published.keys().filter(|name| !name.starts_with(REGISTRATION_MARK));
-        for service in Vec::from_iter(services.cloned()) {
-            let Ok((rows, _)) = self.cluster.read_local(KeyRange::single(key(&service, &board))).await else {
-                return;
-            };
+        while let Some(service) = self.unverified.last() {
+            let read = self.cluster.read_local(KeyRange::single(key(service, &board))).await;
+            let (Some(service), Ok((rows, _))) = (self.unverified.pop(), read) else { continue };
             let is_intact =
                 rows.first().is_some_and(|row| self.published.get(&service) == Some(&row.value.to_vec()));
             if !is_intact {
                 log::info!("the key of the service {service} was deleted or changed. Writing it again");
                 self.published.remove(&service);
+                self.is_synced = false;
             }
         }
     }
