@@ -99,6 +99,8 @@ pub(crate) struct StorageState {
     pub(crate) quota: Quota,
     /// The store can accept more pending changes.
     store_has_space: bool,
+    /// The WAL has a spare segment.
+    wal_has_space: bool,
     /// When the WAL reported low disk space, while a flush may still free some.
     wal_low_since: Option<Instant>,
     /// On the leader: the members that are sent no entries because their disks are nearly full.
@@ -255,6 +257,7 @@ impl Core {
             },
             quota: Quota::new(options.quota_bytes, usage.used_bytes, store.pending_bytes()),
             store_has_space: true,
+            wal_has_space: true,
             wal_low_since: None,
             paused_members: BTreeSet::new(),
             compactor: options.auto_compaction.and_then(Compactor::new),
@@ -540,6 +543,7 @@ impl Core {
     /// segment's entries, and on a full disk this is the only way to make space for deletes. So this starts a flush,
     /// and proposals are rejected only if the flush does not help within `FLUSH_GRACE`.
     fn set_wal_space(&mut self, has_space: bool) {
+        self.storage.wal_has_space = has_space;
         if has_space {
             self.storage.wal_low_since = None;
             self.step(Event::WalSpace(true));
@@ -590,6 +594,10 @@ impl Core {
         }
         self.storage.progress.applied = report.index;
         self.requests.timings.committed_at = Some(report.queued_at);
+        // The WAL reports low space only once. These entries may have missed the flush that `set_wal_space` started.
+        if !self.storage.wal_has_space {
+            self.outbox.to_store.push(StoreJob::FlushAll);
+        }
         self.watches.on_applied(report.watch_events, report.revision, report.compacted);
         self.leases.on_applied(&report.leases);
         self.requests.pin = report.pin.map(Rc::new);

@@ -179,3 +179,37 @@ fn a_leader_says_which_voters_do_not_reach_each_other() {
     core.receive_link_message(one, Vec::new());
     assert_eq!((core.disconnected_from(one), core.link_conditions().len()), (vec![], 0));
 }
+
+/// The WAL can use up the segment that a flush has released, and still have no spare. It sends no second report then.
+#[test]
+fn applied_entries_are_flushed_while_the_wal_lacks_space() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut core, _) = one_of_three(dir.path());
+    let applied = || {
+        ThreadReport::Applied(Box::new(AppliedReport {
+            index: Index(0),
+            outcomes: Vec::new(),
+            pin: None,
+            revision: Revision(1),
+            compacted: Revision(0),
+            pending_bytes: 100,
+            queued_at: Instant::now(),
+            took: Duration::ZERO,
+            entries: 1,
+            leases: Vec::new(),
+            all_leases: None,
+            compactions: Vec::new(),
+            watch_events: Default::default(),
+            alarms: None,
+            members: None,
+            tokens: None,
+        }))
+    };
+    let reports =
+        [applied(), ThreadReport::WalSpace(false), applied(), ThreadReport::WalSpace(true), applied()];
+    let flushes = reports.map(|report| {
+        core.handle_report(report).unwrap();
+        core.outbox.to_store.drain(..).any(|job| matches!(job, StoreJob::FlushAll))
+    });
+    assert_eq!(flushes, [false, true, true, false, false]);
+}
