@@ -1,6 +1,7 @@
 //! Clusters with a static member list: startup, membership, the peer protocol, and faults.
 
 mod faults;
+mod idle;
 pub(crate) mod members;
 mod peer;
 mod real_time;

@@ -55,6 +55,7 @@ fn seeds() {
 #[test]
 fn sources() {
     let (seeds, total) = assert_all_pass("sources", 0..100, simulator::run_with_sources);
+    assert!(seeds < 100 || total.idle_ticks > 10_000, "{total:?}");
     if seeds >= 500 {
         let Report { relayed, relayed_by_learners, returns, went_back, roles_changed, .. } = total;
         assert!(relayed > 20_000 && relayed_by_learners > 2_000 && returns > 1_000, "{total:?}");

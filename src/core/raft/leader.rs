@@ -20,7 +20,7 @@ use super::proposals::SeenProposals;
 use super::reads::ReadQueue;
 use super::relay::RelayTree;
 use super::transfer::LeaderTransfer;
-use super::{Message, Node, Notice, RejectReason, quorum};
+use super::{Message, Node, Notice, Options, RejectReason, quorum};
 
 #[derive(Debug, Default)]
 pub(super) struct Leader {
@@ -136,14 +136,26 @@ impl Node {
     }
 
     /// Starts a round of heartbeats. It goes to the voters only, since other responses do not count.
+    ///
+    /// Responses cause most of an idle leader's wake-ups. So an idle voter that has answered the previous round gets
+    /// round 0, which needs no response. It must answer all later rounds until a response arrives. This still leaves
+    /// at least five responses for each quorum check.
     fn start_round(&mut self) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.heartbeat_elapsed_ticks = 0;
         let round = leader.reads.start_round();
+        let Options { election_ticks, heartbeat_ticks, .. } = self.options;
+        let is_settled = leader.age_ticks > election_ticks && election_ticks / heartbeat_ticks >= 10;
+        let may_skip = is_settled && leader.reads.len() == 0;
+        let is_idle =
+            |peer: &Progress| peer.round + 1 == round && peer.has_space && peer.is_up_to_date(&self.log);
         let voters = &self.members.latest().voters;
         let others = leader.peers.iter_mut().filter(|(id, _)| voters.contains(id));
-        let heartbeats: Vec<(NodeId, Message)> =
-            others.map(|(id, peer)| (*id, peer.heartbeat(&self.log, round))).collect();
+        let heartbeats: Vec<(NodeId, Message)> = others
+            .map(|(id, peer)| {
+                (*id, peer.heartbeat(&self.log, if may_skip && is_idle(peer) { 0 } else { round }))
+            })
+            .collect();
         heartbeats.into_iter().for_each(|(to, message)| self.send(to, message));
     }
 

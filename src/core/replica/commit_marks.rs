@@ -38,6 +38,11 @@ impl CommitMarks {
         if now_tick - self.written_tick < idle_ticks { None } else { self.standalone(node) }
     }
 
+    /// The tick at which `due` will return a mark, unless the log is written before.
+    pub(super) fn due_tick(&self, node: &Node, idle_ticks: u64) -> u64 {
+        newer_commit(node, self.marked).map_or(u64::MAX, |_| self.written_tick.saturating_add(idle_ticks))
+    }
+
     /// The mark for a separate batch, if there is a newer one.
     pub(super) fn standalone(&mut self, node: &Node) -> Option<EntryId> {
         let committed = newer_commit(node, self.marked)?;

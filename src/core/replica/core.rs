@@ -150,6 +150,15 @@ impl Replica {
         effects
     }
 
+    /// How many of the next ticks have no effects, provided that no other event arrives. The caller may deliver these
+    /// ticks late, but must deliver those that are due before any other event. The simulator checks this promise.
+    pub fn idle_ticks(&self) -> u32 {
+        let until_mark =
+            self.marks.due_tick(&self.node, self.mark_idle_ticks).saturating_sub(self.now_tick + 1);
+        let is_idle = self.requests.len() == 0 && self.reads.is_idle();
+        if is_idle { until_mark.min(self.node.idle_ticks().into()) as u32 } else { 0 }
+    }
+
     /// Turns Raft's output into effects until there is none. Each pass first requests a read index for the queued
     /// reads, unless a request is in flight.
     fn drain_ready(&mut self, effects: &mut Vec<Effect>) {

@@ -47,6 +47,10 @@ impl ReadBatcher {
         self.queued.retain(|id| is_pending(*id));
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.in_flight.is_none()
+    }
+
     pub(super) fn tick(&mut self) {
         if let Some(request) = &mut self.in_flight {
             request.age_ticks += 1;

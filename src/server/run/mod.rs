@@ -124,8 +124,9 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let warning = warning.map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text)));
     let founding = founding.map(|state| executor.spawn(finish_founding(member.clone(), state, tls_dir)));
     let advertising = executor.spawn(advertise_mdns(member.clone(), settings.clone(), is_first_start));
-    let serving = executor.spawn(sockets.serve(member, cert, settings.clone(), executor.clone(), started_at));
-    let exit = async_io::block_on(executor.run(engine));
+    let serving =
+        executor.spawn(sockets.serve(member.clone(), cert, settings.clone(), executor.clone(), started_at));
+    let exit = member.block_on(executor.run(engine));
     // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(advertising.cancel()));
     drop((serving, founding, address_watch, wifi_watch, warning));

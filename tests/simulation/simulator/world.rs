@@ -46,6 +46,8 @@ pub struct Report {
     /// The crashes that happened while the log was being written.
     pub crashes_writing: u64,
     pub elections: u64,
+    /// The ticks that a real member may sleep through.
+    pub idle_ticks: u64,
     pub transfers: u64,
     pub torn: u64,
     pub membership_changes: u64,
@@ -104,6 +106,7 @@ impl Report {
             crashes,
             crashes_writing,
             elections,
+            idle_ticks,
             transfers,
             torn,
             membership_changes,
@@ -148,6 +151,7 @@ impl Report {
         self.crashes += crashes;
         self.crashes_writing += crashes_writing;
         self.elections += elections;
+        self.idle_ticks += idle_ticks;
         self.transfers += transfers;
         self.torn += torn;
         self.membership_changes += membership_changes;

@@ -113,6 +113,13 @@ impl Node {
         }
     }
 
+    /// The longest time since a subscriber was answered. After a commit, the result is the maximum until the next tick,
+    /// because the rate limit may hold the new entries until then.
+    pub(super) fn subscribers_quiet_ticks(&self) -> u32 {
+        let quiet_ticks = self.relay.subscribers.values().map(|sub| sub.quiet_ticks).max();
+        if self.relay.throttle.commit < self.log.commit() { u32::MAX } else { quiet_ticks.unwrap_or(0) }
+    }
+
     /// Counts consecutive busy ticks: those in which a root of a large cluster commits `relay_busy_entries` or more.
     pub(super) fn tick_throttle(&mut self) {
         let (commit, throttle) = (self.log.commit(), &self.relay.throttle);

@@ -171,6 +171,30 @@ impl Node {
         matched == last
     }
 
+    /// How many of the next ticks only advance counters, provided that no other input arrives.
+    ///
+    /// Only a healthy learner has such ticks. They end before any of its timeouts can expire: the shortest is the one
+    /// for its source. A voter has none, so that its elections never depend on this calculation.
+    pub fn idle_ticks(&self) -> u32 {
+        let Subscription { waited_ticks, assign_age_ticks, stage, .. } = self.relay.subscription;
+        let silent_ticks = match stage {
+            _ if self.members.may_be_voter(self.options.id) || !self.may_relay() => return 0,
+            _ if self.log.has_unwritten() => return 0,
+            Direct => 0,
+            Subscribed { source, .. } if self.may_subscribe(source) => {
+                waited_ticks.max(assign_age_ticks.saturating_sub(self.options.relay_check_ticks))
+            }
+            Subscribed { .. } | Returning => return 0,
+        };
+        let silent_ticks = silent_ticks.max(self.elapsed_ticks).max(self.subscribers_quiet_ticks());
+        (self.source_timeout_ticks() - 1).saturating_sub(silent_ticks)
+    }
+
+    /// Longer than the heartbeat interval, but short enough for the leader to take over within an election timeout.
+    fn source_timeout_ticks(&self) -> u32 {
+        self.options.election_ticks - self.options.election_ticks / 5
+    }
+
     /// Falls back to the leader if the source or the leader has been silent for too long. After that, repeats the
     /// report until the leader responds.
     pub(super) fn tick_subscription(&mut self) {
@@ -182,10 +206,7 @@ impl Node {
         match stage {
             Subscribed { source, responses } => {
                 let long_ticks = election_ticks.saturating_mul(FIRST_RESPONSE_TIMEOUTS);
-                // Longer than the heartbeat interval, but short enough for the leader to take over within an
-                // election timeout.
-                let timeout_ticks =
-                    if responses == 0 { long_ticks } else { election_ticks - election_ticks / 5 };
+                let timeout_ticks = if responses == 0 { long_ticks } else { self.source_timeout_ticks() };
                 // Client requests go to the leader, so a learner that reaches only its source must not appear to
                 // have a leader.
                 let is_cut_off = assign_age_ticks > self.options.relay_check_ticks.saturating_add(long_ticks);

@@ -22,9 +22,10 @@ use std::{future::poll_fn, mem, path::PathBuf, rc::Rc, sync::Arc};
 use async_io::Timer;
 use solder_base::types::{Bytes, Command, MembershipChange, NodeId, Revision, scaled_timeout};
 use solder_base::{budget::Budget, signal::within};
-use solder_core::replica::PeerMessage;
+use solder_core::replica::{Event, PeerMessage};
 
 use super::client_urls;
+use super::clock::TickClock;
 use super::core::{Core, begin_first_election, trace::SharedTimeline};
 use super::handle::Applied;
 use super::logins::Logins;
@@ -36,7 +37,7 @@ use crate::member::board::{open_error::OpenError, options::Options};
 use crate::member::threads::oneshot::{Query, ResultSlot, Slot};
 use crate::member::threads::store_thread::{self, StoreJob};
 use crate::member::threads::{Threads, liveness::ProgressClocks, reports::ReportInbox, token_feed};
-use crate::peer::{PeerMetrics, PeerReachability, Peers, TlsIdentity};
+use crate::peer::{PeerEvent, PeerMetrics, PeerReachability, Peers, TlsIdentity};
 
 /// The memory budget for responses: ten maximum-size values. A larger budget would not deliver them any faster.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -108,6 +109,8 @@ pub(crate) struct Engine {
     pub(crate) polled_trace: RefCell<Option<SharedTimeline>>,
     /// Wakes the engine when a request arrives.
     waker: RefCell<Waker>,
+    /// `Some` while `Member::block_on` times the thread's sleep. The engine then leaves its next deadline here.
+    pub(super) park_until: Cell<Option<Instant>>,
     /// Tasks that wait for a change of the engine's state.
     state_waiters: RefCell<Vec<Waker>>,
     /// Like `state_waiters`, but these tasks are woken only on a tick.
@@ -190,6 +193,7 @@ impl Engine {
             queue: RefCell::default(),
             polled_trace: RefCell::default(),
             waker: RefCell::new(Waker::noop().clone()),
+            park_until: Cell::new(None),
             state_waiters: RefCell::default(),
             tick_waiters: RefCell::default(),
             #[cfg(feature = "grpc")]
@@ -400,12 +404,18 @@ impl Engine {
         if self.stage.get() == Lifecycle::Stopped {
             return Poll::Ready(Ok(()));
         }
-        let ticked = self.poll_timer(context, &mut timers.tick);
-        let mut core = self.core.borrow_mut();
+        let (mut core, now) = (self.core.borrow_mut(), Instant::now());
+        let ticks = timers.clock.take_due(now, core.options.heartbeat);
+        // `turn` delivers the last tick, and runs the periodic checks once.
+        (1..ticks).for_each(|_| core.step(Event::Tick));
+        let ticked = ticks > 0;
         self.inbox.take(&mut core.inbox.reports, context.waker());
         self.receive_from_peers(&mut core, context.waker());
         let requests = mem::take(&mut *self.queue.borrow_mut());
         let has_input = ticked || !core.inbox.reports.is_empty() || !core.inbox.peer_events.is_empty();
+        let is_raft = |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
+        timers.needs_tick &= !ticked;
+        timers.needs_tick |= !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
         if let Err(failure) = core.turn(ticked, requests) {
             return Poll::Ready(Err(failure));
         }
@@ -431,12 +441,16 @@ impl Engine {
         }
         self.threads.wal.send_all(&mut core.outbox.to_wal);
         self.threads.store.send_all(&mut core.outbox.to_store);
-        timers.wake_at(core.deadline(), context);
+        let wake_at = timers.next_wake(&core, now);
+        let is_parked = self.park_until.get().is_some();
+        self.park_until.set(is_parked.then_some(wake_at));
+        timers.set_timer((!is_parked).then_some(wake_at), context);
         drop(core);
         if has_input {
             wake(&self.state_waiters);
         }
         if ticked {
+            self.liveness.engine.record_progress();
             wake(&self.tick_waiters);
         }
         Poll::Pending
@@ -471,19 +485,6 @@ impl Engine {
     pub(crate) fn request_timeout(&self) -> Duration {
         self.with_core(|core| core.options.request_timeout)
     }
-
-    /// Returns whether a tick is due, and if so schedules the next one.
-    fn poll_timer(&self, context: &mut Context<'_>, timer: &mut Timer) -> bool {
-        if std::pin::Pin::new(&mut *timer).poll(context).is_pending() {
-            return false;
-        }
-        self.liveness.engine.record_progress();
-        // Schedule from now, not from when the tick was due. A suspended process must not catch up on missed ticks.
-        timer.set_after(self.with_core(|core| core.options.heartbeat));
-        // Poll the timer again to register this future's waker.
-        let _ = std::pin::Pin::new(timer).poll(context);
-        true
-    }
 }
 
 fn wake(waiters: &RefCell<Vec<Waker>>) {
@@ -492,23 +493,30 @@ fn wake(waiters: &RefCell<Vec<Waker>>) {
 
 /// The timers of the engine.
 struct EngineTimers {
-    tick: Timer,
-    /// Fires at deadlines that are independent of ticks: lease expiry and watch progress notifications.
-    deadline: Timer,
-    deadline_at: Option<Instant>,
+    clock: TickClock,
+    /// The state may have changed since the last tick, so the periodic checks and `tick_waiters` must not be delayed.
+    needs_tick: bool,
+    /// The latest deadline that is independent of ticks: lease expiry or a watch progress notification.
+    deadline: Option<Instant>,
+    timer: Timer,
+    timer_at: Option<Instant>,
 }
 
 impl EngineTimers {
-    fn wake_at(&mut self, deadline: Option<Instant>, context: &mut Context<'_>) {
-        if deadline == self.deadline_at {
-            return;
+    /// Returns when the next turn is due, after a turn that began at `now`.
+    fn next_wake(&mut self, core: &Core, now: Instant) -> Instant {
+        let idle_ticks = if core.is_idle() && !self.needs_tick { core.replica.idle_ticks() } else { 0 };
+        let tick = self.clock.plan_sleep(idle_ticks, core.options.heartbeat);
+        // A deadline that has outlasted its turn must not make the loop spin.
+        let handled = mem::replace(&mut self.deadline, core.deadline()).filter(|at| *at <= now);
+        self.deadline.filter(|at| Some(*at) != handled).map_or(tick, |at| at.min(tick))
+    }
+
+    fn set_timer(&mut self, at: Option<Instant>, context: &mut Context<'_>) {
+        if mem::replace(&mut self.timer_at, at) != at {
+            self.timer = at.map_or_else(Timer::never, Timer::at);
         }
-        self.deadline_at = deadline;
-        match deadline {
-            Some(deadline) => self.deadline.set_at(deadline),
-            None => self.deadline = Timer::never(),
-        }
-        if std::pin::Pin::new(&mut self.deadline).poll(context).is_ready() {
+        if std::pin::Pin::new(&mut self.timer).poll(context).is_ready() {
             context.waker().wake_by_ref();
         }
     }
@@ -519,7 +527,8 @@ const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the member until it stops or fails.
 pub(crate) async fn run(engine: Rc<Engine>) -> Result<(), FatalError> {
-    let tick = Timer::after(engine.options.heartbeat);
-    let mut timers = EngineTimers { tick, deadline: Timer::never(), deadline_at: None };
+    let clock = TickClock::new(Instant::now() + engine.options.heartbeat);
+    let mut timers =
+        EngineTimers { clock, needs_tick: true, deadline: None, timer: Timer::never(), timer_at: None };
     poll_fn(|context| engine.poll(context, &mut timers)).await
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod checksums;
 pub(super) mod client_urls;
+mod clock;
 pub(super) mod compactor;
 pub(super) mod core;
 pub(super) mod event_loop;

@@ -19,7 +19,7 @@ struct MailboxState<T> {
 }
 
 impl<T> Mailbox<T> {
-    pub(super) fn new() -> Mailbox<T> {
+    pub(crate) fn new() -> Mailbox<T> {
         let state = MailboxState { jobs: Vec::new(), is_sleeping: false, closed: false };
         Mailbox { state: Mutex::new(state), arrived: Condvar::new() }
     }

@@ -47,7 +47,9 @@ impl HandshakeThread {
         let (running, stopped) = bounded(1);
         let tasks = executor.clone();
         // Nothing is ever sent, so `recv` waits until the sender is dropped.
-        let run = move || async_io::block_on(tasks.run(or(background, returning(stopped.recv(), ()))));
+        // `async_io::block_on` would make async-io's thread poll constantly: see `Member::block_on`.
+        let run =
+            move || futures_lite::future::block_on(tasks.run(or(background, returning(stopped.recv(), ()))));
         let spawned = thread::Builder::new().name("tls".into()).stack_size(STACK_BYTES).spawn(run);
         spawned.map_err(|error| format!("cannot start the thread for TLS handshakes: {error}"))?;
         Ok(HandshakeThread { executor, _running: running })

@@ -238,7 +238,18 @@ impl World {
         }
         let text = trace::is_on().then(|| format!("{event:?}"));
         let before = text.as_ref().map(|_| trace::state(running.node()));
+        let idle_ticks = if matches!(event, Event::Tick) { running.replica.idle_ticks() } else { 0 };
         let effects = running.replica.handle(event);
+        // A real member sleeps through idle ticks, and delivers them before its next event. That is indistinguishable from
+        // ticking on time if each of them has no effects, changes no leader, and leaves the remaining ones idle.
+        if idle_ticks > 0 {
+            let (left, leader) = (running.replica.idle_ticks(), running.node().leader());
+            if !effects.is_empty() || leader != old_leader || left + 1 < idle_ticks {
+                return Err(format!(
+                    "{id} had {idle_ticks} idle ticks, then {left}, with leader {leader:?} and {effects:?}"
+                ));
+            }
+        }
         if let (Some(text), Some(before)) = (text, before) {
             trace::handled(now, id, &text, &before, running.node(), &effects);
         }
@@ -246,6 +257,7 @@ impl World {
         if let Some(leader) = running.node().leader().filter(|leader| Some(*leader) != old_leader) {
             self.on_new_leader(id, leader);
         }
+        self.report.idle_ticks += u64::from(idle_ticks > 0);
         if is_leader && !was_leader {
             self.report.elections += 1;
             self.last_elected = now;
