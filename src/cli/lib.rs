@@ -201,10 +201,7 @@ fn run(args: Cli) -> CliResult {
         Command::Discovery(command) => discovery::run(command, args.globals),
         Command::Wal(command) => wal::run(command).map_err(CliError::daemon),
         Command::Client(command) => client::run(command, args.globals, false),
-        Command::Completion(args) => {
-            help::completion(&args, command(false));
-            Ok(())
-        }
+        Command::Completion(args) => help::completion(&args, command(false)),
         Command::Man(args) => help::man(&args, command(false)),
     }
 }

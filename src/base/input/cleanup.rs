@@ -95,14 +95,8 @@ fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let first = rest.chars().next()?;
     let inner = &rest[first.len_utf8()..];
     if matches!(first, '"' | '\'' | '`') {
-        let mut is_escaped = false;
-        let end = inner.find(|char| {
-            let ends = char == first && !is_escaped;
-            is_escaped = char == '\\' && !is_escaped && first == '"';
-            ends
-        })?;
         // Include both quotation marks, which are one byte each.
-        let (quoted, after) = rest.split_at(end + 2);
+        let (quoted, after) = rest.split_at(closing_quote(inner.as_bytes(), first)? + 2);
         return Some((Cow::Borrowed(quoted), after));
     }
     let (_, closing, mark) = TYPOGRAPHIC_QUOTES.iter().find(|(opening, ..)| *opening == first)?;
@@ -114,6 +108,16 @@ fn take_quoted(rest: &str) -> Option<(Cow<'_, str>, &str)> {
     let (end, char) = ends.find(|(end, char)| ends_word(&inner[end + char.len_utf8()..]))?;
     let escaped = inner[..end].replace(*mark, if *mark == '"' { "\\\"" } else { "'" });
     Some((format!("{mark}{escaped}{mark}").into(), &inner[end + char.len_utf8()..]))
+}
+
+/// The index of the closing ASCII `quote`. `text` starts after the opening quote.
+pub fn closing_quote(text: &[u8], quote: char) -> Option<usize> {
+    let mut is_escaped = false;
+    text.iter().position(|byte| {
+        let ends = char::from(*byte) == quote && !is_escaped;
+        is_escaped = *byte == b'\\' && !is_escaped && quote == '"';
+        ends
+    })
 }
 
 #[cfg(test)]

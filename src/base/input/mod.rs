@@ -20,7 +20,9 @@ mod path;
 pub mod percent;
 mod url;
 
-pub use cleanup::{clean_url, split_commas, split_words, straighten_quotes, typographic_flag, unquote};
+pub use cleanup::{
+    clean_url, closing_quote, split_commas, split_words, straighten_quotes, typographic_flag, unquote,
+};
 pub use duration::{
     HOUR, MILLISECOND, Rounding, SECOND, ceil_seconds, format_duration, parse_duration, write_duration,
 };

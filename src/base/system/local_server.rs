@@ -16,18 +16,13 @@ const SOCKET_TABLE: &str = "/proc/net/unix";
 /// The address that commands try first, so it need not be announced.
 pub const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 2379);
 
-/// A guard that keeps the server's address announced until it is dropped.
-pub struct AnnounceGuard {
-    _socket: Option<net::UnixDatagram>,
-}
-
-/// Announces the addresses at which clients are served.
-pub fn announce(addresses: &[SocketAddr]) -> io::Result<AnnounceGuard> {
+/// Announces the addresses at which clients are served, until the returned socket is dropped.
+pub fn announce(addresses: &[SocketAddr]) -> io::Result<Option<net::UnixDatagram>> {
     let Some(address) = local_address(addresses).filter(|address| *address != DEFAULT_ADDRESS) else {
-        return Ok(AnnounceGuard { _socket: None });
+        return Ok(None);
     };
     let name = net::SocketAddr::from_abstract_name(format!("{PREFIX}{address}"))?;
-    net::UnixDatagram::bind_addr(&name).map(|socket| AnnounceGuard { _socket: Some(socket) })
+    net::UnixDatagram::bind_addr(&name).map(Some)
 }
 
 /// The address at which local commands can reach the server. Prefers the default address, then loopback, since those

@@ -22,13 +22,8 @@ const WARN_BEFORE_S: [u64; 4] = [30 * 86_400, 7 * 86_400, 86_400, 0];
 /// The earliest certificate expiry in seconds since 1970, and the file that holds that certificate.
 pub type Expiry = Option<(u64, PathBuf)>;
 
-/// File metadata that shows whether a file was modified or replaced.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct FileStamp {
-    modified: Option<SystemTime>,
-    bytes: u64,
-    inode: u64,
-}
+/// A file's modification time, size and inode, which show whether it was modified or replaced.
+type FileStamp = (Option<SystemTime>, u64, u64);
 
 type Loader<T> = Box<dyn Fn() -> Result<(T, Expiry), String> + Send>;
 
@@ -107,11 +102,7 @@ impl<T: Clone> Reloadable<T> {
 }
 
 fn stamps(paths: &[PathBuf]) -> Vec<Option<FileStamp>> {
-    let stamp = |metadata: Metadata| FileStamp {
-        modified: metadata.modified().ok(),
-        bytes: metadata.len(),
-        inode: metadata.ino(),
-    };
+    let stamp = |metadata: Metadata| (metadata.modified().ok(), metadata.len(), metadata.ino());
     paths.iter().map(|path| fs::metadata(path).ok().map(stamp)).collect()
 }
 

@@ -35,17 +35,12 @@ impl DerReader<'_> {
     fn time(&mut self) -> Option<u64> {
         let tag = *self.0.first()?;
         let text = self.take(tag)?.strip_suffix(b"Z")?;
-        let (year, rest) = match tag {
+        let (year, rest) = text.split_at_checked(if tag == UTC_TIME { 2 } else { 4 })?;
+        let year = match (tag, parse_digits(year)?) {
             // RFC 5280, 4.1.2.5.1: two digits of a year between 1950 and 2049.
-            UTC_TIME => {
-                let (year, rest) = text.split_at_checked(2)?;
-                let year = parse_digits(year)?;
-                (if year >= 50 { 1900 + year } else { 2000 + year }, rest)
-            }
-            GENERALIZED_TIME => {
-                let (year, rest) = text.split_at_checked(4)?;
-                (parse_digits(year)?, rest)
-            }
+            (UTC_TIME, year @ 50..) => 1900 + year,
+            (UTC_TIME, year) => 2000 + year,
+            (GENERALIZED_TIME, year) => year,
             _ => return None,
         };
         let pairs: Vec<u64> = rest.chunks(2).map(parse_digits).collect::<Option<_>>()?;

@@ -1,8 +1,8 @@
 //! A reference-counted byte string that is cheap to clone.
 
-use std::{fmt, ops::Deref, sync::Arc};
+use std::{ops::Deref, sync::Arc};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Immutable shared bytes, serialized as one byte string. Cloning only increments a counter. The empty string is always
 /// stored as `None`, so that the unset fields in most requests need no allocation.
@@ -65,20 +65,6 @@ impl Serialize for Bytes {
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-        struct Visitor;
-
-        impl de::Visitor<'_> for Visitor {
-            type Value = Bytes;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
-                Ok(bytes.into())
-            }
-        }
-
-        deserializer.deserialize_bytes(Visitor)
+        <&[u8]>::deserialize(deserializer).map(Bytes::from)
     }
 }

@@ -39,10 +39,7 @@ impl KeyRange {
             return if is_private(&self.key) { Err(Error::PrivateKeys) } else { Ok(VisibleRange::All) };
         }
         // `ends_after`: the range extends beyond the private keys. `ends_before`: it ends before the first of them.
-        let ends_after = match self.end() {
-            RangeEnd::Before(end) => end > PRIVATE_END,
-            RangeEnd::Single | RangeEnd::Open => true,
-        };
+        let ends_after = !matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_END);
         let ends_before = matches!(self.end(), RangeEnd::Before(end) if end <= PRIVATE_PREFIX);
         if self.is_empty() || ends_before || &self.key[..] >= PRIVATE_END {
             return Ok(VisibleRange::All);

@@ -5,20 +5,17 @@ use std::time::Duration;
 /// Marks a crash point between two steps. With the `testing` feature, the process aborts here if the environment
 /// variable `SOLDER_TEST_DIE_AT` equals `name`. Otherwise this does nothing.
 pub fn crash_point(name: &str) {
-    #[cfg(feature = "testing")]
-    if std::env::var("SOLDER_TEST_DIE_AT").is_ok_and(|at| at == name) {
+    if cfg!(feature = "testing") && std::env::var("SOLDER_TEST_DIE_AT").is_ok_and(|at| at == name) {
         // Exit immediately, like kill -9, without writing or closing anything.
         std::process::abort();
     }
-    #[cfg(not(feature = "testing"))]
-    let _ = name;
 }
 
 /// Marks a pause point. With the `testing` feature, the process waits here while `SOLDER_TEST_HOLD_AT` is `NAME=FILE`
 /// and that file exists. It first creates `FILE.reached` to notify the test.
 pub fn pause_point(name: &str) {
-    #[cfg(feature = "testing")]
-    if let Ok(at) = std::env::var("SOLDER_TEST_HOLD_AT")
+    if cfg!(feature = "testing")
+        && let Ok(at) = std::env::var("SOLDER_TEST_HOLD_AT")
         && let Some((held, file)) = at.split_once('=')
         && held == name
     {
@@ -30,8 +27,6 @@ pub fn pause_point(name: &str) {
             std::thread::sleep(std::time::Duration::from_millis(5));
         }
     }
-    #[cfg(not(feature = "testing"))]
-    let _ = name;
 }
 
 /// Returns a long timeout unchanged. With the `testing` feature, divides it by `SOLDER_TEST_SPEEDUP` if that is set.

@@ -180,9 +180,6 @@ async fn dispatch(command: ClientCommand, session: &Session) -> CliResult {
         ClientCommand::Service(command) => service::run(command, session).await,
         ClientCommand::MoveLeader(args) => admin::move_leader(args, session).await,
         ClientCommand::Snapshot(command) => snapshot::run(command, session).await,
-        ClientCommand::Version => {
-            admin::version(session.as_etcdctl);
-            Ok(())
-        }
+        ClientCommand::Version => admin::version(session.as_etcdctl),
     }
 }

@@ -80,9 +80,8 @@ fn unescape<'a>(escape: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
 
 fn digits(input: &[u8], count: usize, radix: u32) -> Option<(u32, &[u8])> {
     let (digits, rest) = input.split_at_checked(count)?;
-    let all = digits.iter().all(|digit| char::from(*digit).is_digit(radix));
-    let text = str::from_utf8(digits).ok().filter(|_| all)?;
-    Some((u32::from_str_radix(text, radix).ok()?, rest))
+    let append = |number: u32, digit: &u8| Some(number * radix + char::from(*digit).to_digit(radix)?);
+    Some((digits.iter().try_fold(0, append)?, rest))
 }
 
 /// `--hex`: every byte as `\x6b`.

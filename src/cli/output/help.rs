@@ -101,12 +101,13 @@ fn command_line(command: &Command, name: &str) -> Option<String> {
     Some(format!("  {name:<14}{}{aliases}\n", command.get_about()?))
 }
 
-pub(crate) fn completion(args: &CompletionArgs, command: Command) {
+pub(crate) fn completion(args: &CompletionArgs, command: Command) -> CliResult {
     let mut command = with_values(command);
     let name = command.get_name().to_string();
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, name, &mut script);
     Output::new().bytes(&script);
+    Ok(())
 }
 
 /// Adds completion candidates. Use the result only to generate completions: it would reject all other values.

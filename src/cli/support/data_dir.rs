@@ -62,15 +62,10 @@ pub(crate) fn replace(
         let swapped = chown_all(&new, owner).and_then(|()| exchange(&new, &dir));
         swapped.map_err(|error| CliError::file(&dir, &error))
     });
-    if let Err(failure) = result {
-        // The partial directory is useless, and may be the reason why the disk is full.
+    // After the exchange, `new` holds the old data. After a failure it is useless, and may be why the disk is full.
+    if result.is_err() || !is_used {
         let _ = fs::remove_dir_all(&new);
-        return Err(failure);
-    }
-    // After the exchange, `new` holds the old data.
-    if !is_used {
-        let _ = fs::remove_dir_all(&new);
-        return Ok(Replacement { dir, owner, backup: None });
+        return result.map(|()| Replacement { dir, owner, backup: None });
     }
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let date = format_utc(now_s).split('T').next().unwrap_or_default().to_owned();

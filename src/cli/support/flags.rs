@@ -6,48 +6,33 @@ use std::{collections::BTreeSet, ffi::OsString, os::unix::ffi::OsStrExt as _};
 use clap::{Arg, ArgAction, Command};
 use solder_base::input;
 
-/// Flags of etcdctl for features that this version does not have.
-const UNSUPPORTED_FLAGS: [(&str, &str); 11] = [
-    ("--insecure-transport", TLS),
-    ("--auth-jwt-token", AUTH),
-    ("--discovery-srv", DISCOVERY),
-    ("-d", DISCOVERY),
-    ("--discovery-srv-name", DISCOVERY),
-    ("--insecure-discovery", DISCOVERY),
-    ("--wal-dir", "Omit it: the WAL is always in the data directory"),
-    ("--debug", "Omit it: Solder's client has no debug output"),
-    ("--max-request-bytes", "Omit it: Solder's client has no such setting"),
-    ("--max-recv-bytes", "Omit it: Solder's client has no such setting"),
-    ("--load", "Omit it: `solder check perf` always uses one light load"),
-];
-
-const TLS: &str = "Start each endpoint with http:// or https:// instead";
-const AUTH: &str = "Use --user or `solder login` instead";
-const DISCOVERY: &str = "Solder cannot look up endpoints in DNS yet. List them with --endpoints";
-
-/// Commands of etcdctl that this version does not have, and what to do instead.
-const UNSUPPORTED_COMMANDS: [(&str, &str); 3] = [
-    ("datascale", "To see each board's memory use, run `solder check perf`"),
-    (
-        "make-mirror",
-        "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after an \
-         interruption",
-    ),
-    ("downgrade", "Solder needs no preparation for a downgrade"),
-];
-
 /// Returns advice if `name` is an etcdctl command that Solder does not have.
 pub(crate) fn unsupported_command(name: &str) -> Option<&'static str> {
-    find_advice(&UNSUPPORTED_COMMANDS, name)
+    Some(match name {
+        "datascale" => "To see each board's memory use, run `solder check perf`",
+        "make-mirror" => {
+            "Use `solder mirror --to URL`, which copies keys to another cluster and resumes after an \
+             interruption"
+        }
+        "downgrade" => "Solder needs no preparation for a downgrade",
+        _ => return None,
+    })
 }
 
 /// Returns advice if `flag` is an etcdctl flag that Solder does not have.
 pub(crate) fn unsupported_flag(flag: &str) -> Option<&'static str> {
-    find_advice(&UNSUPPORTED_FLAGS, flag.split('=').next().unwrap_or(flag))
-}
-
-fn find_advice(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
-    table.iter().find(|(known, _)| *known == name).map(|(_, advice)| *advice)
+    Some(match flag.split('=').next()? {
+        "--insecure-transport" => "Start each endpoint with http:// or https:// instead",
+        "--auth-jwt-token" => "Use --user or `solder login` instead",
+        "--discovery-srv" | "-d" | "--discovery-srv-name" | "--insecure-discovery" => {
+            "Solder cannot look up endpoints in DNS yet. List them with --endpoints"
+        }
+        "--wal-dir" => "Omit it: the WAL is always in the data directory",
+        "--debug" => "Omit it: Solder's client has no debug output",
+        "--max-request-bytes" | "--max-recv-bytes" => "Omit it: Solder's client has no such setting",
+        "--load" => "Omit it: `solder check perf` always uses one light load",
+        _ => return None,
+    })
 }
 
 /// Replaces the dashes that editors and chat programs put before a flag: `—prefix` becomes `--prefix`. Taken as a

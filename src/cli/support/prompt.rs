@@ -6,7 +6,7 @@ use std::io::{self, BufRead as _, BufReader, IsTerminal as _, Read as _, Write a
 use std::{fmt::Display, fs::File, os::fd::AsFd as _, time::Duration};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use solder_base::input::{self, LineReader};
 
 use crate::{CliError, CliResult};
@@ -99,11 +99,15 @@ pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
     let Ok(terminal) = File::options().read(true).write(true).open("/dev/tty") else {
         return first_line(io::stdin().lock());
     };
+    let original = tcgetattr(&terminal).map_err(password_error)?;
+    let mut quiet = original.clone();
+    quiet.local_modes.remove(LocalModes::ECHO);
     // Turn off echo before prompting, so that input sent right after the prompt is neither echoed nor flushed.
-    let quiet = EchoGuard::disable(&terminal).map_err(|error| password_error(&error))?;
-    (&terminal).write_all(prompt.as_bytes()).map_err(|error| password_error(&error))?;
-    let line = first_line(BufReader::new(&terminal));
-    drop(quiet);
+    tcsetattr(&terminal, OptionalActions::Flush, &quiet).map_err(password_error)?;
+    let prompted = (&terminal).write_all(prompt.as_bytes()).map_err(password_error);
+    let line = prompted.and_then(|()| first_line(BufReader::new(&terminal)));
+    // If this fails, `stty echo` shows typed text again.
+    let _ = tcsetattr(&terminal, OptionalActions::Now, &original);
     let _ = (&terminal).write_all(b"\n");
     line
 }
@@ -111,32 +115,9 @@ pub(crate) fn read_password(prompt: &str) -> CliResult<String> {
 /// Reads the first line. Decodes UTF-16 and drops a byte order mark, because a password file may be saved that way.
 fn first_line(input: impl io::BufRead) -> CliResult<String> {
     let line = LineReader::new(input.take(PASSWORD_BYTES_MAX)).next();
-    Ok(line.map_err(|error| password_error(&error))?.map_or_else(String::new, |line| line.content))
+    Ok(line.map_err(password_error)?.map_or_else(String::new, |line| line.content))
 }
 
-fn password_error(error: &dyn Display) -> CliError {
+fn password_error(error: impl Display) -> CliError {
     CliError::other(format!("cannot read the password: {error}"))
-}
-
-/// Turns off the terminal's echo until dropped.
-struct EchoGuard<'a> {
-    terminal: &'a File,
-    original: Termios,
-}
-
-impl EchoGuard<'_> {
-    fn disable(terminal: &File) -> io::Result<EchoGuard<'_>> {
-        let original = tcgetattr(terminal)?;
-        let mut quiet = original.clone();
-        quiet.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(terminal, OptionalActions::Flush, &quiet)?;
-        Ok(EchoGuard { terminal, original })
-    }
-}
-
-impl Drop for EchoGuard<'_> {
-    fn drop(&mut self) {
-        // If this fails, `stty echo` shows typed text again.
-        let _ = tcsetattr(self.terminal, OptionalActions::Now, &self.original);
-    }
 }

@@ -303,13 +303,6 @@ impl Session {
             errln!("{hint}");
         }
     }
-
-    /// Formats a key or value as a line, in hexadecimal with `--hex`.
-    pub(crate) fn format_line(&self, data: &[u8]) -> Vec<u8> {
-        let mut line = Vec::new();
-        self.style.write_line(data, &mut line);
-        line
-    }
 }
 
 /// Finds the server on this board, which may listen on a non-default address or port.

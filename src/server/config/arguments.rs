@@ -7,14 +7,14 @@ use solder_base::input;
 use solder_node::member::join::JoinUrl;
 
 use super::keys::{Handling, KEYS, Key};
-use super::role::ServerRole;
 
 /// The flags that were given, as written. Flatten it into a command that takes settings.
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
     /// The values, keyed by the name or alias that the user typed.
     pub(super) values: BTreeMap<&'static str, String>,
-    pub(super) role: ServerRole,
+    /// The process is a standalone discovery service instead of a member.
+    pub(super) discovery_only: bool,
 }
 
 impl Flags {
@@ -24,28 +24,23 @@ impl Flags {
             assert!(Key::find(name).is_some(), "there is no key {name}");
             Some((name, text?))
         });
-        Flags { values: pairs.collect(), role: ServerRole::Member }
+        Flags { values: pairs.collect(), discovery_only: false }
     }
 
     /// Like `from_pairs`, but with the defaults of a standalone discovery service.
     pub fn for_discovery(pairs: impl IntoIterator<Item = (&'static str, Option<String>)>) -> Flags {
-        Flags { role: ServerRole::Discovery, ..Flags::from_pairs(pairs) }
+        Flags { discovery_only: true, ..Flags::from_pairs(pairs) }
     }
 }
 
 impl FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Flags, clap::Error> {
-        let mut flags = Flags::default();
-        flags.update_from_arg_matches(matches)?;
-        Ok(flags)
+        let names = KEYS.iter().flat_map(Key::names);
+        Ok(Flags::from_pairs(names.map(|name| (name, matches.get_one::<String>(name).cloned()))))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        for name in KEYS.iter().flat_map(Key::names) {
-            if let Some(text) = matches.get_one::<String>(name) {
-                self.values.insert(name, text.clone());
-            }
-        }
+        self.values.extend(Flags::from_arg_matches(matches)?.values);
         Ok(())
     }
 }

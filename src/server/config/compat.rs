@@ -10,7 +10,7 @@ use super::{HostInfo, reader::SettingsReader, resolve::DEFAULT_NAME};
 pub(super) fn legacy_dir(reader: &mut SettingsReader<'_>, name: &str, data_dir: &Path) -> Option<PathBuf> {
     let HostInfo { current_dir, environment, .. } = reader.host;
     let raw_text = |key| reader.raw.value(key).as_written;
-    let role = reader.raw.role;
+    let default_dir = |name: &str| reader.raw.default_data_dir(name);
     // The systemd unit sets both variables. It must not adopt a store that someone created in `/`.
     let is_service =
         ["STATE_DIRECTORY", "CONFIGURATION_DIRECTORY"].iter().all(|key| environment.contains_key(*key));
@@ -19,8 +19,8 @@ pub(super) fn legacy_dir(reader: &mut SettingsReader<'_>, name: &str, data_dir: 
     let candidates = match (reader.is_explicit("data-dir"), reader.is_explicit("name")) {
         (true, _) => vec![raw_text("data-dir")],
         _ if is_service => return None,
-        (false, true) => vec![role.default_data_dir(name), role.default_data_dir(&raw_text("name"))],
-        (false, false) => vec![role.default_data_dir(DEFAULT_NAME)],
+        (false, true) => vec![default_dir(name), default_dir(&raw_text("name"))],
+        (false, false) => vec![default_dir(DEFAULT_NAME)],
     };
     let mut candidates = candidates.iter().map(|path| current_dir.join(path));
     let legacy = candidates.find(|path| has_data(path) && !has_data(data_dir))?;

@@ -36,7 +36,6 @@ mod raw;
 mod reader;
 mod report;
 mod resolve;
-mod role;
 mod services;
 mod settings;
 mod suggest;

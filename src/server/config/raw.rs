@@ -8,7 +8,16 @@ use solder_base::input;
 use super::file::{self, FileEntry, Section, TableKind};
 use super::keys::{KEYS, Key};
 use super::suggest::{nearest, suggestion};
-use super::{Flags, HostInfo, Profile, role::ServerRole};
+use super::{Flags, HostInfo, Profile};
+
+/// The defaults that differ for a standalone discovery service. It serves other boards, has no peers, and needs no
+/// history.
+const DISCOVERY_DEFAULTS: [(&str, &str); 4] = [
+    ("listen-client-urls", "http://[::]:2379"),
+    ("listen-peer-urls", ""),
+    ("auto-compaction-retention", "1h"),
+    ("discovery-public", "true"),
+];
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
@@ -32,8 +41,7 @@ impl ValueSource {
             ValueSource::Default => format!("default of --{key}"),
             ValueSource::Profile { name } => format!("board {name}: {key}"),
             ValueSource::File { path, line } => format!("{}: line {line}: {key}", path.display()),
-            ValueSource::Variable { name } => name.clone(),
-            ValueSource::Flag { name } => format!("--{name}"),
+            ValueSource::Variable { .. } | ValueSource::Flag { .. } => self.to_string(),
         }
     }
 }
@@ -57,7 +65,7 @@ impl RawValue {
 pub(super) struct RawSettings {
     /// Only keys that were set.
     values: BTreeMap<&'static str, RawValue>,
-    pub(super) role: ServerRole,
+    pub(super) discovery_only: bool,
     pub(super) profile: Option<Profile>,
     /// Empty if there is no config file.
     pub(super) config_file: PathBuf,
@@ -71,7 +79,8 @@ impl RawSettings {
     pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, String> {
         let overrides = RawSettings::from_flags_and_env(flags, host);
         let warnings = variable_warnings(host);
-        let mut raw = RawSettings { role: flags.role, warnings, ..RawSettings::default() };
+        let mut raw =
+            RawSettings { discovery_only: flags.discovery_only, warnings, ..RawSettings::default() };
         if let Some(path) = config_file(&overrides, host)? {
             raw.add_file(path)?;
         }
@@ -140,9 +149,14 @@ impl RawSettings {
     /// The value of this key, or its default.
     pub(super) fn value(&self, name: &str) -> RawValue {
         let key = Key::find(name).unwrap_or_else(|| panic!("unknown key {name}"));
-        let default = || self.role.default_value(key.name).or(key.spec().map(|spec| spec.default));
+        let special = DISCOVERY_DEFAULTS.iter().find(|(name, _)| self.discovery_only && *name == key.name);
+        let default = special.map(|(_, text)| *text).or(key.spec().map(|spec| spec.default));
         let explicit = self.values.get(key.name).cloned();
-        explicit.unwrap_or_else(|| RawValue::new(default().unwrap_or_default(), ValueSource::Default))
+        explicit.unwrap_or_else(|| RawValue::new(default.unwrap_or_default(), ValueSource::Default))
+    }
+
+    pub(super) fn default_data_dir(&self, name: &str) -> String {
+        if self.discovery_only { "solder-discovery".to_owned() } else { format!("{name}.solder") }
     }
 
     /// The devices or services that the file describes, by their names.

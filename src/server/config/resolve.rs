@@ -24,7 +24,6 @@ use super::keys::Handling;
 use super::quota::{QUOTA_DEFAULT_BYTES, default_quota_bytes, map_bytes_max};
 use super::raw::{RawSettings, ValueSource};
 use super::reader::{SettingsReader, SettingsReport, parse_bool, url_strings};
-use super::role::ServerRole;
 use super::{ClientTls, HostInfo, ResourceLimits, Settings, compat};
 
 /// etcd's default.
@@ -136,7 +135,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         host_whitelist: reader.list("host-whitelist"),
         watch_progress_interval: watch_progress_interval(reader)?,
         discovery_public: reader.parse_bool("discovery-public")?,
-        discovery_only: raw.role == ServerRole::Discovery,
+        discovery_only: raw.discovery_only,
         slow_request: reader.duration("warning-unary-request-duration", Duration::ZERO)?,
         log: log_options(reader)?,
         board: profile_name(reader),
@@ -308,7 +307,7 @@ fn data_dir(reader: &mut SettingsReader<'_>, name: &str) -> Result<PathBuf, Stri
         None => {
             // Do not use the host name here: version 0.1 named the default directory after etcd's default name.
             let name = if reader.is_explicit("name") { name } else { DEFAULT_NAME };
-            (host.current_dir.join(reader.raw.role.default_data_dir(name)), "default")
+            (host.current_dir.join(reader.raw.default_data_dir(name)), "default")
         }
     };
     reader.record_derived("data-dir", path.display().to_string(), origin);
@@ -338,7 +337,7 @@ fn advertise_client_urls(reader: &mut SettingsReader<'_>, listen: Vec<Url>) -> R
         return Ok(urls.into_iter().map(format_wildcard_url).collect());
     }
     // With the default listen address, a member advertises etcd's default.
-    if !reader.is_explicit("listen-client-urls") && reader.raw.role == ServerRole::Member {
+    if !reader.is_explicit("listen-client-urls") && !reader.raw.discovery_only {
         let urls = vec!["http://localhost:2379".to_string()];
         reader.record_derived(KEY, urls.clone(), "default");
         return Ok(urls);

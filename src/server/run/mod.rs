@@ -204,12 +204,12 @@ impl Listeners {
     }
 
     /// Publishes the client addresses locally, so that commands on this board find the server without --endpoints.
-    fn publish_addresses(&self) -> Option<local_server::AnnounceGuard> {
+    fn publish_addresses(&self) -> Option<std::os::unix::net::UnixDatagram> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         // The addresses that this board has now come first.
         addresses.sort_by_key(|address| !is_own_address(address.ip()));
         let problem = "cannot announce this server's address, so commands on this board need --endpoints";
-        local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()
+        local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()?
     }
 
     /// The listeners that speak HTTP.

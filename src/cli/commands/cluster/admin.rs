@@ -206,7 +206,7 @@ pub(crate) async fn compaction(args: CompactionArgs, session: &Session) -> CliRe
 }
 
 /// Prints the version. Scripts that invoke this binary as `etcdctl` expect etcdctl's version line.
-pub(crate) fn version(as_etcdctl: bool) {
+pub(crate) fn version(as_etcdctl: bool) -> CliResult {
     let mut output = Output::new();
     if as_etcdctl {
         output.line("etcdctl version: 3.5.30");
@@ -216,4 +216,5 @@ pub(crate) fn version(as_etcdctl: bool) {
     if let Some(commit) = crate::COMMIT.get().copied().flatten().filter(|_| !as_etcdctl) {
         output.line(format_args!("commit: {commit}"));
     }
+    Ok(())
 }

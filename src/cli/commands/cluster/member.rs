@@ -37,7 +37,13 @@ pub(crate) enum MemberCommand {
         stolen: bool,
     },
     /// Change a member's peer URLs.
-    Update(MemberUpdateArgs),
+    Update {
+        /// The member's name or ID.
+        member: Vec<String>,
+        /// The new URL at which other members connect to this member.
+        #[arg(long, value_name = "URL,..")]
+        peer_urls: Option<String>,
+    },
     /// Promote a learner to a voter.
     Promote {
         /// The learner's name or ID.
@@ -62,15 +68,6 @@ pub(crate) struct MemberAddArgs {
     learner: bool,
 }
 
-#[derive(Args)]
-pub(crate) struct MemberUpdateArgs {
-    /// The member's name or ID.
-    member: Vec<String>,
-    /// The new URL at which other members connect to this member.
-    #[arg(long, value_name = "URL,..")]
-    peer_urls: Option<String>,
-}
-
 /// In etcdctl mode, prints exactly what etcdctl prints.
 pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult {
     match command {
@@ -91,7 +88,7 @@ pub(crate) async fn run(command: MemberCommand, session: &Session) -> CliResult 
             }
             Ok(())
         }
-        MemberCommand::Update(args) => update(args, session).await,
+        MemberCommand::Update { member, peer_urls } => update(&member, peer_urls, session).await,
         MemberCommand::Promote { member } => {
             let id = resolve_id(&member, session).await?;
             let response = session.client.member_promote(&MemberPromoteRequest { id }).await?;
@@ -237,9 +234,9 @@ fn print_environment(prefix: &str, (name, id): (&str, u64), peer_urls: &str, mem
     output.line(format_args!("{prefix}_INITIAL_CLUSTER_STATE=\"existing\""));
 }
 
-async fn update(args: MemberUpdateArgs, session: &Session) -> CliResult {
-    let id = resolve_id(&args.member, session).await?;
-    let peer_urls = parse_peer_urls(&args.peer_urls.unwrap_or_default(), session.as_etcdctl)?;
+async fn update(member: &[String], peer_urls: Option<String>, session: &Session) -> CliResult {
+    let id = resolve_id(member, session).await?;
+    let peer_urls = parse_peer_urls(&peer_urls.unwrap_or_default(), session.as_etcdctl)?;
     let request = MemberUpdateRequest { id, peer_urls };
     let response = session.client.member_update(&request).await;
     let response = explain_conflict(response, &request.peer_urls, session).await?;

@@ -27,6 +27,7 @@ pub(crate) struct Target {
 }
 
 /// Why a target gave no usable response.
+#[derive(derive_more::Display)]
 pub(crate) enum TargetError<E = ClientError> {
     /// The member returned an error, or the request failed.
     Failed(E),
@@ -103,8 +104,9 @@ impl Target {
     /// machine. An endpoint from `--endpoints` has no expected member, so it is never misrouted.
     fn misrouting(&self, responder: Option<u64>, is_unreachable: bool) -> Option<String> {
         let member = self.member.as_ref()?;
-        let (name, url) = (name_and_id(member), &self.endpoint);
-        let is_another = responder.is_some_and(|id| id != member.id);
+        let (name, url, id) = (name_and_id(member), &self.endpoint, member.id);
+        let responder = responder.unwrap_or(id);
+        let is_another = responder != id;
         // The URL is a loopback address without a server, and the member runs on another machine.
         let is_remote = || is_unreachable && !member.peer_urls.iter().any(|url| member::is_local_url(url));
         match self.is_loopback() {
@@ -117,15 +119,12 @@ impl Target {
                  other machines, run `solder access new NAME` on that board"
             )),
             false if is_another && self.is_down => Some(format!(
-                "{name} is unreachable from the other members, and its URL {url} now leads to member {:x}. \
-                 If the board was replaced, remove the old member with `solder member remove {:x}`",
-                responder.unwrap_or_default(),
-                member.id
+                "{name} is unreachable from the other members, and its URL {url} now leads to member \
+                 {responder:x}. If the board was replaced, remove the old member with `solder member remove {id:x}`"
             )),
             false if is_another => Some(format!(
-                "{name} was skipped, because its advertised URL {url} leads to member {:x}. Start the \
-                 skipped member with its own address in --advertise-client-urls",
-                responder.unwrap_or_default()
+                "{name} was skipped, because its advertised URL {url} leads to member {responder:x}. Start \
+                 the skipped member with its own address in --advertise-client-urls"
             )),
             _ => None,
         }

@@ -67,7 +67,13 @@ pub(crate) enum ServiceCommand {
     ///
     /// The service is healthy as long as the command runs, so 'service run' rejects --check, --interval, --timeout and
     /// --failures.
-    Run(ServiceRunArgs),
+    Run {
+        #[command(flatten)]
+        description: ServiceArgs,
+        /// The command to run and its arguments, after '--'.
+        #[arg(last = true, required = true)]
+        command: Vec<OsString>,
+    },
 }
 
 #[derive(Args)]
@@ -105,15 +111,6 @@ pub(crate) struct ServiceArgs {
     /// Add metadata for the service's clients, for example path=/shop.
     #[arg(long, value_name = "KEY=VALUE")]
     meta: Vec<String>,
-}
-
-#[derive(Args)]
-pub(crate) struct ServiceRunArgs {
-    #[command(flatten)]
-    description: ServiceArgs,
-    /// The command to run and its arguments, after '--'.
-    #[arg(last = true, required = true)]
-    command: Vec<OsString>,
 }
 
 impl ServiceArgs {
@@ -167,7 +164,7 @@ pub(crate) async fn run(command: ServiceCommand, session: &Session) -> CliResult
         ServiceCommand::List { service } => list(service.as_deref(), session).await,
         ServiceCommand::Resolve { service } => resolve(&service, session).await,
         ServiceCommand::Watch { service } => watch(service.as_deref(), session).await,
-        ServiceCommand::Run(args) => run_command(args, session).await,
+        ServiceCommand::Run { description, command } => run_command(description, &command, session).await,
     }
 }
 
@@ -207,7 +204,10 @@ impl LocalBoard<'_> {
     async fn send(&self, method: &str, path: &str, body: &str) -> CliResult<String> {
         let request = PlainRequest { method, path, content_type: "application/json", body };
         let response = ask_plain(self.endpoint, request, self.timeout).await;
-        let response = response.map_err(|error| connect_error(self.endpoint, error))?;
+        let response = response.map_err(|error| match error.contains("certificate") {
+            true => error,
+            false => format!("{error}: {}", server_down([&*self.endpoint.to_string()])),
+        })?;
         let text = String::from_utf8_lossy(&response.body).trim_end().to_owned();
         match response.status {
             200 => Ok(text),
@@ -237,14 +237,6 @@ impl LocalBoard<'_> {
         print_line(format!(
             "{name} was added to {board}, but is not published yet. Check with `solder service list`"
         ))
-    }
-}
-
-fn connect_error(endpoint: &Endpoint, error: String) -> CliError {
-    if error.contains("certificate") {
-        CliError::other(error)
-    } else {
-        CliError::other(format!("{error}: {}", server_down([&*endpoint.to_string()])))
     }
 }
 
@@ -384,8 +376,7 @@ async fn watch(service: Option<&str>, session: &Session) -> CliResult {
 ///
 /// An invalid description is rejected before the command starts. Later errors from the board do not stop the command,
 /// which may need to run while the server restarts.
-async fn run_command(args: ServiceRunArgs, session: &Session) -> CliResult {
-    let ServiceRunArgs { description, command } = args;
+async fn run_command(description: ServiceArgs, command: &[OsString], session: &Session) -> CliResult {
     let ServiceArgs { check, interval, timeout, failures, .. } = &description;
     let given = [("check", check), ("interval", interval), ("timeout", timeout), ("failures", failures)];
     if let Some((flag, _)) = given.iter().find(|(_, value)| value.is_some()) {

@@ -152,7 +152,7 @@ fn print_lock(held: &RangeResponse, session: &Session) -> CliResult {
     match held.kvs.first() {
         Some(kv) if session.style.format == Format::Simple && !session.as_etcdctl => {
             let mut output = Output::new();
-            output.bytes(&session.format_line(&kv.key));
+            output.bytes(&session.style.line(&kv.key));
             output.line(kv.create_revision);
             Ok(())
         }

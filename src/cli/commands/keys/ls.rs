@@ -44,7 +44,7 @@ pub(crate) async fn run(args: LsArgs, session: &Session) -> CliResult {
             let name = folder.unwrap_or(&kv.key[..]);
             match format {
                 // Only this format can be printed page by page.
-                Format::Simple => output.bytes(&session.format_line(name)),
+                Format::Simple => output.bytes(&session.style.line(name)),
                 _ if session.style.hex => names.push([go::hex(name)]),
                 _ => names.push([String::from_utf8_lossy(name).into_owned()]),
             }

@@ -192,7 +192,7 @@ fn create_last(directory: &[u8], key: Bytes, request: &PutRequest) -> TxnRequest
 /// `simple` prints the key; the other formats print what a `get` of it returns.
 fn print_created(key: &Bytes, response: TxnResponse, session: &Session) -> CliResult {
     if session.style.format == Format::Simple {
-        Output::new().bytes(&session.format_line(key));
+        Output::new().bytes(&session.style.line(key));
         return Ok(());
     }
     match response.responses.into_iter().nth(1) {

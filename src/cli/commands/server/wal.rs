@@ -189,9 +189,8 @@ fn require_single_voter(plan: &SalvagePlan) -> Result<(), String> {
 /// Copies a segment's file to an unused name in the same directory, durably.
 fn back_up_segment(paths: &WalPaths, slot: Slot) -> Result<PathBuf, String> {
     let file = paths.read_only()?.path(slot);
-    let free = |number: &u32| !backup_path(&file, *number).exists();
-    let number = (1..).find(free).expect("an unused file name exists");
-    let copy = backup_path(&file, number);
+    let mut names = (1_u32..).map(|number| file.with_extension(format!("seg.before-salvage-{number}")));
+    let copy = names.find(|name| !name.exists()).expect("an unused file name exists");
     let copied = fs::copy(&file, &copy).and_then(|_| File::open(&copy)?.sync_all());
     match copied.and_then(|()| sync_directory(&paths.wal)) {
         Ok(()) => Ok(copy),
@@ -201,8 +200,4 @@ fn back_up_segment(paths: &WalPaths, slot: Slot) -> Result<PathBuf, String> {
             Err(format!("cannot copy {} to {}: {error}", file.display(), copy.display()))
         }
     }
-}
-
-fn backup_path(file: &Path, number: u32) -> PathBuf {
-    file.with_extension(format!("seg.before-salvage-{number}"))
 }

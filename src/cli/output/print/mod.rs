@@ -127,12 +127,7 @@ pub(crate) struct EndpointHealth {
 impl EndpointHealth {
     /// The error message, or an empty string for a healthy endpoint.
     fn error(&self) -> String {
-        match &self.failure {
-            Some(TargetError::Failed(text) | TargetError::Misrouted(text) | TargetError::Down(text)) => {
-                text.clone()
-            }
-            None => String::new(),
-        }
+        self.failure.as_ref().map_or_else(String::new, ToString::to_string)
     }
 }
 
@@ -145,14 +140,9 @@ impl Format {
 }
 
 impl Style {
-    /// Appends a key or value as a line, in hexadecimal with `--hex`.
-    pub(crate) fn write_line(&self, bytes: &[u8], out: &mut Vec<u8>) {
-        if self.hex {
-            out.extend(go::hex(bytes).as_bytes())
-        } else {
-            out.extend(bytes)
-        }
-        out.push(b'\n');
+    /// Formats a key or value as a line, in hexadecimal with `--hex`.
+    pub(crate) fn line(&self, bytes: &[u8]) -> Vec<u8> {
+        if self.hex { (go::hex(bytes) + "\n").into_bytes() } else { [bytes, b"\n"].concat() }
     }
 
     /// Formats a response. Fails if the format does not support this kind of response.

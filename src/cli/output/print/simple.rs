@@ -116,9 +116,9 @@ fn time_to_live(response: &LeaseTimeToLiveResponse, keys: bool, out: &mut Vec<u8
 
 fn key_value(kv: &KeyValue, style: &Style, out: &mut Vec<u8>) {
     if !style.value_only {
-        style.write_line(&kv.key, out);
+        out.extend(style.line(&kv.key));
     }
-    style.write_line(&kv.value, out);
+    out.extend(style.line(&kv.value));
 }
 
 fn role(name: &str, permissions: &[Permission], out: &mut Vec<u8>) {

@@ -23,20 +23,9 @@ const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,I
 
 /// The properties of `solder.service` at the time of `find`.
 pub(crate) struct Unit {
-    /// The unit's `User=` and `Group=`, or empty if it sets none.
-    pub(crate) user: String,
-    pub(crate) group: String,
-    /// The unit's `Environment=` variables. Variables from `EnvironmentFile=` are not included.
-    environment: String,
-    /// The unit's `ConfigurationDirectory=` and `StateDirectory=`, relative to `/etc` and `/var/lib`.
-    config_dir: String,
-    state_dir: String,
+    properties: BTreeMap<String, String>,
     /// The service is active, starting or reloading.
     pub(crate) is_running: bool,
-    /// Its process has exited with an error.
-    has_failed: bool,
-    /// The server's last message to systemd.
-    status_text: String,
 }
 
 /// Holds the systemd invocation ID from before a restart. The default value means that there was no restart.
@@ -60,22 +49,16 @@ pub(crate) enum UnitState {
 impl Unit {
     /// Returns `None` if there is no such unit or no systemd.
     pub(crate) fn find() -> Option<Unit> {
-        let mut found = show_properties().ok()?;
-        if found.get("LoadState").is_none_or(|load_state| load_state == "not-found") {
-            return None;
-        }
-        let mut take = |name: &str| found.remove(name).unwrap_or_default();
-        let active_state = take("ActiveState");
-        Some(Unit {
-            user: take("User"),
-            group: take("Group"),
-            environment: take("Environment"),
-            config_dir: take("ConfigurationDirectory"),
-            state_dir: take("StateDirectory"),
-            is_running: ["active", "activating", "reloading"].contains(&&*active_state),
-            has_failed: active_state == "failed" || take("SubState").starts_with("auto-restart"),
-            status_text: take("StatusText"),
-        })
+        let properties = show_properties().ok()?;
+        let active_state = properties.get("ActiveState").map_or("", String::as_str);
+        let is_running = ["active", "activating", "reloading"].contains(&active_state);
+        let exists = properties.get("LoadState")? != "not-found";
+        exists.then_some(Unit { properties, is_running })
+    }
+
+    /// The value of one of the `PROPERTIES`. It is empty if the unit does not set it.
+    fn property(&self, name: &str) -> &str {
+        self.properties.get(name).map_or("", String::as_str)
     }
 
     /// Restarts the service without waiting. systemd would block for as long as the board waits for its cluster.
@@ -107,8 +90,10 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
         return SERVER_DOWN
             .with("check that a server is running there, or start one with `solder serve`", "");
     };
-    let last = if unit.status_text.is_empty() { String::new() } else { format!(" ({})", unit.status_text) };
-    let (details, fix) = match (unit.has_failed, unit.is_running) {
+    let status = unit.property("StatusText");
+    let last = if status.is_empty() { String::new() } else { format!(" ({status})") };
+    let will_restart = unit.property("SubState").starts_with("auto-restart");
+    let (details, fix) = match (will_restart || unit.property("ActiveState") == "failed", unit.is_running) {
         (true, _) => (
             format!("the solder service has failed{last}"),
             "check the log with `sudo journalctl -u solder`, fix the problem, then run \

@@ -34,11 +34,11 @@ pub(crate) fn data_dir() -> Result<PathBuf, String> {
 impl Unit {
     /// Where `solder.toml` is.
     pub(crate) fn config_dir(&self) -> PathBuf {
-        directory("CONFIGURATION_DIRECTORY", "/etc", &self.config_dir)
+        directory("CONFIGURATION_DIRECTORY", "/etc", self.property("ConfigurationDirectory"))
     }
 
     pub(crate) fn state_dir(&self) -> PathBuf {
-        directory("STATE_DIRECTORY", "/var/lib", &self.state_dir)
+        directory("STATE_DIRECTORY", "/var/lib", self.property("StateDirectory"))
     }
 
     /// Loads the service's settings. `file` overrides the path of the config file.
@@ -49,7 +49,7 @@ impl Unit {
     /// Rebuilds the service's environment. Later sources win: `Environment=`, the environment file, then the variables
     /// for directories, the config file and `HOME`.
     fn config_context(&self, file: Option<&Path>) -> Result<HostInfo, String> {
-        let mut environment = parse_environment(&self.environment);
+        let mut environment = parse_environment(self.property("Environment"));
         let env_file = if_exists(fs::read(ENVIRONMENT_FILE)).map_err(|error| {
             format!("cannot read {ENVIRONMENT_FILE}: {error}. Run this command with sudo")
         })?;
@@ -60,7 +60,8 @@ impl Unit {
         if let Some(file) = file {
             set("SOLDER_CONFIG_FILE", file.to_owned());
         }
-        let home = lookup_field(&fs::read_to_string(PASSWD_FILE).unwrap_or_default(), &self.user, 5);
+        let home =
+            lookup_field(&fs::read_to_string(PASSWD_FILE).unwrap_or_default(), self.property("User"), 5);
         set("HOME", home.unwrap_or_else(|| "/".to_owned()).into());
         let current = HostInfo::detect()?;
         Ok(HostInfo { environment, current_dir: "/".into(), ..current })
@@ -72,8 +73,8 @@ impl Unit {
         let from_data_dir = fs::metadata(data).map(|found| (found.uid(), found.gid()));
         let users = fs::read_to_string(PASSWD_FILE).unwrap_or_default();
         let named = || {
-            let user = lookup_id(&users, &self.user)?;
-            let own_group = || lookup_field(&users, &self.user, 3)?.parse().ok();
+            let user = lookup_id(&users, self.property("User"))?;
+            let own_group = || lookup_field(&users, self.property("User"), 3)?.parse().ok();
             Some((user, self.named_group().or_else(own_group)?))
         };
         from_data_dir.ok().or_else(named)
@@ -85,7 +86,7 @@ impl Unit {
     }
 
     fn named_group(&self) -> Option<u32> {
-        lookup_id(&fs::read_to_string(GROUP_FILE).unwrap_or_default(), &self.group)
+        lookup_id(&fs::read_to_string(GROUP_FILE).unwrap_or_default(), self.property("Group"))
     }
 }
 

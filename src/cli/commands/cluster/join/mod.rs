@@ -18,7 +18,7 @@ use solder_node::member::join::{Discovery, JoinUrl};
 use solder_server::config::Settings;
 
 use self::config_file::ConfigFile;
-use self::wait::{JoinError, Joined};
+use self::wait::{Joined, is_data_conflict};
 use crate::support::data_dir::{self, Replacement};
 use crate::support::{prompt, systemd::Unit};
 use crate::{CliError, CliResult, Output, Status};
@@ -56,24 +56,27 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
         ));
     }
     let settings = file.write_discovery(&url, &parsed, replaces.as_deref())?;
-    let mut joining = JoinAttempt { unit: &unit, settings: &settings, backup: None };
-    match joining.run(args.fresh) {
+    let mut backup = None;
+    match join(&unit, &settings, args.fresh, &mut backup) {
         Ok(Joined { message, replace_error }) => {
             Output::new().line(&message);
-            if let Some(old) = joining.backup.and_then(Replacement::commit) {
+            if let Some(old) = backup.and_then(Replacement::commit) {
                 let old = old.display();
                 errln!("This board's old data is in {old}. Delete it when you no longer need it");
             }
             replace_error.map_or(Ok(()), |reason| Err(CliError::other(reason)))
         }
-        Err(JoinError { reason, is_data_conflict }) => {
-            let had_backup = joining.backup.is_some();
-            let undone = joining.undo();
+        Err(reason) => {
+            let had_backup = backup.is_some();
+            let undone = backup.map_or(Ok(()), |backup| {
+                unit.stop()?;
+                backup.undo()
+            });
             file.restore()?;
             unit.restart()?;
             undone?;
             let before = if had_backup { "The settings and the data are" } else { "The settings are" };
-            let advice = if is_data_conflict && !had_backup && !reason.contains("--fresh") {
+            let advice = if is_data_conflict(&reason) && !had_backup && !reason.contains("--fresh") {
                 "\nTo move this board's data to a backup and join without it, run `sudo solder join --fresh`"
             } else {
                 ""
@@ -83,54 +86,34 @@ pub(crate) fn run(args: JoinArgs) -> CliResult {
     }
 }
 
-struct JoinAttempt<'a> {
-    unit: &'a Unit,
-    settings: &'a Settings,
-    /// The backup of the board's previous data, if one was made.
-    backup: Option<Replacement>,
+/// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup. Otherwise, if the
+/// data is the obstacle, offers to do that and tries once more. Sets `backup` if it has moved the data.
+fn join(
+    unit: &Unit,
+    settings: &Settings,
+    is_fresh: bool,
+    backup: &mut Option<Replacement>,
+) -> Result<Joined, String> {
+    let dir = &settings.data_dir;
+    if is_fresh {
+        *backup = Some(back_up_data(unit, dir)?);
+    }
+    let reason = match wait::restart_and_wait(unit, settings, member::has_data(dir)) {
+        Err(reason) if backup.is_none() && is_data_conflict(&reason) => reason,
+        done => return done,
+    };
+    match prompt::confirm(&format!("{reason}\nMove this board's data to a backup and join without it?")) {
+        Some(true) => *backup = Some(back_up_data(unit, dir)?),
+        Some(false) => return Err("this board kept its data and did not join the cluster".to_owned()),
+        None => return Err(reason),
+    }
+    wait::restart_and_wait(unit, settings, false)
 }
 
-impl JoinAttempt<'_> {
-    /// Restarts the service and waits for the join. With `is_fresh`, first moves the data to a backup. Otherwise, if
-    /// the data is the obstacle, offers to do that and tries once more.
-    fn run(&mut self, is_fresh: bool) -> Result<Joined, JoinError> {
-        if is_fresh {
-            self.back_up_data()?;
-        }
-        let had_data = member::has_data(&self.settings.data_dir);
-        match wait::restart_and_wait(self.unit, self.settings, had_data) {
-            Err(JoinError { reason, is_data_conflict: true }) if self.backup.is_none() => {
-                let text = format!("{reason}\nMove this board's data to a backup and join without it?");
-                match prompt::confirm(&text) {
-                    Some(true) => {
-                        self.back_up_data()?;
-                        wait::restart_and_wait(self.unit, self.settings, false)
-                    }
-                    Some(false) => {
-                        let reason = "this board kept its data and did not join the cluster".to_owned();
-                        Err(JoinError { reason, is_data_conflict: false })
-                    }
-                    None => Err(JoinError { reason, is_data_conflict: true }),
-                }
-            }
-            done => done,
-        }
-    }
-
-    fn back_up_data(&mut self) -> Result<(), String> {
-        self.unit.stop()?;
-        let dir = &self.settings.data_dir;
-        let owner = self.unit.owner(dir).ok_or("cannot find the user that the service runs as")?;
-        let backup = data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir));
-        self.backup = Some(backup.map_err(|error| error.reason())?);
-        Ok(())
-    }
-
-    fn undo(&mut self) -> CliResult {
-        let Some(backup) = self.backup.take() else { return Ok(()) };
-        self.unit.stop()?;
-        backup.undo()
-    }
+fn back_up_data(unit: &Unit, dir: &std::path::Path) -> Result<Replacement, String> {
+    unit.stop()?;
+    let owner = unit.owner(dir).ok_or("cannot find the user that the service runs as")?;
+    data_dir::replace(dir, owner, |new| data_dir::create_empty(new, dir)).map_err(CliError::reason)
 }
 
 /// The error for a board without the service. It shows how to join with `solder serve`.

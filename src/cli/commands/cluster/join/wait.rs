@@ -19,13 +19,6 @@ pub(super) struct Joined {
     pub(super) replace_error: Option<String>,
 }
 
-/// Why the board cannot join the cluster that the URL names.
-pub(super) struct JoinError {
-    pub(super) reason: String,
-    /// The board's existing data is the obstacle. It could join without that data.
-    pub(super) is_data_conflict: bool,
-}
-
 /// Prefixes of the messages that mean the board has data of another cluster. `REMOVED` has substrings of the messages
 /// that mean it has data from a former membership.
 const FOREIGN_DATA: [&str; 2] = ["--discovery is ignored", "this board's data belongs to another cluster"];
@@ -38,11 +31,7 @@ const FRESH_ADVICE_DELAY: Duration = Duration::from_secs(15);
 ///
 /// Keeps waiting while the server retries. Fails if the board can never join, or if the service fails or does not
 /// respond. `had_data` means that the board may be a member of another cluster.
-pub(super) fn restart_and_wait(
-    unit: &Unit,
-    settings: &Settings,
-    had_data: bool,
-) -> Result<Joined, JoinError> {
+pub(super) fn restart_and_wait(unit: &Unit, settings: &Settings, had_data: bool) -> Result<Joined, String> {
     let restart = unit.restart()?;
     let client = poll::client(settings)?;
     let mut is_first = true;
@@ -56,15 +45,13 @@ pub(super) fn restart_and_wait(
     let check = async || poll_status(&client, settings, had_data, started).await;
     // The cluster may be offline for any length of time, and Ctrl-C is safe here.
     let timeout = None;
-    Ok(async_io::block_on(poll::until(unit, &restart, timeout, check, report))?)
+    async_io::block_on(poll::until(unit, &restart, timeout, check, report))
 }
 
-impl From<String> for JoinError {
-    fn from(reason: String) -> JoinError {
-        let is_data_conflict = FOREIGN_DATA.iter().any(|start| reason.starts_with(start))
-            || REMOVED.iter().any(|part| reason.contains(part));
-        JoinError { reason, is_data_conflict }
-    }
+/// Whether the join failed because of the board's existing data, so that it could join without that data.
+pub(super) fn is_data_conflict(reason: &str) -> bool {
+    FOREIGN_DATA.iter().any(|start| reason.starts_with(start))
+        || REMOVED.iter().any(|part| reason.contains(part))
 }
 
 /// Asks the local server how far the join has got. The server reports its problems as `conditions`.

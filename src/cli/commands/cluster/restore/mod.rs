@@ -29,7 +29,6 @@ use solder_edge::services::{SERVICES_FILE, SERVICES_PREFIX};
 use solder_node::member::{self, CaBackup, InheritedTokens, Predecessor, RestoreConfig};
 use solder_server::{config::Settings, run::member_options};
 
-use self::tokens::TokenChoice;
 use super::snapshot::ca_copy;
 use crate::support::data_dir::{self, Replacement};
 use crate::support::error::needs_login;
@@ -63,15 +62,15 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
         .map_err(CliError::other)?;
     let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::load(file)).transpose()?;
     let client = poll::client(&settings)?;
-    let mut choice = TokenChoice { input: args.accesses.clone() };
+    let mut choice = args.accesses.clone();
     if unit.is_running {
-        choice.prompt_early(&client)?;
+        choice = tokens::prompt_early(choice, &client)?;
     }
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let mut signals = child::stop_signals()?;
     let (unit, settings, contents) = (&unit, &settings, &contents);
     let mut attempt = RestoreAttempt { file, unit, settings, contents, saved_ca, owner, backup: None };
-    let outcome = match attempt.run(&choice, &client, &mut signals) {
+    let outcome = match attempt.run(choice, &client, &mut signals) {
         Ok(outcome) => outcome,
         Err(error) => return Err(roll_back(unit, attempt.backup, error, "restored")),
     };
@@ -121,7 +120,7 @@ impl RestoreAttempt<'_> {
     /// soon as there is something to roll back.
     fn run(
         &mut self,
-        choice: &TokenChoice,
+        choice: Option<String>,
         client: &Client,
         stop: &mut Signals,
     ) -> CliResult<RestoreOutcome> {
@@ -145,7 +144,8 @@ impl RestoreAttempt<'_> {
         let tokens = inherited.token_names();
         // A token is only useful if clients still trust the board, through the CA or a configured certificate.
         let can_keep = ca.is_some() || self.settings.client_tls.is_some();
-        let kept_tokens = if can_keep { choice.select(&tokens, previous.is_some())? } else { Vec::new() };
+        let kept_tokens =
+            if can_keep { tokens::select(choice, &tokens, previous.is_some())? } else { Vec::new() };
         let lost_tokens = tokens.into_iter().filter(|name| !kept_tokens.contains(name)).collect();
         if can_keep {
             inherited.retain_tokens(&kept_tokens);
@@ -200,7 +200,6 @@ async fn poll_serving(client: &Client, is_alone: bool) -> Result<PollResult<bool
 
 /// Rolls back to the old data, and returns an error that reports both the failure and the result of the rollback.
 fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &str) -> CliError {
-    let reason = error.reason();
     let revert = || -> CliResult {
         unit.stop()?;
         backup.map_or(Ok(()), Replacement::undo)?;
@@ -209,11 +208,9 @@ fn roll_back(unit: &Unit, backup: Option<Replacement>, error: CliError, verb: &s
         }
         Ok(())
     };
-    match revert() {
-        Ok(()) => CliError::other(format!("{reason}\nNothing was {verb}. The data is unchanged")),
-        Err(other) => CliError::other(format!(
-            "{reason}\nNothing was {verb}, and the rollback failed: {}",
-            other.reason()
-        )),
-    }
+    let outcome = match revert() {
+        Ok(()) => ". The data is unchanged".to_owned(),
+        Err(other) => format!(", and the rollback failed: {}", other.reason()),
+    };
+    CliError::other(format!("{}\nNothing was {verb}{outcome}", error.reason()))
 }

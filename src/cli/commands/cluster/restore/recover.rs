@@ -16,7 +16,7 @@ use solder_node::member::{self, Predecessor};
 use solder_server::{config::Settings, run::member_options};
 
 use super::probe::{ClusterProbe, ProbedBoard, Prober};
-use super::{poll_serving, require_root, roll_back, tokens::TokenChoice};
+use super::{poll_serving, require_root, roll_back, tokens};
 use crate::support::data_dir::{self, Replacement};
 use crate::support::prompt;
 use crate::support::systemd::poll::{self, PollResult};
@@ -71,9 +71,9 @@ pub(crate) fn run(args: &RecoverArgs) -> CliResult {
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let mut signals = child::stop_signals()?;
     let mut backup = None;
-    let choice = TokenChoice { input: args.accesses.clone() };
+    let choice = args.accesses.clone();
     let is_alone = true;
-    let recovered = convert(&unit, &settings, owner, &choice, &mut backup).and_then(|tokens| {
+    let recovered = convert(&unit, &settings, owner, choice, &mut backup).and_then(|tokens| {
         let poll = async || poll_serving(&client, is_alone).await;
         poll::until_interrupted(&unit, &unit.restart()?, &mut signals, poll)?;
         Ok(tokens)
@@ -138,14 +138,14 @@ fn convert(
     unit: &Unit,
     settings: &Settings,
     owner: (u32, u32),
-    choice: &TokenChoice,
+    choice: Option<String>,
     backup: &mut Option<Replacement>,
 ) -> CliResult<Vec<String>> {
     unit.stop()?;
     let dir = &settings.data_dir;
     let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
     let are_current = true;
-    let tokens = choice.select(&all_tokens.unwrap_or_default(), are_current)?;
+    let tokens = tokens::select(choice, &all_tokens.unwrap_or_default(), are_current)?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
         copy_dir(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };

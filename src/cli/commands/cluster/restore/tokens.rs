@@ -5,54 +5,41 @@ use solder_client::client::Client;
 
 use crate::{CliResult, support::prompt};
 
-pub(super) struct TokenChoice {
-    /// The value of `--accesses` or the reply to the prompt. `None` if there is neither yet.
-    pub(super) input: Option<String>,
+/// Prompts before the service is stopped, if the running server can list the tokens and `--accesses` is not `given`.
+/// Returns the choice, if there is one yet. Fails on an unknown name.
+pub(super) fn prompt_early(given: Option<String>, client: &Client) -> CliResult<Option<String>> {
+    let tokens = async_io::block_on(client.accesses()).map(|list| list.accesses).unwrap_or_default();
+    let names: Vec<String> = tokens.into_iter().map(|access| access.name).collect();
+    let choice = given.or_else(|| prompt_for_tokens(&names));
+    select(choice.clone(), &names, true).map(|_| choice)
 }
 
-impl TokenChoice {
-    /// Prompts before the service is stopped, if the running server can list the tokens. Fails on an unknown name.
-    pub(super) fn prompt_early(&mut self, client: &Client) -> CliResult {
-        let tokens = async_io::block_on(client.accesses()).map(|list| list.accesses).unwrap_or_default();
-        let names: Vec<String> = tokens.into_iter().map(|access| access.name).collect();
-        if !names.is_empty() {
-            self.input = self.input.take().or_else(|| prompt_for_tokens(&names));
-            self.select(&names, true)?;
+/// Returns the tokens in `tokens` that stay valid, and prompts if there is no `choice` yet. Fails if a chosen name is
+/// not in `tokens`. `are_current` means that `tokens` comes from the board's current data rather than from the snapshot.
+pub(super) fn select(choice: Option<String>, tokens: &[String], are_current: bool) -> CliResult<Vec<String>> {
+    let names: Vec<String> = match choice.or_else(|| prompt_for_tokens(tokens)).as_deref().map(input::unquote)
+    {
+        // Tokens from an old snapshot may have been revoked since, so by default they are dropped.
+        None if !are_current => Vec::new(),
+        Some(none) if tokens.is_empty() || none.eq_ignore_ascii_case("none") => Vec::new(),
+        Some(names) if !names.is_empty() && !names.eq_ignore_ascii_case("all") => {
+            input::split_words(names).map(str::to_owned).collect()
         }
-        Ok(())
-    }
-
-    /// Returns the tokens in `tokens` that stay valid. Fails if a chosen name is not in `tokens`. `are_current` means
-    /// that `tokens` comes from the board's current data rather than from the snapshot.
-    pub(super) fn select(&self, tokens: &[String], are_current: bool) -> CliResult<Vec<String>> {
-        if tokens.is_empty() {
-            return Ok(Vec::new());
+        _ => tokens.to_vec(),
+    };
+    match names.iter().find(|name| !tokens.contains(name)) {
+        Some(name) => {
+            Err(format!("unknown access token {name}. The tokens are: {}", tokens.join(", ")).into())
         }
-        let given = self.input.clone().or_else(|| prompt_for_tokens(tokens));
-        match given.as_deref().map(input::unquote) {
-            // Tokens from an old snapshot may have been revoked since, so by default they are dropped.
-            None => Ok(if are_current { tokens.to_vec() } else { Vec::new() }),
-            Some(all) if all.is_empty() || all.eq_ignore_ascii_case("all") => Ok(tokens.to_vec()),
-            Some(none) if none.eq_ignore_ascii_case("none") => Ok(Vec::new()),
-            Some(names) => {
-                let names: Vec<String> = input::split_words(names).map(str::to_owned).collect();
-                match names.iter().find(|name| !tokens.contains(name)) {
-                    Some(unknown) => {
-                        Err(format!("unknown access token {unknown}. The tokens are: {}", tokens.join(", "))
-                            .into())
-                    }
-                    None => Ok(names),
-                }
-            }
-        }
+        None => Ok(names),
     }
 }
 
-/// Prompts for the tokens to keep. Returns `None` if there is no terminal.
+/// Prompts for the tokens to keep. Returns `None` if there are no tokens or there is no terminal.
 fn prompt_for_tokens(tokens: &[String]) -> Option<String> {
+    let list = Some(tokens).filter(|tokens| !tokens.is_empty())?.join(", ");
     prompt::read_reply(&format!(
-        "Access tokens: {}. Which should stay valid? [all, none, or names; default: all]",
-        tokens.join(", ")
+        "Access tokens: {list}. Which should stay valid? [all, none, or names; default: all]"
     ))
 }
 
@@ -63,12 +50,8 @@ mod tests {
     #[test]
     fn names_as_typed() {
         let tokens = ["laptop", "phone"].map(str::to_owned);
-        let of = |given: &str| {
-            TokenChoice { input: Some(String::from(given)) }
-                .select(&tokens, false)
-                .map(|names| names.join(" "))
-                .ok()
-        };
+        let of =
+            |given: &str| select(Some(given.to_owned()), &tokens, false).map(|names| names.join(" ")).ok();
         assert_eq!(of("all").as_deref(), Some("laptop phone"));
         assert_eq!(of("").as_deref(), Some("laptop phone"));
         assert_eq!(of("None").as_deref(), Some(""));

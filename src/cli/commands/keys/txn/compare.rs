@@ -14,15 +14,22 @@ pub(super) fn parse(line: &[u8]) -> CliResult<Compare> {
         return Err(invalid(format!("malformed comparison: {printable}")));
     };
     let target = String::from_utf8_lossy(&line[..open]);
-    let parts = CompareParts::parse(&line[open + 1..]);
-    let CompareParts { key: Some(key), operator: Some(operator), value: Some(value) } = parts else {
-        return Err(invalid(format!("malformed comparison: {printable}; got {target}{}", parts.describe())));
+    // The rest has the form `"key") = "value"`. If one part is malformed, it and all later parts are empty.
+    let (key, rest) = go::unquote(line[open + 1..].trim_ascii_start()).unwrap_or_default();
+    let rest = rest.strip_prefix(b")").and_then(skip_whitespace).unwrap_or_default();
+    let (operator, rest) = rest.split_at(rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len()));
+    let operator = String::from_utf8_lossy(operator);
+    let Some((value, _)) = skip_whitespace(rest).and_then(go::unquote) else {
+        let key = go::quote(&key);
+        return Err(invalid(format!(
+            "malformed comparison: {printable}; got {target}({key}) {operator} \"\""
+        )));
     };
     let Some((target, operand)) = operand(&target, &value) else {
         return Err(invalid(format!("malformed comparison: {printable} (unknown target {target})")));
     };
     let operand = operand.ok_or_else(|| invalid(format!("invalid txn compare request: {printable}")))?;
-    let result = match operator.as_str() {
+    let result = match &*operator {
         "=" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
@@ -46,36 +53,6 @@ fn operand(target: &str, value: &[u8]) -> Option<(CompareTarget, Option<CompareO
         "lease" => (CompareTarget::Lease, lease.map(CompareOperand::Lease)),
         _ => return None,
     })
-}
-
-/// The part after the opening parenthesis, as far as it can be parsed: `"key") = "value"`.
-#[derive(Default)]
-struct CompareParts {
-    key: Option<Vec<u8>>,
-    operator: Option<String>,
-    value: Option<Vec<u8>>,
-}
-
-impl CompareParts {
-    fn parse(text: &[u8]) -> CompareParts {
-        let mut parts = CompareParts::default();
-        let Some((key, rest)) = go::unquote(text.trim_ascii_start()) else { return parts };
-        parts.key = Some(key);
-        let Some(rest) = rest.strip_prefix(b")").and_then(skip_whitespace) else { return parts };
-        let end = rest.iter().position(u8::is_ascii_whitespace).unwrap_or(rest.len());
-        if end == 0 {
-            return parts;
-        }
-        parts.operator = Some(String::from_utf8_lossy(&rest[..end]).into());
-        parts.value = skip_whitespace(&rest[end..]).and_then(go::unquote).map(|(value, _)| value);
-        parts
-    }
-
-    fn describe(&self) -> String {
-        let text = |part: &Option<Vec<u8>>| go::quote(part.as_deref().unwrap_or_default());
-        let operator = self.operator.as_deref().unwrap_or_default();
-        format!("({}) {operator} {}", text(&self.key), text(&self.value))
-    }
 }
 
 /// Skips whitespace. Returns `None` if there is none.

@@ -13,7 +13,7 @@ use clap::Args;
 use solder_client::rpc::TxnRequest;
 
 use self::script::Script;
-use crate::{CliError, CliResult, Output, Response, Session, go};
+use crate::{CliError, CliResult, Response, Session, go};
 
 #[derive(Args)]
 pub(crate) struct TxnArgs {
@@ -35,12 +35,7 @@ pub(crate) async fn run(args: TxnArgs, session: &Session) -> CliResult {
         }
     };
     let is_file = args.file.is_some() || is_file(io::stdin());
-    let script = Script::new(input, args.interactive, is_file);
-    let request = read(script, &mut |prompt| {
-        if args.interactive {
-            Output::new().line(prompt);
-        }
-    })?;
+    let request = read(Script::new(input, args.interactive, is_file))?;
     let response = session.client.txn(&request).await?;
     session.print(&Response::Txn(&response))
 }
@@ -53,17 +48,13 @@ fn is_file(input: io::Stdin) -> bool {
 
 /// Parses a transaction without contacting a server. The error explains why the text is invalid.
 pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
-    let script = Script::new(Box::new(text), false, false);
-    read(script, &mut |_| ()).map_err(|failure| failure.message.unwrap_or_default())
+    read(Script::new(Box::new(text), false, false)).map_err(|failure| failure.message.unwrap_or_default())
 }
 
-fn read(mut script: Script<'_>, prompt: &mut dyn FnMut(&str)) -> CliResult<TxnRequest> {
-    prompt("compares:");
-    let compare = script.part(compare::parse)?;
-    prompt("success requests (get, put, del):");
-    let success = script.part(operation::parse)?;
-    prompt("failure requests (get, put, del):");
-    let failure = script.part(operation::parse)?;
+fn read(mut script: Script<'_>) -> CliResult<TxnRequest> {
+    let compare = script.part("compares:", compare::parse)?;
+    let success = script.part("success requests (get, put, del):", operation::parse)?;
+    let failure = script.part("failure requests (get, put, del):", operation::parse)?;
     Ok(TxnRequest { compare, success, failure })
 }
 
@@ -74,7 +65,7 @@ mod tests {
     use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp};
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
-        read(Script::new(Box::new(text.as_bytes()), false, false), &mut |_| ()).map_err(|failure| {
+        read(Script::new(Box::new(text.as_bytes()), false, false)).map_err(|failure| {
             (failure.status, failure.message.expect("a reason").replacen("Error: ", "", 1))
         })
     }
@@ -114,8 +105,7 @@ mod tests {
             assert_eq!(parsed(text).as_ref(), Ok(&whole), "{text:?}");
         }
         // Editors strip the empty lines at the end of a file.
-        let file =
-            |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true), &mut |_| ()).ok();
+        let file = |text: &'static str| read(Script::new(Box::new(text.as_bytes()), false, true)).ok();
         assert_eq!(file("\nput a b"), parsed("\nput a b\n\n\n").ok());
         assert_eq!(file("mod(\"k\") = \"1\""), None, "no operation at all");
     }

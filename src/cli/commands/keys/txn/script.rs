@@ -25,8 +25,11 @@ impl<'a> Script<'a> {
         Script { lines, lookahead: VecDeque::new(), is_interactive, is_file, parts_read: 0 }
     }
 
-    /// Parses the next part: the lines up to an empty one.
-    pub(super) fn part<T>(&mut self, parse: impl Fn(&[u8]) -> CliResult<T>) -> CliResult<Vec<T>> {
+    /// Parses the next part: the lines up to an empty one. Prints `prompt` first if the input is interactive.
+    pub(super) fn part<T>(&mut self, prompt: &str, parse: fn(&[u8]) -> CliResult<T>) -> CliResult<Vec<T>> {
+        if self.is_interactive {
+            outln!("{prompt}");
+        }
         self.parts_read += 1;
         let may_end = self.parts_read > 2 || self.parts_read == 2 && self.is_file;
         let mut items = Vec::new();

@@ -2,6 +2,8 @@
 
 use std::{ffi::OsString, os::unix::ffi::OsStringExt as _};
 
+use solder_base::input::closing_quote;
+
 use crate::go;
 
 /// Returns `None` for an invalid escape sequence. A quote that is never closed is ignored.
@@ -53,16 +55,6 @@ pub(super) fn open_quote(line: &str) -> Option<char> {
 pub(super) fn closes(line: &str, quote: char) -> bool {
     closing_quote(line.as_bytes(), quote).is_some_and(|end| {
         line[end + 1..].chars().next().is_none_or(|after| after.is_whitespace() || after == ')')
-    })
-}
-
-/// The index of the closing quote. `text` starts after the opening quote.
-fn closing_quote(text: &[u8], quote: char) -> Option<usize> {
-    let mut is_escaped = false;
-    text.iter().position(|byte| {
-        let ends = char::from(*byte) == quote && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped && quote == '"';
-        ends
     })
 }
 

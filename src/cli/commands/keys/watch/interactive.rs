@@ -6,6 +6,7 @@ use clap::Parser;
 use futures_lite::FutureExt as _;
 use smol::channel::{Receiver, Sender, bounded};
 use smol::{LocalExecutor, Unblock, io::AsyncBufReadExt as _};
+use solder_base::signal::returning;
 
 use super::{DefaultRange, Hook, WatchOpArgs, Watcher};
 use crate::{CliError, CliResult, Session, Status, commands::keys::txn::words};
@@ -100,12 +101,8 @@ impl<'a> Watches<'a, '_> {
 async fn follow(mut watcher: Watcher<'_>, session: &Session, progress_requests: Receiver<()>) -> CliResult {
     loop {
         let message = async { watcher.step(session).await.map(Some) };
-        let progress = async {
-            match progress_requests.recv().await {
-                Ok(()) => Ok(None),
-                Err(_) => futures_lite::future::pending().await,
-            }
-        };
+        // The channel stays open, because `Watches` keeps the sender for as long as this task runs.
+        let progress = returning(progress_requests.recv(), Ok(None));
         match message.or(progress).await? {
             Some(response) if response.canceled => return Ok(()),
             Some(_) => {}

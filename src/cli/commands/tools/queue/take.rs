@@ -252,7 +252,7 @@ impl Worker<'_> {
     /// Runs the command for the job, or prints the job if there is no command.
     async fn execute(&self, job: &Job, lease: &LeaseState) -> Result<(), WorkerError> {
         if self.args.command.is_empty() {
-            Output::new().bytes(&self.session.format_line(&job.stored.value));
+            Output::new().bytes(&self.session.style.line(&job.stored.value));
             return Ok(());
         }
         let unusable =
