@@ -56,10 +56,16 @@ fn spawn_connection(shared: &Rc<Shared>, socket: Async<TcpStream>, address: Sock
 
 async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: SocketAddr, is_tls: bool) {
     let timeout = shared.limits.greeting_timeout;
-    let result = with_timeout(timeout, handshake(&shared, socket, is_tls)).await;
+    let handshake = async {
+        configure_socket(&socket, shared.limits.ack_timeout)?;
+        let mut stream = if is_tls { shared.accept_tls(socket).await? } else { PeerStream::Plain(socket) };
+        read_greeting(&mut stream).await.map(|theirs| (stream, theirs))
+    };
+    let result = with_timeout(timeout, handshake).await;
     let result = result
         .unwrap_or_else(|| Err(io::Error::new(ErrorKind::TimedOut, "timed out waiting for the greeting")));
-    let release_slot = || remove_pending(&shared, id);
+    // A connection that is no longer pending cannot be evicted.
+    let release_slot = || shared.pending.borrow_mut().remove(id).into_iter().for_each(smol::Task::detach);
     match result {
         Err(error) => {
             release_slot();
@@ -92,24 +98,6 @@ async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: S
             release_slot();
         }
     }
-}
-
-/// Stops counting a connection as pending, so that it can no longer be evicted.
-fn remove_pending(shared: &Shared, id: u64) {
-    if let Some(task) = shared.pending.borrow_mut().remove(id) {
-        task.detach();
-    }
-}
-
-async fn handshake(
-    shared: &Shared,
-    socket: Async<TcpStream>,
-    is_tls: bool,
-) -> io::Result<(PeerStream, Greeting)> {
-    configure_socket(&socket, shared.limits.ack_timeout)?;
-    let mut stream = if is_tls { shared.accept_tls(socket).await? } else { PeerStream::Plain(socket) };
-    let theirs = read_greeting(&mut stream).await?;
-    Ok((stream, theirs))
 }
 
 /// Accepts or rejects a member's urgent or bulk connection. If it is accepted, runs its session.

@@ -216,9 +216,8 @@ impl Peers {
         let is_new = !shared.peers.borrow().contains_key(&member.id);
         let peer = shared.get_or_add_peer(member.id);
         let was_guest = peer.is_guest.replace(false);
-        if !peer.keep_alive.replace(member.keep_alive) {
-            peer.keep_alive_since.set(Instant::now());
-        }
+        let since = peer.keep_alive_since.get().unwrap_or_else(Instant::now);
+        peer.keep_alive_since.set(member.keep_alive.then_some(since));
         peer.set_incarnation(member.incarnation);
         peer.set_key(member.key);
         peer.is_voter.set(member.is_voter);

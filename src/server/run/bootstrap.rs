@@ -49,11 +49,12 @@ pub(super) fn start_mode(
     }
     if !others.is_empty() {
         let client = MemberListClient::new(settings.peer_tls.clone().map(Tls::Files), SystemTime::now)?;
-        let poller = PeerPoller { client, other_boards: others };
+        // Asks all other boards concurrently. Returns a member list or an error for each.
+        let poll_all = async || join_all(others.iter().map(|urls| client.fetch(urls, REQUEST_TIMEOUT))).await;
         if settings.joins_existing {
-            return waiting.serve_during(poller.join(settings, options, waiting));
+            return waiting.serve_during(join(poll_all, settings, options, waiting));
         }
-        async_io::block_on(poller.check_may_found(options))?;
+        check_may_found(options, async_io::block_on(poll_all()))?;
     }
     Ok(options.start.clone())
 }
@@ -64,66 +65,52 @@ fn other_boards(settings: &Settings) -> Result<Vec<Vec<PeerUrl>>, String> {
     other_boards.map(|(_, urls)| urls.iter().map(|url| PeerUrl::parse(url)).collect()).collect()
 }
 
-/// Requests the member list from the other boards in --initial-cluster.
-struct PeerPoller {
-    client: MemberListClient,
-    other_boards: Vec<Vec<PeerUrl>>,
+/// Fails if a response shows that this board must not found the cluster.
+fn check_may_found(options: &Options, responses: Vec<Result<MemberList, String>>) -> Result<(), ServeError> {
+    for response in responses {
+        match response {
+            Ok(list) => member::check_founding(options, &list).map_err(ServeError::unknown_member)?,
+            Err(error) => log::debug!("a member did not respond before the first start: {error}"),
+        }
+    }
+    Ok(())
 }
 
-impl PeerPoller {
-    /// Asks all other boards concurrently. Returns a member list or an error for each.
-    async fn poll_all(&self) -> Vec<Result<MemberList, String>> {
-        join_all(self.other_boards.iter().map(|urls| self.client.fetch(urls, REQUEST_TIMEOUT))).await
-    }
-
-    /// Fails if a response shows that this board must not found the cluster.
-    async fn check_may_found(self, options: &Options) -> Result<(), ServeError> {
-        for response in self.poll_all().await {
-            match response {
-                Ok(list) => member::check_founding(options, &list).map_err(ServeError::unknown_member)?,
-                Err(error) => log::debug!("a member did not respond before the first start: {error}"),
+/// Polls the other boards until one of them lists this board as a member.
+async fn join(
+    poll_all: impl AsyncFn() -> Vec<Result<MemberList, String>>,
+    settings: &Settings,
+    options: &Options,
+    waiting: &WaitingServer<'_>,
+) -> Result<Bootstrap, ServeError> {
+    let started_at = Instant::now();
+    let (mut rejected_at, mut logged_at) = (None, None::<Instant>);
+    loop {
+        let mut errors = Vec::new();
+        let mut rejection = None;
+        for response in poll_all().await {
+            // The outer result says whether the board responded. The inner result says whether its list admits this
+            // board, and `None` means that the responding member has no list yet.
+            match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
+                Ok(Ok(Some(start_mode))) => return Ok(start_mode),
+                Ok(Ok(None)) => errors.push("a member has not received the member list yet".to_owned()),
+                Ok(Err(reason)) => rejection = Some(reason),
+                Err(error) => errors.push(error),
             }
         }
-        Ok(())
-    }
-
-    /// Polls the other boards until one of them lists this board as a member.
-    async fn join(
-        self,
-        settings: &Settings,
-        options: &Options,
-        waiting: &WaitingServer<'_>,
-    ) -> Result<Bootstrap, ServeError> {
-        let started_at = Instant::now();
-        let (mut rejected_at, mut logged_at) = (None, None::<Instant>);
-        loop {
-            let mut errors = Vec::new();
-            let mut rejection = None;
-            for response in self.poll_all().await {
-                // The outer result says whether the board responded. The inner result says whether its list admits this
-                // board, and `None` means that the responding member has no list yet.
-                match response.map(|list| find_own_member(options, &settings.initial_cluster, &list)) {
-                    Ok(Ok(Some(start_mode))) => return Ok(start_mode),
-                    Ok(Ok(None)) => errors.push("a member has not received the member list yet".to_owned()),
-                    Ok(Err(reason)) => rejection = Some(reason),
-                    Err(error) => errors.push(error),
-                }
+        let errors = errors.join("; ");
+        waiting.set_reason(&errors);
+        if let Some(reason) = rejection {
+            if rejected_at.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
+                return Err(ServeError::unknown_member(reason));
             }
-            let errors = errors.join("; ");
-            waiting.set_reason(&errors);
-            if let Some(reason) = rejection {
-                if rejected_at.get_or_insert_with(Instant::now).elapsed() >= REJECTION_TIMEOUT {
-                    return Err(ServeError::unknown_member(reason));
-                }
-            } else if started_at.elapsed() >= JOIN_TIMEOUT {
-                let advice =
-                    "Check that a member is running, and that the URLs in --initial-cluster are correct";
-                return Err(format!("cannot fetch cluster info from peer urls: {errors}. {advice}").into());
-            } else if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                logged_at = Some(Instant::now());
-                log::warn!("waiting for a member of the cluster to send the list of members: {errors}");
-            }
-            Timer::after(RETRY_DELAY).await;
+        } else if started_at.elapsed() >= JOIN_TIMEOUT {
+            let advice = "Check that a member is running, and that the URLs in --initial-cluster are correct";
+            return Err(format!("cannot fetch cluster info from peer urls: {errors}. {advice}").into());
+        } else if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            logged_at = Some(Instant::now());
+            log::warn!("waiting for a member of the cluster to send the list of members: {errors}");
         }
+        Timer::after(RETRY_DELAY).await;
     }
 }

@@ -34,41 +34,18 @@ pub(super) struct StartupPlan {
 }
 
 /// Prepares the member's startup. Blocks while it waits for other boards. An error is one line that includes the fix.
-pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Result<StartupPlan, ServeError> {
-    let options = options::member_options(settings);
-    match &settings.network {
-        Some(network) => prepare_dynamic(settings, options, network, waiting),
-        None => prepare_static(settings, options, waiting),
-    }
-}
-
-/// For members of --initial-cluster, which use certificate files or no TLS.
-fn prepare_static(
-    settings: &Settings,
-    mut options: member::Options,
-    waiting: &WaitingServer<'_>,
-) -> Result<StartupPlan, ServeError> {
-    options.start = bootstrap::start_mode(settings, &options, waiting)?;
-    let tls = settings.peer_tls.clone().map(Tls::Files);
-    // Lock the data directory only now, so that a rejected board leaves no directory behind.
-    let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
-    let listen = settings.listen_peer.clone();
-    Ok(StartupPlan { dir_lock, options, trust: None, tls, listen, founding: None, ignored_url: None })
-}
-
-/// For boards that generate their own keys. Falls back to `prepare_static` if the board has no certificate.
+///
+/// A board without a network configuration or without a certificate uses `prepare_static`. For boards that generate
+/// their own keys:
 ///
 /// 1. If the board has both data and a join URL, decide whether it keeps the data (see `foreign_data`).
 /// 2. Check whether the keys were copied from another board. A board without data discards such keys.
 /// 3. Apply --force-new-cluster. It can replace the keys, so it runs before they are opened.
 /// 4. Without data, join by the URL, unless an earlier attempt has already made this board the founder.
 /// 5. As the founder, create the CA and bootstrap the cluster.
-fn prepare_dynamic(
-    settings: &Settings,
-    mut options: member::Options,
-    network: &PeerNetwork,
-    waiting: &WaitingServer<'_>,
-) -> Result<StartupPlan, ServeError> {
+pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Result<StartupPlan, ServeError> {
+    let mut options = options::member_options(settings);
+    let Some(network) = &settings.network else { return prepare_static(settings, options, waiting) };
     let tls_dir = member::tls_dir(&settings.data_dir);
     // `--discovery mdns` only announces this board. It names no cluster to join.
     let url = settings.discovery.as_ref().filter(|url| url.discovery != Discovery::AnnounceOnly);
@@ -129,6 +106,20 @@ fn prepare_dynamic(
     options.uses_board_keys = true;
     let (tls, listen) = (Some(Tls::Board(tls_dir)), network.listen.clone());
     Ok(StartupPlan { dir_lock, options, trust, tls, listen, founding, ignored_url })
+}
+
+/// For members of --initial-cluster, which use certificate files or no TLS.
+fn prepare_static(
+    settings: &Settings,
+    mut options: member::Options,
+    waiting: &WaitingServer<'_>,
+) -> Result<StartupPlan, ServeError> {
+    options.start = bootstrap::start_mode(settings, &options, waiting)?;
+    let tls = settings.peer_tls.clone().map(Tls::Files);
+    // Lock the data directory only now, so that a rejected board leaves no directory behind.
+    let dir_lock = member::lock_data_dir(&settings.data_dir).map_err(|error| error.to_string())?;
+    let listen = settings.listen_peer.clone();
+    Ok(StartupPlan { dir_lock, options, trust: None, tls, listen, founding: None, ignored_url: None })
 }
 
 /// Blocks until the cluster admits this board or makes it the founder. Tells clients why it is waiting.

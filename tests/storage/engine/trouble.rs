@@ -211,12 +211,12 @@ fn defragmenting_right_after_a_compaction_gives_its_room() {
         }
         // This flushes the values.
         member.compact(member.header().revision, true).await.unwrap();
-        assert!(member.maintenance().status().await.unwrap().db_size_bytes > 3_000_000);
+        assert!(member.maintenance().status().db_size_bytes > 3_000_000);
         let delete = DeleteRangeRequest { range: KeyRange::all(), prev_kv: false };
         member.propose(Command::DeleteRange(delete)).await.unwrap();
         member.compact(member.header().revision, false).await.unwrap();
         member.maintenance().defragment().await.unwrap();
-        let size = member.maintenance().status().await.unwrap().db_size_bytes;
+        let size = member.maintenance().status().db_size_bytes;
         assert!(size < 500_000, "{size} bytes are left");
     });
 }
@@ -242,7 +242,7 @@ fn no_put_exceeds_the_quota() {
         assert!(member.propose(Command::DeleteRange(delete)).await.is_ok(), "what gives room is taken");
         member.compact(member.header().revision, true).await.unwrap();
         polled_all_the_time(member.maintenance().defragment()).await.unwrap();
-        let size = member.maintenance().status().await.unwrap().db_size_bytes;
+        let size = member.maintenance().status().db_size_bytes;
         assert!(size < 1 << 20, "the status after defragmenting says {size} bytes");
         let disarm = AlarmRequest { action: AlarmAction::Deactivate, member: own.0, kind: own.1 };
         assert_eq!(member.maintenance().change_alarm(disarm).await, Ok(Some(disarm)));

@@ -202,7 +202,7 @@ impl Controller {
             self.poll_persistence(&mut timer);
             self.poll_publisher(&mut timer);
         }
-        self.wakeup = timer.next();
+        self.wakeup = timer.next;
         std::mem::take(&mut self.effects)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Checks deadlines against the current time, and remembers the earliest one that is still ahead.
 pub(super) struct Deadlines {
     pub(super) now: Duration,
-    next: Option<Duration>,
+    pub(super) next: Option<Duration>,
 }
 
 impl Deadlines {
@@ -19,9 +19,5 @@ impl Deadlines {
             self.next = Some(self.next.map_or(at, |next| next.min(at)));
         }
         at <= self.now
-    }
-
-    pub(super) fn next(&self) -> Option<Duration> {
-        self.next
     }
 }

@@ -317,7 +317,8 @@ fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
              snapshot or from its peers"
         ))
     };
-    let FormatHeader { format } = toml::from_str(text).map_err(|error| damaged(one_line(&error)))?;
+    let malformed = |error: toml::de::Error| damaged(error.message().replace('\n', " "));
+    let FormatHeader { format } = toml::from_str(text).map_err(malformed)?;
     if format != FORMAT {
         return Err(OpenError(format!(
             "{} has format {format}, but this version of Solder supports format {FORMAT}. Install the \
@@ -325,7 +326,7 @@ fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
             path.display()
         )));
     }
-    let written: IdentityFile = toml::from_str(text).map_err(|error| damaged(one_line(&error)))?;
+    let written: IdentityFile = toml::from_str(text).map_err(malformed)?;
     let id = |name: &str, text: &str| match u64::from_str_radix(text, 16) {
         Ok(id) if id != 0 => Ok(id),
         _ => Err(damaged(format!("{name} {text:?} is not a valid ID"))),
@@ -353,10 +354,6 @@ fn parse_starts(written: &[String]) -> Option<StartHistory> {
         Some(ProcessStart { number: number(count)?, mark: number(mark)? })
     };
     written.iter().map(start).collect::<Option<Vec<_>>>().map(StartHistory::new)
-}
-
-fn one_line(error: &toml::de::Error) -> String {
-    error.message().replace('\n', " ")
 }
 
 fn create_data_dir(path: &Path) -> Result<(), OpenError> {

@@ -50,11 +50,9 @@ impl MaintenanceHandle<'_> {
         let begin = self.engine.query(move |store_thread| {
             let cursor = SnapshotCursor::begin(store_thread.store(), content)?;
             let pin = store_thread.pin(cursor.pinned());
-            Ok(PinnedSnapshotCursor { cursor, pin })
+            Ok((cursor, pin))
         });
-        let remaining = begin.await?;
-        let remaining_bytes = remaining.cursor.remaining_bytes();
-        Ok(SnapshotReader { engine: self.engine.clone(), remaining: Some(remaining), remaining_bytes })
+        Ok(SnapshotReader { engine: self.engine.clone(), remaining: Some(begin.await?) })
     }
 
     /// Returns the alarm that was changed, if any.
@@ -89,8 +87,8 @@ impl MaintenanceHandle<'_> {
         within(timeout, elected).await.ok_or(Error::TransferTimeout)
     }
 
-    pub async fn status(self) -> Result<Status, Error> {
-        Ok(self.engine.with_core(|core| {
+    pub fn status(self) -> Status {
+        self.engine.with_core(|core| {
             let (node, metrics) = (core.replica.node(), core.metrics());
             Status {
                 db_size_bytes: metrics.db_file_bytes,
@@ -103,7 +101,7 @@ impl MaintenanceHandle<'_> {
                 is_learner: core.is_learner(core.id()),
                 alarms: core.active_alarms(),
             }
-        }))
+        })
     }
 }
 
@@ -111,19 +109,13 @@ impl MaintenanceHandle<'_> {
 pub struct SnapshotReader {
     engine: Rc<Engine>,
     /// `None` after an error, or if a `next` future was dropped.
-    remaining: Option<PinnedSnapshotCursor>,
-    remaining_bytes: u64,
-}
-
-struct PinnedSnapshotCursor {
-    cursor: SnapshotCursor,
-    pin: HistoryPin,
+    remaining: Option<(SnapshotCursor, HistoryPin)>,
 }
 
 impl SnapshotReader {
-    /// An estimate of the bytes that are still to come; 0 only at the end.
+    /// An estimate of the bytes that are still to come; 0 only at the end, or after `next` has failed.
     pub fn remaining_bytes(&self) -> u64 {
-        self.remaining_bytes
+        self.remaining.as_ref().map_or(0, |(cursor, _)| cursor.remaining_bytes())
     }
 
     /// Returns the next chunk of at most 32 KiB, or `None` once the snapshot is complete.
@@ -132,14 +124,13 @@ impl SnapshotReader {
     /// error, or after a call whose future was dropped.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Error> {
         loop {
-            let mut remaining = self.remaining.take().ok_or(Error::Timeout)?;
+            let (mut cursor, pin) = self.remaining.take().ok_or(Error::Timeout)?;
             let read = self.engine.query(move |store_thread| {
-                store_thread.touch(&remaining.pin)?;
-                let chunk = snapshot::next_chunk(store_thread.store(), &mut remaining.cursor, CHUNK_BYTES)?;
-                Ok((chunk, remaining))
+                store_thread.touch(&pin)?;
+                let chunk = snapshot::next_chunk(store_thread.store(), &mut cursor, CHUNK_BYTES)?;
+                Ok((chunk, (cursor, pin)))
             });
             let (chunk, remaining) = read.await?;
-            self.remaining_bytes = remaining.cursor.remaining_bytes();
             self.remaining = Some(remaining);
             // In heavily compacted history, a chunk can be empty although more data follows.
             if chunk.as_ref().is_none_or(|chunk| !chunk.is_empty()) {

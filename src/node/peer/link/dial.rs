@@ -204,6 +204,9 @@ fn handle_failure(
 
 /// Connects and exchanges greetings, with a timeout. Succeeds only if the peer accepts. `resolved` is the result of
 /// `resolve`.
+///
+/// The peer's key is checked before anything is sent. In the response, a split by recovery and a wiped disk are
+/// reported in preference to the plain rejection that they cause.
 pub(crate) async fn connect(
     shared: &Shared,
     peer: &Peer,
@@ -211,46 +214,37 @@ pub(crate) async fn connect(
     url: &Url,
     resolved: io::Result<Vec<SocketAddr>>,
 ) -> Result<(PeerStream, Greetings), DialError> {
-    let timeout = shared.limits.greeting_timeout;
-    within(timeout, handshake(shared, peer, purpose, url, &resolved?)).await.ok_or(DialError::TimedOut)?
-}
-
-/// Connects, checks the peer's key before sending anything, and exchanges greetings. In the response, a split by
-/// recovery and a wiped disk are reported in preference to the plain rejection that they cause.
-async fn handshake(
-    shared: &Shared,
-    peer: &Peer,
-    purpose: Purpose,
-    url: &Url,
-    addresses: &[SocketAddr],
-) -> Result<(PeerStream, Greetings), DialError> {
-    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
-    let mut stream = match shared.connect(socket, url).await {
-        Err(error) if is_certificate_error(&error) && peer.has_key() => {
-            let has_left = Box::pin(has_new_ca(shared, peer, purpose, addresses)).await.unwrap_or(false);
-            return Err(if has_left { DialError::LeftCluster } else { error.into() });
+    let addresses = &resolved?;
+    let handshake = async {
+        let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
+        let mut stream = match shared.connect(socket, url).await {
+            Err(error) if is_certificate_error(&error) && peer.has_key() => {
+                let has_left = Box::pin(has_new_ca(shared, peer, purpose, addresses)).await.unwrap_or(false);
+                return Err(if has_left { DialError::LeftCluster } else { error.into() });
+            }
+            stream => stream?,
+        };
+        if !shared.key_matches(peer.id, &stream) {
+            let other = shared.member_with_key(stream.peer_keys());
+            stream::close_quietly(stream).await;
+            return Err(other.map_or(DialError::WrongKey, DialError::OtherMember));
         }
-        stream => stream?,
+        let ours = shared.greeting(peer.id, purpose, None);
+        write_greeting(&mut stream, &ours).await?;
+        let theirs = read_greeting(&mut stream).await?;
+        match greeting_check::check_response(&ours, &theirs) {
+            _ if greeting_check::is_split_by_recovery(&ours, &theirs) => Err(DialError::LeftCluster),
+            None if !peer.check_incarnation(theirs.incarnation) => Err(DialError::WipedDisk),
+            // The peer's `NotMember` is a result of its changed data directory, which it can see from this board's
+            // greeting.
+            Some(PeerRejection::NotMember) if greeting_check::is_wrong_incarnation(&theirs, &ours) => {
+                Err(DialError::WipedDisk)
+            }
+            None => Ok((stream, Greetings { ours, theirs })),
+            Some(reason) => Err(DialError::Rejected { reason, text: reason.describe(&ours, &theirs) }),
+        }
     };
-    if !shared.key_matches(peer.id, &stream) {
-        let other = shared.member_with_key(stream.peer_keys());
-        stream::close_quietly(stream).await;
-        return Err(other.map_or(DialError::WrongKey, DialError::OtherMember));
-    }
-    let ours = shared.greeting(peer.id, purpose, None);
-    write_greeting(&mut stream, &ours).await?;
-    let theirs = read_greeting(&mut stream).await?;
-    match greeting_check::check_response(&ours, &theirs) {
-        _ if greeting_check::is_split_by_recovery(&ours, &theirs) => Err(DialError::LeftCluster),
-        None if !peer.check_incarnation(theirs.incarnation) => Err(DialError::WipedDisk),
-        // The peer's `NotMember` is a result of its changed data directory, which it can see from this board's
-        // greeting.
-        Some(PeerRejection::NotMember) if greeting_check::is_wrong_incarnation(&theirs, &ours) => {
-            Err(DialError::WipedDisk)
-        }
-        None => Ok((stream, Greetings { ours, theirs })),
-        Some(reason) => Err(DialError::Rejected { reason, text: reason.describe(&ours, &theirs) }),
-    }
+    within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
 }
 
 /// Checks whether the peer was recovered without the CA key, and so has a new CA but still its own key. Exchanging

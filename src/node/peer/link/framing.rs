@@ -32,11 +32,8 @@ pub(crate) async fn read_frame(stream: &mut PeerStream, bytes_max: u32) -> io::R
     let length = Frame::length(&bytes, bytes_max).map_err(|error| invalid(&error))?;
     bytes.resize(length.unwrap_or(FRAME_HEADER_BYTES), 0);
     stream.read_exact(&mut bytes[FRAME_HEADER_BYTES..]).await?;
-    match Frame::decode(&bytes, bytes_max) {
-        Ok(Some((frame, _))) => Ok(frame),
-        Ok(None) => Err(invalid(&"the frame is truncated")),
-        Err(error) => Err(invalid(&error)),
-    }
+    let decoded = Frame::decode(&bytes, bytes_max).map_err(|error| invalid(&error))?;
+    decoded.map(|(frame, _)| frame).ok_or_else(|| invalid(&"the frame is truncated"))
 }
 
 pub(crate) async fn write_frame(stream: &mut PeerStream, frame: &Frame, bytes_max: u32) -> io::Result<()> {

@@ -13,6 +13,7 @@ use super::{connection::Connection, queue::SendQueue};
 use crate::peer::protocol::{CloseReason, Purpose};
 
 /// A send queue and the connections that can carry it. Only one connection at a time sends the queued messages.
+#[derive(Default)]
 pub(crate) struct Lane {
     pub(crate) purpose: Purpose,
     pub(crate) queue: RefCell<SendQueue>,
@@ -29,20 +30,13 @@ pub(crate) struct Lane {
 
 impl Lane {
     pub(super) fn new(purpose: Purpose, prefers_outbound: bool, queue_bytes_max: u64) -> Lane {
-        Lane {
-            purpose,
-            queue: RefCell::new(SendQueue::new(queue_bytes_max)),
-            connections: RefCell::default(),
-            sends_on: Cell::new(None),
-            prefers_outbound,
-            wake_dialer: Signal::new(),
-            redial_now: Signal::new(),
-        }
+        let queue = RefCell::new(SendQueue::new(queue_bytes_max));
+        Lane { purpose, queue, prefers_outbound, ..Lane::default() }
     }
 
     pub(crate) fn push(&self, message: PeerMessage) {
         self.queue.borrow_mut().push(message);
-        match self.active_connection() {
+        match self.connections.borrow().iter().find(|connection| self.sends_on(connection.id)) {
             Some(connection) => connection.wake_writer.notify(),
             None => self.wake_dialer.notify(),
         }
@@ -58,10 +52,6 @@ impl Lane {
 
     pub(crate) fn sends_on(&self, id: u64) -> bool {
         self.sends_on.get() == Some(id)
-    }
-
-    fn active_connection(&self) -> Option<Rc<Connection>> {
-        self.connections.borrow().iter().find(|connection| self.sends_on(connection.id)).cloned()
     }
 
     /// Adds a connection, closes older ones in the same direction, and chooses again which one to send on.

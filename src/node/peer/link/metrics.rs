@@ -15,7 +15,6 @@ pub struct PeerMetrics {
     pub bytes_sent: u64,
     pub bytes_received: u64,
     pub messages_sent: u64,
-    pub messages_received: u64,
     /// Writes to the socket. Each holds as many frames as were waiting.
     pub writes: u64,
     /// Messages that were dropped on this side.

@@ -33,12 +33,12 @@ use crate::peer::protocol::{CloseReason, Purpose, URGENT_BYTES_MAX, wire_bytes};
 use crate::peer::tls::PresentedKeys;
 
 /// Another member: its addresses, identity, two lanes and metrics.
+#[derive(Default)]
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) urls: RefCell<Vec<Url>>,
-    /// Keep the urgent connection open even when it is idle.
-    pub(crate) keep_alive: Cell<bool>,
-    pub(crate) keep_alive_since: Cell<Instant>,
+    /// Since when the urgent connection is kept open even when it is idle. `None` if it is not kept open.
+    pub(crate) keep_alive_since: Cell<Option<Instant>>,
     /// The random ID of the peer's data directory, or 0 if unknown. It never changes, because a board with a wiped disk
     /// gets a new member ID.
     pub(crate) incarnation: Cell<u64>,
@@ -64,7 +64,8 @@ pub(crate) struct Peer {
     /// Since when there has been an urgent connection without a break. `None` if there is none now.
     pub(super) active_since: Cell<Option<Instant>>,
     /// The time when the last urgent connection ended, or when this peer was added if there was none yet.
-    pub(super) inactive_since: Cell<Instant>,
+    /// `None` while there is an urgent connection.
+    pub(super) inactive_since: Cell<Option<Instant>>,
     /// Why the last attempts to connect failed, by address; see `reachability`.
     pub(super) failures: RefCell<Vec<(Url, String)>>,
     /// The peer's counters. `metrics` adds the derived values.
@@ -73,32 +74,13 @@ pub(crate) struct Peer {
 
 impl Peer {
     pub(super) fn new(id: NodeId, me: NodeId, queue_bytes_max: u64) -> Peer {
-        Peer {
-            id,
-            urls: RefCell::default(),
-            keep_alive: Cell::new(false),
-            keep_alive_since: Cell::new(Instant::now()),
-            incarnation: Cell::new(0),
-            memory: Cell::new(PeerMemory::NONE),
-            key: RefCell::default(),
-            is_voter: Cell::new(false),
-            keep_bulk_alive: Cell::new(false),
-            is_guest: Cell::new(false),
-            lanes: Purpose::LANES.map(|purpose| Lane::new(purpose, me < id, queue_bytes_max)),
-            dial_tasks: RefCell::default(),
-            last_bulk_append: Cell::new(None),
-            next_bulk_append: Cell::new(0),
-            reported_lost: Cell::new(false),
-            active_since: Cell::new(None),
-            inactive_since: Cell::new(Instant::now()),
-            failures: RefCell::default(),
-            counters: RefCell::default(),
-        }
+        let lanes = Purpose::LANES.map(|purpose| Lane::new(purpose, me < id, queue_bytes_max));
+        Peer { id, lanes, inactive_since: Cell::new(Some(Instant::now())), ..Peer::default() }
     }
 
     /// Tells whether to keep a connection even if there is nothing to send.
     pub(crate) fn keeps_alive(&self, purpose: Purpose) -> bool {
-        self.keep_alive.get() && (purpose == Purpose::Urgent || self.keep_bulk_alive.get())
+        self.keep_alive_since.get().is_some() && (purpose == Purpose::Urgent || self.keep_bulk_alive.get())
     }
 
     /// Takes the incarnation from the member table, which overrides an earlier greeting. 0: the table has none.

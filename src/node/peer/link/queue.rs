@@ -135,25 +135,19 @@ impl SendQueue {
 
 /// Tells whether a message always has only a few bytes.
 fn is_control(message: &PeerMessage) -> bool {
-    match message {
-        PeerMessage::Raft(envelope) => match &envelope.message {
-            Message::Append { entries, .. } | Message::Relay(RelayMessage::Entries { entries, .. }) => {
-                entries.is_empty()
-            }
-            Message::Propose { .. } | Message::ChangeMembers { .. } => false,
-            _ => true,
-        },
-        _ => false,
+    let PeerMessage::Raft(envelope) = message else { return false };
+    match &envelope.message {
+        Message::Append { entries, .. } | Message::Relay(RelayMessage::Entries { entries, .. }) => {
+            entries.is_empty()
+        }
+        Message::Propose { .. } | Message::ChangeMembers { .. } => false,
+        _ => true,
     }
 }
 
 fn same_kind(new: &PeerMessage, old: &PeerMessage) -> bool {
-    match (new, old) {
-        (PeerMessage::Raft(new), PeerMessage::Raft(old)) => {
-            discriminant(&new.message) == discriminant(&old.message)
-        }
-        _ => false,
-    }
+    let (PeerMessage::Raft(new), PeerMessage::Raft(old)) = (new, old) else { return false };
+    discriminant(&new.message) == discriminant(&old.message)
 }
 
 /// Tells whether a peer that gets `new` no longer needs `old`.

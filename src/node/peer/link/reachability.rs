@@ -22,15 +22,14 @@ pub struct PeerReachability {
 
 impl Peer {
     pub(crate) fn reachability(&self) -> PeerReachability {
-        let is_connected = self.active_since.get().is_some();
         let failures = self.failures.borrow();
         let reason = |url: &Url| failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone());
         let urls = self.urls.borrow();
         // Addresses that another board has taken are no longer dialled, but they still explain the failure.
         let reassigned = failures.iter().filter(|(at, _)| !urls.contains(at));
         let reassigned = reassigned.map(|(at, why)| (at.clone(), Some(why.clone())));
-        let disconnected_for = (!is_connected).then(|| self.inactive_since.get().elapsed());
-        let keep_alive_for = self.keep_alive.get().then(|| self.keep_alive_since.get().elapsed());
+        let disconnected_for = self.inactive_since.get().map(|since| since.elapsed());
+        let keep_alive_for = self.keep_alive_since.get().map(|since| since.elapsed());
         PeerReachability {
             id: self.id,
             disconnected_for,

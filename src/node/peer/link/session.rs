@@ -31,6 +31,8 @@ use crate::peer::protocol::{
 };
 use crate::peer::tls::{PeerStream, stream::send};
 
+const MISDIRECTED: &str = "a message with the wrong sender or recipient";
+
 /// Why a session ended.
 enum SessionEnd {
     /// This board ended it.
@@ -39,9 +41,8 @@ enum SessionEnd {
     ClosedByPeer,
     /// The other side sent `Bye`.
     Bye(CloseReason),
-    Malformed(FrameError),
-    /// A message that does not belong on this connection.
-    Misdirected,
+    /// The peer sent invalid input, which the text describes.
+    Malformed(String),
     /// The link failed.
     Io(io::Error),
 }
@@ -61,7 +62,8 @@ pub(crate) async fn run(
     is_outbound: bool,
     greetings: Greetings,
 ) {
-    let connection = shared.new_connection(is_outbound, &greetings, stream.peer_keys().cloned());
+    let id = shared.next_connection.replace(shared.next_connection.get() + 1);
+    let connection = Rc::new(Connection::new(id, is_outbound, &greetings, stream.peer_keys().cloned()));
     let theirs = greetings.theirs;
     let lane = peer.lane(theirs.purpose);
     let session = PeerSession { shared: &shared, peer: &peer, lane, connection: &connection };
@@ -87,6 +89,7 @@ impl PeerSession<'_> {
             self.connection.ping();
             if !was_connected {
                 self.peer.active_since.set(Some(Instant::now()));
+                self.peer.inactive_since.set(None);
                 log::info!("connected with member {}", self.peer.id);
             }
         }
@@ -146,16 +149,13 @@ impl PeerSession<'_> {
                 self.shared.local_id
             )),
             SessionEnd::Bye(reason) => log::debug!("member {id} closed the {purpose} connection: {reason:?}"),
-            SessionEnd::ClosedByPeer
-            | SessionEnd::ClosedLocally
-            | SessionEnd::Malformed(_)
-            | SessionEnd::Misdirected => {}
+            SessionEnd::ClosedByPeer | SessionEnd::ClosedLocally | SessionEnd::Malformed(_) => {}
         }
         if purpose != Purpose::Urgent || !is_last {
             return;
         }
         self.peer.active_since.set(None);
-        self.peer.inactive_since.set(Instant::now());
+        self.peer.inactive_since.set(Some(Instant::now()));
         if !matches!(end, SessionEnd::ClosedLocally) {
             log::info!("connection with member {id} lost");
         }
@@ -245,14 +245,10 @@ impl PeerSession<'_> {
 
     /// Appends a frame to `out`. Returns false if the frame is too large for the peer, and was dropped.
     fn encode(&self, frame: &Frame, out: &mut Vec<u8>) -> bool {
-        match frame.encode(out, self.connection.frame_bytes_max) {
-            Ok(()) => true,
-            Err(error) => {
-                self.peer.counters.borrow_mut().dropped += 1;
-                log::error!("cannot send a message to member {}: {error}", self.peer.id);
-                false
-            }
-        }
+        let Err(error) = frame.encode(out, self.connection.frame_bytes_max) else { return true };
+        self.peer.counters.borrow_mut().dropped += 1;
+        log::error!("cannot send a message to member {}: {error}", self.peer.id);
+        false
     }
 
     fn record_write(&self, bytes: usize, messages: u64) {
@@ -269,11 +265,7 @@ impl PeerSession<'_> {
     async fn read(&self, mut reader: ReadHalf<PeerStream>) -> SessionEnd {
         let mut buffer = ReadBuffer::new();
         let end = self.read_loop(&mut reader, &mut buffer).await;
-        let problem = match &end {
-            SessionEnd::Malformed(error) => error.to_string(),
-            SessionEnd::Misdirected => "a message with the wrong sender or recipient".to_owned(),
-            _ => return end,
-        };
+        let SessionEnd::Malformed(problem) = &end else { return end };
         self.peer.counters.borrow_mut().malformed += 1;
         let (id, purpose) = (self.peer.id, self.lane.purpose);
         self.shared.warn_throttled(&format!("member {id} sent {problem}. Closing its {purpose} connection"));
@@ -294,7 +286,7 @@ impl PeerSession<'_> {
                 return end;
             }
             if let Err(error) = buffer.reserve(bytes_max) {
-                return SessionEnd::Malformed(error);
+                return SessionEnd::Malformed(error.to_string());
             }
             match reader.read(buffer.spare()).await {
                 Ok(0) => return SessionEnd::ClosedByPeer,
@@ -309,9 +301,8 @@ impl PeerSession<'_> {
 
     async fn process_frames(&self, buffer: &mut ReadBuffer, bytes_max: u32) -> Result<(), SessionEnd> {
         let mut has_message = false;
-        while let Some((frame, length)) =
-            Frame::decode(buffer.unread(), bytes_max).map_err(SessionEnd::Malformed)?
-        {
+        let malformed = |error: FrameError| SessionEnd::Malformed(error.to_string());
+        while let Some((frame, length)) = Frame::decode(buffer.unread(), bytes_max).map_err(malformed)? {
             buffer.consumed += length;
             self.peer.record_start(self.connection);
             let is_for_inbox = matches!(frame, Frame::Message(_) | Frame::Reminder(_));
@@ -339,11 +330,10 @@ impl PeerSession<'_> {
 
     fn on_message(&self, message: PeerMessage, bytes: u64) -> Result<(), SessionEnd> {
         if message.endpoints() != (self.peer.id, self.shared.local_id) {
-            return Err(SessionEnd::Misdirected);
+            return Err(SessionEnd::Malformed(MISDIRECTED.into()));
         }
         // Messages are ignored once this board has ended the connection.
         if self.connection.close_reason().is_none() {
-            self.peer.counters.borrow_mut().messages_received += 1;
             self.connection.had_traffic.set(true);
             if let PeerMessage::Raft(envelope) = &message {
                 self.peer.record_message(envelope, self.shared.term_start.get());
@@ -371,7 +361,7 @@ impl PeerSession<'_> {
             | Frame::CaKey(_)
             | Frame::Certify(_)
             | Frame::CertifyListener(_)
-            | Frame::Certificate(_) => return Err(SessionEnd::Misdirected),
+            | Frame::Certificate(_) => return Err(SessionEnd::Malformed(MISDIRECTED.into())),
         }
         Ok(())
     }

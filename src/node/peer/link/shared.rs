@@ -19,10 +19,9 @@ use solder_base::input::Url;
 use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_core::raft::PeerMemory;
 
-use super::connection::Connection;
 use super::inbox::PeerInbox;
 use super::pending::PendingConnections;
-use super::{AcceptMetrics, Greetings, JoinHandler, Peer, PeerEvent};
+use super::{AcceptMetrics, JoinHandler, Peer, PeerEvent};
 use crate::peer::protocol::greeting_check::{self, CallerInfo};
 use crate::peer::protocol::{
     Greeting, JOINERS_MAX, LOOKUPS_MAX, Limits, ListedMember, MemberList, PeerRejection, Purpose,
@@ -65,7 +64,7 @@ pub(crate) struct Shared {
     pub(crate) lookups: Arc<Semaphore>,
     pub(crate) rng: RefCell<fastrand::Rng>,
     pub(crate) metrics: RefCell<AcceptMetrics>,
-    next_connection: Cell<u64>,
+    pub(super) next_connection: Cell<u64>,
     warned_at: Cell<Option<Instant>>,
     /// The refusals that were reported, one for each refusing member.
     reported_rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
@@ -250,16 +249,6 @@ impl Shared {
         if self.is_current(peer) && peer.is_guest.get() && peer.connections().is_empty() {
             self.peers.borrow_mut().remove(&peer.id);
         }
-    }
-
-    pub(crate) fn new_connection(
-        &self,
-        is_outbound: bool,
-        greetings: &Greetings,
-        presented: Option<PresentedKeys>,
-    ) -> Rc<Connection> {
-        let id = self.next_connection.replace(self.next_connection.get() + 1);
-        Rc::new(Connection::new(id, is_outbound, greetings, presented))
     }
 
     /// Handles a member's rejection of this board. Each non-transient reason is reported to the engine once.

@@ -70,7 +70,7 @@ pub(crate) const GREETING_HEAD_BYTES: usize = 10;
 const VERSIONS: RangeInclusive<u16> = 1..=1;
 
 /// The first message from each side of a connection. The module documentation describes the fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Greeting {
     pub min_version: u16,
     pub max_version: u16,
@@ -92,9 +92,10 @@ pub struct Greeting {
 }
 
 /// What a connection is for. The order of the variants is part of the wire format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, derive_more::Display)]
 pub enum Purpose {
     /// For messages that must not wait: votes, heartbeats, appends of ordinary size.
+    #[default]
     #[display("urgent")]
     Urgent,
     /// For messages that may take their time: catching up, and single large entries.
@@ -117,6 +118,10 @@ pub enum Purpose {
 impl Purpose {
     /// The purposes of long-lived connections between members.
     pub(in crate::peer) const LANES: [Purpose; 2] = [Purpose::Urgent, Purpose::Bulk];
+
+    /// Every purpose, indexed by its code in a greeting.
+    const ALL: [Purpose; 6] =
+        [Self::Urgent, Self::Bulk, Self::MemberList, Self::Join, Self::CaKey, Self::Certificate];
 }
 
 /// Why a connection is rejected. The numeric codes are part of the wire format.
@@ -290,17 +295,9 @@ impl Greeting {
             min_version: *VERSIONS.start(),
             max_version: *VERSIONS.end(),
             purpose,
-            refusal: None,
-            cluster: ClusterId(0),
-            from: NodeId(0),
-            to: NodeId(0),
             frame_bytes_max,
-            incarnation: 0,
-            your_incarnation: 0,
-            has_leader: false,
             reports_conditions: true,
-            start: ProcessStart::NONE,
-            memory: PeerMemory::NONE,
+            ..Greeting::default()
         }
     }
 
@@ -359,15 +356,7 @@ impl Greeting {
         if crc32fast::hash(fields) != checksum {
             return Err(GreetingError::Checksum);
         }
-        let purpose = match fields[14] {
-            0 => Purpose::Urgent,
-            1 => Purpose::Bulk,
-            2 => Purpose::MemberList,
-            3 => Purpose::Join,
-            4 => Purpose::CaKey,
-            5 => Purpose::Certificate,
-            code => return Err(GreetingError::Purpose(code)),
-        };
+        let purpose = *Purpose::ALL.get(usize::from(fields[14])).ok_or(GreetingError::Purpose(fields[14]))?;
         let (min_version, max_version) = (read_le(&fields[10..12]) as u16, read_le(&fields[12..14]) as u16);
         if min_version > max_version {
             return Err(GreetingError::Versions);

@@ -30,12 +30,6 @@ pub(crate) struct CallerInfo<'a> {
     pub(crate) has_guest_slot: bool,
 }
 
-impl CallerInfo<'_> {
-    fn incarnation_differs(&self, incarnation: u64) -> bool {
-        self.incarnation != 0 && self.incarnation != incarnation
-    }
-}
-
 /// Checks the greeting of a caller. The first failed check gives the reason.
 ///
 /// 1. Every caller needs a common protocol version and a certificate, if one is required. It must be of this cluster,
@@ -56,7 +50,7 @@ pub(crate) fn check_incoming(
         () if theirs.from == ours.from => PeerRejection::DuplicateId,
         () if caller.removed.contains(&theirs.from) => PeerRejection::Removed,
         () if caller.is_member && !caller.key_matches => PeerRejection::WrongKey,
-        () if caller.incarnation_differs(theirs.incarnation) => PeerRejection::WipedDisk,
+        () if caller.incarnation != 0 && caller.incarnation != theirs.incarnation => PeerRejection::WipedDisk,
         () if caller.is_member => return None,
         () if !caller.accepts_guests || theirs.from == NodeId(0) => PeerRejection::NotMember,
         () if !caller.key_matches => PeerRejection::WrongKey,

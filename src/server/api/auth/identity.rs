@@ -136,7 +136,7 @@ impl Api {
 }
 
 fn user(login: Login) -> Caller {
-    Caller::User(Box::new(UserSession::new(login)))
+    Caller::User(Box::new(UserSession { login, reads: Default::default() }))
 }
 
 fn unauthenticated(error: ApiError) -> Caller {

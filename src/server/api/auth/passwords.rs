@@ -59,11 +59,6 @@ impl PasswordChecker {
         self.run_on_worker(move || password::hash(&password, cost)).await?.map_err(ApiError::unknown)
     }
 
-    async fn verify(&self, password: String, hash: Option<PasswordHash>) -> ApiResult<bool> {
-        let cost = self.options.bcrypt_cost;
-        self.run_on_worker(move || password::verify(&password, hash.as_ref(), cost)).await
-    }
-
     async fn run_on_worker<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -158,21 +153,15 @@ impl Api {
             return Err(AuthError::NoPassword.into());
         }
         let hash = user.and_then(|user| user.password.clone());
-        if !passwords.verify(password.clone(), hash).await? {
+        let (attempt, cost) = (password.clone(), passwords.options.bcrypt_cost);
+        if !passwords.run_on_worker(move || password::verify(&attempt, hash.as_ref(), cost)).await? {
             passwords.attempts.borrow_mut().record_failure(client_ip, name, Instant::now());
-            self.log_wrong_password(name);
+            self.log_failed_login(client_ip, format_args!("a wrong password for user {name:?}"));
             return Err(AuthError::WrongPassword.into());
         }
         passwords.attempts.borrow_mut().record_success(client_ip, name);
         passwords.cache.borrow_mut().insert(name, &password, users.revision, Instant::now());
         Ok(users.revision)
-    }
-
-    fn log_wrong_password(&self, name: &str) {
-        if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
-            let ip = self.client_ip;
-            log::warn!("a client at {ip} sent a wrong password for user {name:?}{suppressed}");
-        }
     }
 }
 

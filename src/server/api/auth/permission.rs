@@ -34,12 +34,18 @@ use crate::api::{Api, key_rules, routes::Route};
 use crate::http::{Closed, Exchange, Requester, ResponseHead};
 
 /// The client of a request.
+///
+/// `Display` describes the client in log messages.
+#[derive(derive_more::Display)]
+#[display("a client without a credential")]
 pub(crate) enum Caller {
     /// Needs no credential.
     Trusted,
     /// Has sent a valid access token.
+    #[display("access token {}", _0.credential.token_name())]
     Access(Box<AccessGrant>),
     /// Is logged in as an etcd user.
+    #[display("user {}", _0.login.user)]
     User(Box<UserSession>),
     /// A client that needs a credential and has not sent a valid one. Holds the error to return.
     Unauthenticated(Box<ApiError>),
@@ -55,25 +61,10 @@ pub(crate) struct AccessGrant {
 pub(crate) struct UserSession {
     pub(crate) login: Login,
     /// The ranges that this request reads. The user needs read permission for them until the request ends.
-    reads: RefCell<Vec<KeyRange>>,
-}
-
-/// Describes the client in log messages.
-impl fmt::Display for Caller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Caller::Trusted | Caller::Unauthenticated(_) => f.write_str("a client without a credential"),
-            Caller::Access(grant) => write!(f, "access token {}", grant.credential.token_name()),
-            Caller::User(user) => write!(f, "user {}", user.login.user),
-        }
-    }
+    pub(super) reads: RefCell<Vec<KeyRange>>,
 }
 
 impl UserSession {
-    pub(crate) fn new(login: Login) -> UserSession {
-        UserSession { login, reads: RefCell::default() }
-    }
-
     /// Returns whether the login is still valid and the user may still read all ranges that this request reads.
     fn is_valid(&self, users: &AuthState) -> bool {
         let Login { user, auth_revision } = &self.login;
@@ -191,9 +182,13 @@ impl Api {
     }
 
     pub(crate) fn log_wrong_credential(&self, requester: &Requester<'_>) {
+        self.log_failed_login(requester.peer(), format_args!("a wrong or revoked credential"));
+    }
+
+    /// Logs what a client sent instead of a valid credential. The warning is rate-limited.
+    pub(super) fn log_failed_login(&self, client: impl fmt::Display, sent: fmt::Arguments<'_>) {
         if let Some(suppressed) = self.auth_log_limit.borrow_mut().try_acquire(Instant::now()) {
-            let peer = requester.peer();
-            log::warn!("a client at {peer} sent a wrong or revoked credential{suppressed}");
+            log::warn!("a client at {client} sent {sent}{suppressed}");
         }
     }
 

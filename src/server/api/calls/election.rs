@@ -10,7 +10,7 @@ use solder_base::signal::finished;
 use solder_base::types::{Bytes, Command, Error, KeyRange, LeaseId, PutRequest, Revision};
 use solder_client::rpc::{self, LeaderKey};
 use solder_core::store::RevRecord;
-use solder_node::member::{WatchId, WatchMessage, WatchRequest, WatchStream, WatchUpdate};
+use solder_node::member::{WatchId, WatchMessage, WatchRequest, WatchStream, into_events};
 use solder_node::recipes;
 
 use super::queue::{self, QueueEntry};
@@ -206,13 +206,9 @@ impl Observer<'_> {
     }
 
     fn apply_message(&mut self, WatchMessage { revision, payload, .. }: WatchMessage) -> Result<(), Error> {
-        let events = match payload {
-            WatchUpdate::Events(events) | WatchUpdate::Fragment(events) => events,
-            WatchUpdate::Progress => return Ok(()),
-            WatchUpdate::Compacted(_) => {
-                self.state = LeaderState::Unknown { is_local: false };
-                return self.watch();
-            }
+        let Some(events) = into_events(payload) else {
+            self.state = LeaderState::Unknown { is_local: false };
+            return self.watch();
         };
         for event in events {
             self.apply_record(&event.record, revision);

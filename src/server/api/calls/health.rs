@@ -8,10 +8,6 @@ use super::{
     UserRule,
 };
 
-fn needs() -> Needs {
-    Needs::of(Need::Authenticated).for_users(UserRule::NoLogin)
-}
-
 /// The empty service name means the whole server. No other name is known.
 fn status(request: &HealthCheckRequest) -> ServingStatus {
     if request.service.is_empty() { ServingStatus::Serving } else { ServingStatus::ServiceUnknown }
@@ -19,7 +15,7 @@ fn status(request: &HealthCheckRequest) -> ServingStatus {
 
 impl UnaryHandler for HealthCheckRequest {
     fn needs(&self) -> Needs {
-        needs()
+        Needs::of(Need::Authenticated).for_users(UserRule::NoLogin)
     }
 
     async fn serve(self, _: &Api, _: &Caller) -> HandlerResult<HealthCheckResponse> {
@@ -32,7 +28,7 @@ impl UnaryHandler for HealthCheckRequest {
 
 impl StreamHandler for HealthCheckRequest {
     fn needs(&self) -> Needs {
-        needs()
+        UnaryHandler::needs(self)
     }
 
     /// Sends the status once, because it never changes while the server responds.

@@ -49,17 +49,9 @@ impl UnaryHandler for rpc::LeaseTimeToLiveRequest {
     /// The remaining time of an unknown lease is -1.
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaseTimeToLiveResponse> {
         let found = api.member.leases().time_to_live(LeaseId(self.id), self.keys).await?;
-        let (header, id) = (Some(api.header()), self.id);
-        Ok(match found {
-            Some(found) => rpc::LeaseTimeToLiveResponse {
-                header,
-                id,
-                ttl: found.ttl_s,
-                granted_ttl: found.granted_ttl_s,
-                keys: found.keys,
-            },
-            None => rpc::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() },
-        })
+        let (ttl, granted_ttl, keys) =
+            found.map_or((-1, 0, Vec::new()), |found| (found.ttl_s, found.granted_ttl_s, found.keys));
+        Ok(rpc::LeaseTimeToLiveResponse { header: Some(api.header()), id: self.id, ttl, granted_ttl, keys })
     }
 }
 

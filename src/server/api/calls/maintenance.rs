@@ -13,7 +13,7 @@ use super::{
     Api, ApiError, Caller, HandlerResult, Need, Needs, StreamHandler, StreamingCall, UnaryHandler, UserRule,
     convert,
 };
-use crate::api::{CLUSTER_VERSION, SERVER_VERSION};
+use crate::api::{CLUSTER_VERSION, SERVER_VERSION, codec::text::bad_request};
 
 impl UnaryHandler for rpc::StatusRequest {
     fn needs(&self) -> Needs {
@@ -21,7 +21,7 @@ impl UnaryHandler for rpc::StatusRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::StatusResponse> {
-        let status = api.member.maintenance().status().await?;
+        let status = api.member.maintenance().status();
         let conditions = api.member.health().conditions();
         // A single-member cluster reports exactly what etcd does: alarms appear in `errors`, not in `notes`.
         let is_alarm = |item: &rpc::Condition| item.is(ALARM_NOSPACE) || item.is(ALARM_CORRUPT);
@@ -181,8 +181,8 @@ impl UnaryHandler for rpc::DowngradeRequest {
                 Ok(rpc::DowngradeResponse { header: Some(api.header()), version: CLUSTER_VERSION.to_owned() })
             }
             (Some([3, 4, _]), _) => Err(ApiError::UNIMPLEMENTED.into()),
-            (Some([_, _, _]), _) => Err(ApiError::DOWNGRADE_TARGET.into()),
-            _ => Err(ApiError::DOWNGRADE_FORMAT.into()),
+            (Some([_, _, _]), _) => Err(bad_request("etcdserver: invalid downgrade target version").into()),
+            _ => Err(bad_request("etcdserver: wrong downgrade target version format").into()),
         }
     }
 }

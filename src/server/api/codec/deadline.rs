@@ -8,7 +8,8 @@ use async_io::Timer;
 use futures_lite::future::{or, pending};
 use solder_base::types::Error;
 
-use super::errors::{ApiError, ApiResult, Code};
+use super::errors::{ApiError, ApiResult};
+use super::text::bad_request;
 use crate::{api::Api, http::Requester};
 
 /// The deadline and the leader requirement from a request's headers.
@@ -22,13 +23,8 @@ pub(crate) struct Deadline {
 impl Deadline {
     pub(crate) fn from_headers(requester: &Requester<'_>) -> ApiResult<Deadline> {
         let timeout = requester.header("grpc-timeout").filter(|text| !text.is_empty());
-        let timeout = timeout.map(|text| {
-            let invalid = || {
-                let message = format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text));
-                ApiError::new(Code::InvalidArgument, message)
-            };
-            parse_timeout(text).ok_or_else(invalid)
-        });
+        let invalid = |text| bad_request(format!("invalid grpc-timeout: {}", String::from_utf8_lossy(text)));
+        let timeout = timeout.map(|text| parse_timeout(text).ok_or_else(|| invalid(text)));
         let timeout = timeout.transpose()?.filter(|time| !time.is_zero());
         // etcd clients send this metadata to require a leader.
         let requires_leader = requester.header("grpc-metadata-hasleader") == Some(b"true");

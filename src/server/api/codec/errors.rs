@@ -110,10 +110,6 @@ impl ApiError {
         "no setting to change. Give heartbeatInterval, electionTimeout (in milliseconds), voters, \
          replaceAfter (in seconds), maxLearners or size",
     );
-    pub(crate) const DOWNGRADE_FORMAT: Self =
-        Self::from_static(Code::InvalidArgument, "etcdserver: wrong downgrade target version format");
-    pub(crate) const DOWNGRADE_TARGET: Self =
-        Self::from_static(Code::InvalidArgument, "etcdserver: invalid downgrade target version");
     pub(crate) const DOWNGRADE_NONE: Self =
         Self::from_static(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
     pub(crate) const MALFORMED_BODY: Self =

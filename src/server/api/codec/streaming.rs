@@ -32,22 +32,14 @@ const STREAM_HEAD: ResponseHead<'static> =
 
 /// The position of a part within its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PartPosition {
-    First,
-    Middle,
-    Last,
-    /// The part is the whole message.
-    Whole,
+pub(crate) struct PartPosition {
+    pub(crate) is_first: bool,
+    pub(crate) is_last: bool,
 }
 
 impl PartPosition {
-    fn is_first(self) -> bool {
-        matches!(self, PartPosition::First | PartPosition::Whole)
-    }
-
-    fn is_last(self) -> bool {
-        matches!(self, PartPosition::Last | PartPosition::Whole)
-    }
+    /// The part is the whole message.
+    pub(crate) const WHOLE: PartPosition = PartPosition { is_first: true, is_last: true };
 }
 
 /// Writes a message part that is too large to hold in memory. Over HTTP the part is a single chunk, as clients of
@@ -149,7 +141,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             return grpc.send(GrpcCall::message(&response)).await;
         }
         let json = rpc::encode(&StreamMessage { result: Some(response), error: None });
-        self.send_part(json, PartPosition::Whole).await
+        self.send_part(json, PartPosition::WHOLE).await
     }
 
     /// Sends a part of a message. The part must end on a character boundary, and no other message may come between
@@ -162,13 +154,13 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         match &mut self.transport {
             StreamTransport::Http(exchange) => {
                 exchange.ensure_started(STREAM_HEAD).await?;
-                if position.is_last() {
+                if position.is_last {
                     bytes.push(b'\n');
                 }
                 exchange.chunk(&bytes).await
             }
             StreamTransport::Socket(socket) => {
-                socket.send_fragment(bytes, position.is_first(), position.is_last()).await
+                socket.send_fragment(bytes, position.is_first, position.is_last).await
             }
             #[cfg(feature = "grpc")]
             StreamTransport::Grpc(..) => unreachable!("{NOT_JSON}"),
@@ -184,7 +176,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
         if let StreamTransport::Http(exchange) = &mut self.transport {
             exchange.ensure_started(STREAM_HEAD).await?;
             // The last part is one byte longer, for the newline that ends the message.
-            exchange.begin_chunk(bytes + usize::from(position.is_last())).await?;
+            exchange.begin_chunk(bytes + usize::from(position.is_last)).await?;
         }
         Ok(PartWriter { call: self, position, is_started: false, out: Vec::new() })
     }
@@ -273,7 +265,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
                 #[cfg(feature = "grpc")]
                 StreamTransport::Grpc(grpc, _) => grpc.finish(Err(error)),
                 _ => {
-                    self.send_part(error.stream_line(), PartPosition::Whole).await?;
+                    self.send_part(error.stream_line(), PartPosition::WHOLE).await?;
                     self.finish().await
                 }
             }
@@ -296,8 +288,8 @@ impl PartWriter<'_, '_, '_> {
     /// Sends the collected bytes. `is_end`: they complete the part.
     async fn send(&mut self, is_end: bool) -> Result<(), Closed> {
         let mut out = std::mem::take(&mut self.out);
-        let is_first = !std::mem::replace(&mut self.is_started, true) && self.position.is_first();
-        let is_last = is_end && self.position.is_last();
+        let is_first = !std::mem::replace(&mut self.is_started, true) && self.position.is_first;
+        let is_last = is_end && self.position.is_last;
         match &mut self.call.transport {
             StreamTransport::Http(exchange) => {
                 out.extend(is_last.then_some(b'\n'));

@@ -52,10 +52,7 @@ pub(crate) async fn unhealthy(exchange: &mut Exchange<'_>, reason: &str) -> Resu
 }
 
 async fn failure_reason(api: &Api, excluded: &[&str], serializable: bool) -> Option<String> {
-    let status = match api.member.maintenance().status().await {
-        Ok(status) => status,
-        Err(error) => return Some(format!("RANGE ERROR:{error}")),
-    };
+    let status = api.member.maintenance().status();
     let mut alarms = status.alarms.iter().filter_map(|&(_, kind)| alarm_type(kind).name());
     if let Some(name) = alarms.find(|name| !excluded.contains(name)) {
         return Some(format!("ALARM {name}"));
@@ -129,7 +126,7 @@ async fn run_check(api: &Api, check: ProbeCheck) -> ApiResult {
         ProbeCheck::SerializableRead | ProbeCheck::LinearizableRead => {
             Ok(probe_read(api, serializable).await?)
         }
-        ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status().await?) => {
+        ProbeCheck::DataCorruption if corrupt(&api.member.maintenance().status()) => {
             Err(ApiError::unknown("alarm activated: CORRUPT".to_owned()))
         }
         // If the cluster chooses its voters automatically, a learner serves every request and passes this check.

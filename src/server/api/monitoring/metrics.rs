@@ -10,7 +10,7 @@ use solder_base::types::{KeyRange, NodeId};
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
 use crate::api::codec::prometheus::{MetricsWriter, escape, metrics};
-use crate::api::monitoring::{Wear, process::ProcessStats};
+use crate::api::monitoring::{Wear, process};
 use crate::api::{Api, SERVER_VERSION, auth::Caller, calls::CallCounters, codec::status, devices};
 use crate::http::{Closed, Exchange, ResponseHead, Traffic};
 
@@ -25,9 +25,7 @@ pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     page.conditions(api);
     page.promotions(&api.counters);
     page.cluster(api.member.membership().cluster_level());
-    if let Ok(status) = api.member.maintenance().status().await {
-        page.store(&status);
-    }
+    page.store(&api.member.maintenance().status());
     // The first count scans the store slice by slice. Later counts reuse most of the result.
     if let Ok(keys) = api.count_keys(KeyRange::all(), true).await {
         metrics! { page,
@@ -37,7 +35,7 @@ pub(crate) async fn handle(api: &Api, caller: &Caller, exchange: &mut Exchange<'
     page.calls(&api.counters);
     page.traffic(exchange.traffic());
     devices::write_metrics(api, caller, &mut page).await;
-    page.process(&ProcessStats::read());
+    page.process();
     if let Some(wear) = api.wear.measure() {
         page.wear(&wear);
     }
@@ -184,18 +182,30 @@ impl MetricsWriter {
         }
     }
 
-    fn process(&mut self, process: &ProcessStats) {
-        if let Some(seconds) = process.cpu_seconds {
+    /// Reads the process metrics from `/proc`, which is in memory and does not block. Omits what cannot be read.
+    fn process(&mut self) {
+        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+        let seconds = |ticks: u64| ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
+        let (used, started) = process::parse_ticks(&read("/proc/self/stat")).unzip();
+        let booted_at = process::boot_time_seconds(&read("/proc/stat"));
+        let started_at = started.zip(booted_at).map(|(started, boot)| boot as f64 + seconds(started));
+        let page_bytes = rustix::param::page_size() as u64;
+        let (virtual_bytes, resident_bytes) =
+            process::memory_bytes(&read("/proc/self/statm"), page_bytes).unzip();
+        // The descriptor for this listing is not counted.
+        let open_fds = std::fs::read_dir("/proc/self/fd").ok().map(|list| list.count().saturating_sub(1));
+        let max_fds = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        if let Some(seconds) = used.map(seconds) {
             metrics! { self,
                 counter "process_cpu_seconds_total" = seconds, "Total user and system CPU time spent in seconds.";
             }
         }
         metrics! { self,
-            optional_gauge "process_start_time_seconds" = process.start_time_seconds, "Start time of the process since unix epoch in seconds.";
-            optional_gauge "process_resident_memory_bytes" = process.resident_bytes, "Resident memory size in bytes.";
-            optional_gauge "process_virtual_memory_bytes" = process.virtual_bytes, "Virtual memory size in bytes.";
-            optional_gauge "process_open_fds" = process.open_fds, "Number of open file descriptors.";
-            optional_gauge "process_max_fds" = process.max_fds, "Maximum number of open file descriptors.";
+            optional_gauge "process_start_time_seconds" = started_at, "Start time of the process since unix epoch in seconds.";
+            optional_gauge "process_resident_memory_bytes" = resident_bytes, "Resident memory size in bytes.";
+            optional_gauge "process_virtual_memory_bytes" = virtual_bytes, "Virtual memory size in bytes.";
+            optional_gauge "process_open_fds" = open_fds, "Number of open file descriptors.";
+            optional_gauge "process_max_fds" = max_fds, "Maximum number of open file descriptors.";
         }
     }
 
@@ -260,12 +270,22 @@ mod tests {
         }
     }
 
+    #[test]
+    fn this_process() {
+        let mut page = MetricsWriter(String::new());
+        page.process();
+        let value = |name: &str| page.0.lines().find_map(|line| line.strip_prefix(name)?.parse::<f64>().ok());
+        assert!(value("process_resident_memory_bytes ") > Some(100_000.0), "{}", page.0);
+        assert!(value("process_open_fds ") >= Some(3.0), "{}", page.0);
+        assert!(value("process_start_time_seconds ") > Some(1e9), "{}", page.0);
+    }
+
     /// Every line is a comment or a sample, and every sample follows its `# TYPE` line.
     #[test]
     fn the_page_can_be_read() {
         let mut page = MetricsWriter(String::new());
         page.member(&MemberMetrics::default());
-        page.process(&ProcessStats::read());
+        page.process();
         page.build_info();
         let mut kind = "";
         for line in page.0.lines() {

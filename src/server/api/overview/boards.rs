@@ -60,12 +60,12 @@ impl StatusCache {
 }
 
 /// Returns this board's own status.
-pub(super) async fn own_status(api: &Api) -> Result<Value, Error> {
-    let status = api.member.maintenance().status().await?;
+pub(super) fn own_status(api: &Api) -> Value {
+    let status = api.member.maintenance().status();
     let (cluster, own): (Vec<_>, Vec<_>) =
         api.member.health().conditions().into_iter().partition(|item| item.member.is_empty());
     let wear = api.wear.measure();
-    Ok(json!({
+    json!({
         "id": api.member.id().to_string(),
         "version": env!("CARGO_PKG_VERSION"),
         "disk": describe_disk(api, &status),
@@ -74,7 +74,7 @@ pub(super) async fn own_status(api: &Api) -> Result<Value, Error> {
         "conditions": own,
         "notes": compat_notes(&own),
         "cluster": compat_notes(&cluster),
-    }))
+    })
 }
 
 /// Formats conditions as text for `solder status` of version 0.2.0, which does not support conditions.
@@ -103,8 +103,8 @@ pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<ClusterStatus>, Error
 }
 
 async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
-    let me = own_status(api).await?;
-    let leader = api.member.maintenance().status().await?.leader;
+    let me = own_status(api);
+    let leader = api.member.maintenance().status().leader;
     let (roles, mut all) = zip(fetch_roles(api), api.member.health().cluster_conditions()).await;
     // Several members may report the same condition. `board_status` adds a separate condition for each offline board.
     let mut seen = BTreeSet::new();

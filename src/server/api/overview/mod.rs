@@ -61,7 +61,7 @@ pub(super) async fn handle_get(
 ) -> HandlerResult {
     match path {
         "/overview" => Box::pin(send_overview(api, caller, exchange)).await,
-        "/board" => send_json(exchange, boards::own_status(api).await?).await,
+        "/board" => send_json(exchange, boards::own_status(api)).await,
         "/past" => devices::handle_history(api, caller, exchange).await,
         _ => Ok(text::not_found(exchange).await?),
     }

@@ -126,13 +126,9 @@ async fn get_value(api: &Api, range: KeyRange, exchange: &mut Exchange<'_>) -> H
     let tag = etag(row.rev.main);
     let unchanged = exchange.header("if-none-match").is_some_and(|tags| matches_etag(tags, &tag));
     let headers = &[("ETag", &*tag), EXPOSE_ETAG, NO_SNIFF, SANDBOX];
-    if unchanged {
-        exchange.reply(ResponseHead { status: status::NOT_MODIFIED, content_type: "", headers }, b"").await?
-    } else {
-        let head = ResponseHead { status: status::OK, content_type: VALUE_TYPE, headers };
-        exchange.reply(head, row.value).await?
-    }
-    Ok(())
+    let (status, content_type, body) =
+        if unchanged { (status::NOT_MODIFIED, "", &[][..]) } else { (status::OK, VALUE_TYPE, row.value) };
+    Ok(exchange.reply(ResponseHead { status, content_type, headers }, body).await?)
 }
 
 /// Streams one line for each key. If it cannot finish, the connection is closed.
@@ -268,7 +264,7 @@ async fn propose(
     success: Vec<TxnOp>,
 ) -> ApiResult<Option<OpOutcome>> {
     let Precondition::OneOf(revisions) = condition else {
-        return propose_once(api, condition, range, success).await;
+        return propose_once(api, condition.compares(range), success).await;
     };
     // A comparison takes only one revision, so use the key's current revision if it is in the list. If the key changes
     // in between, retry, because the new revision may also be in the list.
@@ -277,8 +273,8 @@ async fn propose(
         let current = mod_revision(api, &range).await?;
         let current = current.filter(|current| revisions.contains(current) && tried != Some(*current));
         let Some(current) = current else { return Ok(None) };
-        let condition = Precondition::Revision(current);
-        if let Some(part) = propose_once(api, &condition, range.clone(), success.clone()).await? {
+        let compare = Precondition::Revision(current).compares(range.clone());
+        if let Some(part) = propose_once(api, compare, success.clone()).await? {
             return Ok(Some(part));
         }
         tried = Some(current);
@@ -293,13 +289,8 @@ async fn mod_revision(api: &Api, range: &KeyRange) -> ApiResult<Option<Revision>
     Ok(slice.rows.iter().next().map(|row| row.rev.main))
 }
 
-async fn propose_once(
-    api: &Api,
-    condition: &Precondition,
-    range: KeyRange,
-    success: Vec<TxnOp>,
-) -> ApiResult<Option<OpOutcome>> {
-    let txn = TxnRequest { compare: condition.compares(range), success, failure: Vec::new() };
+async fn propose_once(api: &Api, compare: Vec<Compare>, success: Vec<TxnOp>) -> ApiResult<Option<OpOutcome>> {
+    let txn = TxnRequest { compare, success, failure: Vec::new() };
     Ok(api.propose_txn(txn).await?.parts.pop())
 }
 

@@ -80,7 +80,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let (head, text) = match found {
         None => (text_head(status::NOT_FOUND), format!("{board} has no {path}\n")),
         Some(Value::String(text)) => (text_head(status::OK), text.clone()),
-        Some(value) if wants_text(exchange) => (text_head(status::OK), to_lines(value)),
+        Some(value) if wants_text(exchange) => (text_head(status::OK), to_lines(value, "")),
         Some(value) => (text::json_head(&[text::NO_SNIFF]), format!("{value}\n")),
     };
     Ok(exchange.reply(head, text.as_bytes()).await?)
@@ -150,27 +150,17 @@ async fn wait_for_change(
 }
 
 /// Formats one value per line, for shell scripts: `settings/interval=5`.
-fn to_lines(value: &Value) -> String {
-    fn write(value: &Value, path: &str, out: &mut String) {
-        let prefix = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
-        match value {
-            Value::Object(map) => map.iter().for_each(|(name, value)| write(value, &prefix(name), out)),
-            Value::Array(items) => {
-                let items: Vec<String> = items.iter().map(plain).collect();
-                *out += &format!("{path}={}\n", items.join(","));
-            }
-            value => *out += &format!("{path}={}\n", plain(value)),
-        }
+fn to_lines(value: &Value, path: &str) -> String {
+    let prefix = |name: &str| if path.is_empty() { name.to_owned() } else { format!("{path}/{name}") };
+    let plain = |value: &Value| match value {
+        Value::String(text) => text.replace('\\', "\\\\").replace('\n', "\\n"),
+        value => value.to_string(),
+    };
+    match value {
+        Value::Object(map) => map.iter().map(|(name, value)| to_lines(value, &prefix(name))).collect(),
+        Value::Array(items) => format!("{path}={}\n", items.iter().map(plain).collect::<Vec<_>>().join(",")),
+        value => format!("{path}={}\n", plain(value)),
     }
-    fn plain(value: &Value) -> String {
-        match value {
-            Value::String(text) => text.replace('\\', "\\\\").replace('\n', "\\n"),
-            value => value.to_string(),
-        }
-    }
-    let mut out = String::new();
-    write(value, "", &mut out);
-    out
 }
 
 #[cfg(test)]
@@ -181,6 +171,6 @@ mod tests {
     fn as_lines() {
         let value =
             json!({"board": "hall", "addresses": ["10.0.0.7"], "settings": {"a/b": "1\n2"}, "revision": 7});
-        assert_eq!(to_lines(&value), "addresses=10.0.0.7\nboard=hall\nrevision=7\nsettings/a/b=1\\n2\n");
+        assert_eq!(to_lines(&value, ""), "addresses=10.0.0.7\nboard=hall\nrevision=7\nsettings/a/b=1\\n2\n");
     }
 }

@@ -34,13 +34,10 @@ struct PublicKey<'a> {
 impl<'a> PublicKey<'a> {
     /// Parses a SubjectPublicKeyInfo, which has one form for each kind of key.
     fn parse(der: &'a [u8]) -> Option<PublicKey<'a>> {
-        let p256 = || der.strip_prefix(P256_PREFIX).filter(|bytes| bytes.len() == 65 && bytes[0] == 4);
-        let ed25519 = || der.strip_prefix(ED25519_PREFIX).filter(|bytes| bytes.len() == 32);
-        match (p256(), ed25519()) {
-            (Some(bytes), _) => Some(PublicKey { bytes, algorithm: &PKCS_ECDSA_P256_SHA256 }),
-            (_, Some(bytes)) => Some(PublicKey { bytes, algorithm: &PKCS_ED25519 }),
-            _ => None,
-        }
+        let p256 = der.strip_prefix(P256_PREFIX).filter(|bytes| bytes.len() == 65 && bytes[0] == 4);
+        let ed25519 = der.strip_prefix(ED25519_PREFIX).filter(|bytes| bytes.len() == 32);
+        let p256 = p256.map(|bytes| PublicKey { bytes, algorithm: &PKCS_ECDSA_P256_SHA256 });
+        p256.or(ed25519.map(|bytes| PublicKey { bytes, algorithm: &PKCS_ED25519 }))
     }
 }
 

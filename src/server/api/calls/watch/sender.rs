@@ -95,11 +95,9 @@ impl EventSender {
             return begin_message(envelope, &events, (remaining, is_fragment), grpc).await;
         }
         // JSON: the first part opens the message (without the `fragment` flag), and later parts continue its list.
-        let (before, position) = match self.partial {
-            None => (envelope.json_prefix(false), PartPosition::First),
-            Some(_) => (vec![b','], PartPosition::Middle),
-        };
-        self.partial = Some(PartialMessage::Line);
+        let is_first = self.partial.replace(PartialMessage::Line).is_none();
+        let before = if is_first { envelope.json_prefix(false) } else { vec![b','] };
+        let position = PartPosition { is_first, is_last: false };
         send_part(before, events, envelope.flags.prev_kv, b"", position, call).await
     }
 
@@ -129,7 +127,8 @@ impl EventSender {
             }
             Some(PartialMessage::Line) => {
                 let before = if events.is_empty() { Vec::new() } else { vec![b','] };
-                send_part(before, events, envelope.flags.prev_kv, JSON_SUFFIX, PartPosition::Last, call).await
+                let position = PartPosition { is_first: false, is_last: true };
+                send_part(before, events, envelope.flags.prev_kv, JSON_SUFFIX, position, call).await
             }
         }
     }
@@ -154,11 +153,11 @@ async fn send_fragments(
     if pieces.len() == 1 {
         drop(pieces);
         let prefix = envelope.json_prefix(more);
-        return send_part(prefix, events, prev_kv, JSON_SUFFIX, PartPosition::Whole, call).await;
+        return send_part(prefix, events, prev_kv, JSON_SUFFIX, PartPosition::WHOLE, call).await;
     }
     for (events, follows) in pieces {
         let prefix = envelope.json_prefix(follows || more);
-        JsonPart { prefix, events, prev_kv, suffix: JSON_SUFFIX }.send(PartPosition::Whole, call).await?;
+        JsonPart { prefix, events, prev_kv, suffix: JSON_SUFFIX }.send(PartPosition::WHOLE, call).await?;
     }
     Ok(())
 }
