@@ -7,6 +7,7 @@ use solder_core::raft::{Envelope, Message};
 use solder_core::replica::{PeerResponse, UNSOLICITED};
 
 use super::*;
+use crate::member::threads::watch_feed::EventBatch;
 use crate::member::{board::options::Bootstrap, engine::opened::OpenedMember, startup::open::open};
 use crate::peer::PeerReachability;
 
@@ -199,7 +200,7 @@ fn applied_entries_are_flushed_while_the_wal_lacks_space() {
             leases: Vec::new(),
             all_leases: None,
             compactions: Vec::new(),
-            watch_events: Default::default(),
+            watch_events: EventBatch { events: Vec::new(), complete_to: Revision(1) },
             alarms: None,
             members: None,
             tokens: None,
