@@ -5,7 +5,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{Bytes, DecodeError};
 
 pub(super) fn encode(version: u8, fields: &impl Serialize) -> Bytes {
-    postcard::to_extend(fields, vec![version]).expect("writing to a Vec cannot fail").into()
+    postcard::to_io(fields, vec![version]).expect("writing to a Vec cannot fail").into()
 }
 
 /// Returns the version and the bytes after it. Fails unless the version is from 1 to `newest`.

@@ -370,13 +370,13 @@ impl Command {
     /// Encodes a client's write together with the auth revision at which it was authorized.
     pub fn encode_authorized(&self, auth_revision: u64) -> Bytes {
         let bytes = self.encode_as(WITH_REVISION);
-        postcard::to_extend(&auth_revision, bytes).expect("writing to a Vec cannot fail").into()
+        postcard::to_io(&auth_revision, bytes).expect("writing to a Vec cannot fail").into()
     }
 
     fn encode_as(&self, version: u8) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.expected_bytes());
         bytes.push(version);
-        postcard::to_extend(self, bytes).expect("writing to a Vec cannot fail")
+        postcard::to_io(self, bytes).expect("writing to a Vec cannot fail")
     }
 
     /// Decodes a command. Fails if the format is too new or the bytes are invalid. Either way the writer made a

@@ -29,6 +29,10 @@ impl Scalar for Bytes {
     /// length is not a multiple of four. Like Go's decoder, it skips newlines.
     fn from_text(text: &str) -> Option<Bytes> {
         let bytes = text.as_bytes();
+        // Nearly all clients send this form. Trying it first saves two passes over the text.
+        if let Some(decoded) = decode(&PADDED, bytes) {
+            return Some(decoded);
+        }
         let url = bytes.iter().any(|byte| matches!(byte, b'-' | b'_'));
         let engine = match (url, bytes.len() % 4) {
             (false, 0) => &PADDED,

@@ -126,7 +126,7 @@ impl Encoder {
             self.block.resize(BLOCK_HEADER_BYTES, 0);
         }
         let block = std::mem::take(&mut self.block);
-        self.block = postcard::to_extend(item, block).expect("writing to a Vec cannot fail");
+        self.block = postcard::to_io(item, block).expect("writing to a Vec cannot fail");
         if self.block.len() >= BLOCK_HEADER_BYTES + BLOCK_BYTES {
             self.close_block();
         }

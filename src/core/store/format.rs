@@ -290,7 +290,7 @@ pub(super) fn decode_meta<T: DeserializeOwned>(name: &str, bytes: &[u8]) -> Resu
 }
 
 fn encode<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("writing to a Vec cannot fail")
+    postcard::to_io(value, bytes).expect("writing to a Vec cannot fail")
 }
 
 fn with_checksum(key: &[u8], body: impl FnOnce(Vec<u8>) -> Vec<u8>, mut bytes: Vec<u8>) -> Vec<u8> {

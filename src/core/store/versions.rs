@@ -138,7 +138,7 @@ fn encode_older(bytes: &mut Vec<u8>, newer: &KeyVersion, older: &KeyVersion) {
 }
 
 fn push<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    *bytes = postcard::to_extend(value, std::mem::take(bytes)).expect("writing to a Vec cannot fail");
+    *bytes = postcard::to_io(value, std::mem::take(bytes)).expect("writing to a Vec cannot fail");
 }
 
 /// Adds versions to the database. The caller must pass them grouped by key, oldest first.

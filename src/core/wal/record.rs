@@ -36,7 +36,7 @@ impl Record {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend([0; PREFIX_BYTES]);
-        *out = postcard::to_extend(self, std::mem::take(out)).expect("writing to a Vec cannot fail");
+        *out = postcard::to_io(self, std::mem::take(out)).expect("writing to a Vec cannot fail");
         let bytes = u32::try_from(out.len() - start - PREFIX_BYTES).expect("a record is far below 4 GiB");
         out[start..start + PREFIX_BYTES].copy_from_slice(&bytes.to_le_bytes());
     }

@@ -15,9 +15,12 @@ const EXTRA_DESCRIPTORS: u64 = 64;
 #[allow(unsafe_code)]
 pub(super) fn tune_allocator() {
     // A buffer above the mmap threshold gets its own pages, which are returned when it is freed. The trim threshold is
-    // the most free memory that a heap keeps at its end.
+    // the most free memory that a heap keeps at its end. Fast bins are off, because glibc merges their blocks before
+    // each allocation above 1 kB, and every request makes such allocations.
     #[cfg(target_env = "gnu")]
-    for (name, bytes) in [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 512 << 10)] {
+    for (name, bytes) in
+        [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 512 << 10), (libc::M_MXFAST, 0)]
+    {
         // SAFETY: mallopt only changes allocator parameters, under the allocator's own lock.
         if unsafe { libc::mallopt(name, bytes) } == 0 {
             log::debug!("the allocator rejected the setting {name}");

@@ -3,7 +3,7 @@
 //! An idle learner sleeps through the ticks that have no effects (`Replica::idle_ticks`). It delivers them when it
 //! wakes, before any other input, so the replica sees the same sequence of events as if it had woken for each tick.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool, atomic::Ordering::SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 use std::{future::poll_fn, pin::pin};
@@ -18,6 +18,9 @@ const TICK_DELAY_MAX: Duration = Duration::from_secs(1);
 /// events per second, at which both ways to sleep cost the same number of wake-ups.
 const BUSY_POLLS: u32 = 100;
 const LOAD_WINDOW: Duration = Duration::from_millis(250);
+
+/// How often the main thread is polled in a row before it checks the sockets again.
+const POLLS_PER_IO_CHECK: usize = 4;
 
 pub(super) struct TickClock {
     next_tick: Instant,
@@ -53,6 +56,47 @@ impl Wake for Mailbox<()> {
     }
 }
 
+/// Passes a wake-up on to async-io, unless it arrives during a poll.
+struct PollWaker {
+    is_polling: AtomicBool,
+    is_woken: AtomicBool,
+    outer: Waker,
+}
+
+impl Wake for PollWaker {
+    fn wake(self: Arc<Self>) {
+        self.is_woken.store(true, SeqCst);
+        if !self.is_polling.load(SeqCst) {
+            self.outer.wake_by_ref();
+        }
+    }
+}
+
+/// Like `async_io::block_on`, but polls again immediately if a poll has caused a wake-up. Every request does that, when
+/// its task wakes the engine and when the engine wakes the task. async-io would make five system calls each time.
+fn block_on_busy<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> T {
+    async_io::block_on(async {
+        // This waker stays the same for the whole call.
+        let outer = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        let state = Arc::new(PollWaker { is_polling: false.into(), is_woken: false.into(), outer });
+        let waker = Waker::from(state.clone());
+        poll_fn(|context| {
+            for _ in 0..POLLS_PER_IO_CHECK {
+                state.is_polling.store(true, SeqCst);
+                state.is_woken.store(false, SeqCst);
+                let polled = poll(&mut Context::from_waker(&waker));
+                state.is_polling.store(false, SeqCst);
+                if polled.is_ready() || !state.is_woken.load(SeqCst) {
+                    return polled;
+                }
+            }
+            context.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await
+    })
+}
+
 impl Member {
     /// Runs `future` on this thread. Each poll of `future` must poll this member's engine.
     ///
@@ -79,7 +123,7 @@ impl Member {
         let waker = Waker::from(mailbox.clone());
         loop {
             let output = match poll(&mut Context::from_waker(&waker), false) {
-                Poll::Ready(None) => async_io::block_on(poll_fn(|context| poll(context, true))),
+                Poll::Ready(None) => block_on_busy(|context| poll(context, true)),
                 Poll::Ready(output) => output,
                 Poll::Pending => {
                     mailbox.receive(&mut wakeups, self.engine.park_until.get());
@@ -111,6 +155,23 @@ mod tests {
         assert_eq!(clock.plan_sleep(7, TICK), at(1200));
         assert_eq!(clock.take_due(at(1299), TICK), 7, "only the idle ticks are ever delayed");
         assert_eq!(clock.plan_sleep(1000, TICK), at(1300) + TICK_DELAY_MAX);
+    }
+
+    /// A lost wake-up would make this test hang.
+    #[test]
+    fn a_busy_thread_misses_no_wake_up() {
+        let (sender, receiver) = smol::channel::bounded(1);
+        let sending = std::thread::spawn(move || (0..20_000).for_each(|n| sender.send_blocking(n).unwrap()));
+        let mut receiving = pin!(async {
+            for expected in 0..20_000 {
+                assert_eq!(receiver.recv().await, Ok(expected));
+                for _ in 0..expected % 7 {
+                    futures_lite::future::yield_now().await;
+                }
+            }
+        });
+        block_on_busy(|context| receiving.as_mut().poll(context));
+        sending.join().unwrap();
     }
 
     #[test]

@@ -17,8 +17,6 @@
 //! The checksum is for plain TCP, whose own checksum misses one error in 65 536. TLS already detects errors and
 //! tampering.
 
-use std::mem;
-
 use serde::{Deserialize, Serialize};
 use solder_base::types::Bytes;
 use solder_core::{raft::PeerMemory, replica::PeerMessage};
@@ -110,7 +108,7 @@ impl Frame {
     pub fn encode(&self, out: &mut Vec<u8>, bytes_max: u32) -> Result<(), FrameError> {
         let start = out.len();
         out.extend([0; FRAME_HEADER_BYTES]);
-        *out = postcard::to_extend(self, mem::take(out)).expect("writing to a Vec cannot fail");
+        postcard::to_io(self, &mut *out).expect("writing to a Vec cannot fail");
         let payload = &out[start + FRAME_HEADER_BYTES..];
         let (bytes, checksum) = (u32::try_from(payload.len()).unwrap_or(u32::MAX), crc32fast::hash(payload));
         if bytes > bytes_max {

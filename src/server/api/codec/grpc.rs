@@ -131,7 +131,7 @@ impl<'s> GrpcCall<'s> {
 
     /// Encodes a message with its prefix.
     pub(crate) fn message(message: &impl Message) -> Vec<u8> {
-        let mut writer = Writer::after(GrpcCall::new_message(0));
+        let mut writer = Writer::after(GrpcCall::new_message());
         message.put_fields(&mut writer);
         let length = writer.out.len() - PREFIX_BYTES;
         GrpcCall::set_length(&mut writer.out, length);
@@ -140,12 +140,15 @@ impl<'s> GrpcCall<'s> {
 
     /// Writes the message length into the prefix at the start of `message`.
     pub(crate) fn set_length(message: &mut [u8], bytes: usize) {
-        message[..PREFIX_BYTES].copy_from_slice(&prefix(bytes));
+        let length = u32::try_from(bytes).expect("a response is smaller than 4 GiB");
+        message[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
     }
 
-    /// Returns the prefix for a message of this many bytes.
-    pub(crate) fn new_message(bytes: usize) -> Vec<u8> {
-        prefix(bytes).to_vec()
+    /// Returns a buffer with space for the prefix. Most responses fit in its capacity.
+    pub(crate) fn new_message() -> Vec<u8> {
+        let mut message = Vec::with_capacity(256);
+        message.resize(PREFIX_BYTES, 0);
+        message
     }
 
     /// Sends a part of a message. See [`Stream::send`].
@@ -184,12 +187,6 @@ fn move_bytes(from: &mut Bytes, to: &mut Vec<u8>, bytes: usize) -> bool {
     to.extend_from_slice(&from[..moved]);
     from.advance(moved);
     to.len() == bytes
-}
-
-fn prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
-    let length = u32::try_from(bytes).expect("a response is smaller than 4 GiB");
-    let [a, b, c, d] = length.to_be_bytes();
-    [0, a, b, c, d]
 }
 
 /// Encodes text for a gRPC header: everything except printable ASCII is percent-encoded.

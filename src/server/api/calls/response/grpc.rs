@@ -34,7 +34,7 @@ enum Segment {
 impl MessagePlan {
     /// Starts the plan of a response with its header.
     pub(super) fn response(header: rpc::ResponseHeader) -> MessagePlan {
-        let segments = vec![Segment::Bytes(GrpcCall::new_message(0))];
+        let segments = vec![Segment::Bytes(GrpcCall::new_message())];
         MessagePlan { segments, bytes: 0, inline_bytes_max: usize::MAX, share: None }.with_header(header)
     }
 

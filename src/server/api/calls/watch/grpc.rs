@@ -34,7 +34,8 @@ pub(super) async fn begin_message(
     let bytes =
         Writer::count(|out| head.put_fields(out)) as u64 + events_bytes(envelope, events) + rest_bytes;
     // The length of a gRPC message must fit in 32 bits.
-    let mut out = Writer::after(GrpcCall::new_message(u32::try_from(bytes).map_err(|_| Closed)? as usize));
+    let mut out = Writer::after(GrpcCall::new_message());
+    GrpcCall::set_length(&mut out.out, u32::try_from(bytes).map_err(|_| Closed)? as usize);
     head.put_fields(&mut out);
     send_events(envelope, events, out, grpc).await
 }
