@@ -1,6 +1,12 @@
-//! Records the commit of a release build, so that `solder version` can distinguish two builds of one version.
+//! Prepares a release build: chooses the linker options that make the binary smaller, and records the commit, so that
+//! `solder version` can distinguish two builds of one version.
 
-use std::{env, process::Command};
+use std::{env, fs, path::Path, process::Command};
+
+/// A panic aborts a release build and prints its file and line, so unwind tables would only add over 1 MB. The compiler's
+/// option to omit them has no effect with link-time optimization.
+const DISCARD_UNWIND_TABLES: &str =
+    "SECTIONS { /DISCARD/ : { *(.eh_frame .eh_frame_hdr) } } INSERT AFTER .text";
 
 fn main() {
     println!("cargo::rerun-if-changed=src/build.rs");
@@ -9,11 +15,30 @@ fn main() {
     if env::var("PROFILE").as_deref() != Ok("release") {
         return;
     }
+    shrink_binary(Path::new(&env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR")));
     println!("cargo::rerun-if-changed=.git/HEAD");
     println!("cargo::rerun-if-changed=.git/logs/HEAD");
     // The variable is for sources without git, such as an archive.
     if let Some(commit) = env::var("SOLDER_COMMIT").ok().or_else(commit) {
         println!("cargo::rustc-env=SOLDER_COMMIT={commit}");
+    }
+}
+
+/// Linkers differ in their options, so each option is used only if it can link an empty program.
+fn shrink_binary(dir: &Path) {
+    let (script, source) = (dir.join("discard.ld"), dir.join("probe.rs"));
+    fs::write(&script, DISCARD_UNWIND_TABLES)
+        .and(fs::write(&source, "fn main() {}"))
+        .expect("OUT_DIR is writable");
+    let variable = |name| env::var(name).unwrap_or_default();
+    for option in [format!("-Wl,-T,{}", script.display()), "-Wl,--icf=all".to_owned()] {
+        let mut rustc = Command::new(variable("RUSTC"));
+        rustc.arg(&source).arg("--out-dir").arg(dir).args(["--target", &variable("TARGET")]);
+        rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
+        rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+        if rustc.arg(format!("-Clink-arg={option}")).output().is_ok_and(|done| done.status.success()) {
+            println!("cargo::rustc-link-arg-bins={option}");
+        }
     }
 }
 

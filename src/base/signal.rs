@@ -1,5 +1,6 @@
 //! Small async helpers: wake-up signals between tasks, deadlines, timeouts and optional jobs. Not Unix signals.
 
+use std::any::Any;
 use std::future::{Future, pending};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,8 +11,8 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future::{or, yield_now};
 use futures_lite::{StreamExt as _, stream};
-use smol::LocalExecutor;
 use smol::channel::{Receiver, Sender, bounded};
+use smol::{LocalExecutor, Task};
 
 /// Lets one task wake another. If it is raised while no task waits, the next wait returns immediately. Several raises
 /// before a wait count as one.
@@ -69,8 +70,32 @@ pub async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> O
 /// Runs all futures concurrently, and returns their results in the same order.
 pub async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     let executor = LocalExecutor::new();
-    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn(future)).collect();
+    let tasks: Vec<_> = futures.into_iter().map(|future| executor.spawn_boxed(future)).collect();
     executor.run(stream::iter(tasks).then(|task| task).collect()).await
+}
+
+/// Like `smol::unblock`, which compiles to about 3 kB for each closure. Here, all callers share one copy.
+pub fn unblock<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> + Send + 'static {
+    let task = unblock_any(Box::new(|| Box::new(work())));
+    async { *task.await.downcast().expect("the closure returns a `T`") }
+}
+
+fn unblock_any(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Task<Box<dyn Any + Send>> {
+    smol::unblock(work)
+}
+
+/// Like `LocalExecutor::spawn`, which compiles to about 3 kB for each future. This costs one more allocation, and
+/// futures with the same output share one copy.
+pub trait SpawnBoxed<'a> {
+    fn spawn_boxed<T: 'a>(&self, future: impl Future<Output = T> + 'a) -> Task<T>;
+}
+
+impl<'a> SpawnBoxed<'a> for LocalExecutor<'a> {
+    fn spawn_boxed<T: 'a>(&self, future: impl Future<Output = T> + 'a) -> Task<T> {
+        self.spawn(Box::pin(future) as Pin<Box<dyn Future<Output = T> + 'a>>)
+    }
 }
 
 /// A boxed future that a task polls alongside its other work.

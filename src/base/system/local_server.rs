@@ -8,6 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::{linux::net::SocketAddrExt as _, unix::net};
 use std::{fs, io};
 
+use crate::collections::CompactSort as _;
+
 const PREFIX: &str = "solder/clients/";
 
 /// The kernel's list: a name that begins with `@` is abstract.
@@ -36,7 +38,7 @@ pub fn local_address(addresses: &[SocketAddr]) -> Option<SocketAddr> {
             _ => *address,
         })
         .collect();
-    candidates.sort_by_key(|address| (*address != DEFAULT_ADDRESS, !address.ip().is_loopback()));
+    candidates.compact_sort_by_key(|address| (*address != DEFAULT_ADDRESS, !address.ip().is_loopback()));
     candidates.first().copied()
 }
 
@@ -52,7 +54,7 @@ fn parse_table(table: &str) -> Vec<SocketAddr> {
         line.split_ascii_whitespace().nth(7)?.strip_prefix('@')?.strip_prefix(PREFIX)?.parse().ok()
     };
     let mut found: Vec<SocketAddr> = table.lines().filter_map(name).collect();
-    found.sort();
+    found.compact_sort();
     found.dedup();
     found
 }

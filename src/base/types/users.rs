@@ -14,8 +14,9 @@
 //! `AuthState` applies changes, and answers whether a login is still valid and which keys a user may read or write. A
 //! `since` field is set to `revision + 1`, the revision that the current change is about to create.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use crate::collections::{CompactSort as _, VecMap};
 use serde::{Deserialize, Serialize};
 
 use super::{Bytes, DecodeError, KeyRange, NodeId, RangeEnd, codec, limits};
@@ -37,9 +38,9 @@ pub struct AuthState {
     pub revision: u64,
     /// The revision at which authentication was last disabled. Earlier logins are invalid.
     pub since: u64,
-    pub users: BTreeMap<String, User>,
+    pub users: VecMap<String, User>,
     /// The permissions of each role, in the order of their ranges.
-    pub roles: BTreeMap<String, Vec<Permission>>,
+    pub roles: VecMap<String, Vec<Permission>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,7 +155,7 @@ pub enum AuthError {
 
 impl Default for AuthState {
     fn default() -> AuthState {
-        AuthState { is_enabled: false, revision: 1, since: 0, users: BTreeMap::new(), roles: BTreeMap::new() }
+        AuthState { is_enabled: false, revision: 1, since: 0, users: VecMap::new(), roles: VecMap::new() }
     }
 }
 
@@ -333,7 +334,7 @@ impl AuthState {
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
         let permissions = roles.flatten().filter(|grant| if writes { grant.writes } else { grant.reads });
         let mut ranges: Vec<&KeyRange> = permissions.map(|grant| &grant.range).collect();
-        ranges.sort();
+        ranges.compact_sort();
         is_covered(range, &ranges)
     }
 }

@@ -6,6 +6,7 @@ use std::{future::pending, io, os::unix::process::CommandExt as _};
 use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt as _, future::or};
 use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
+use solder_base::signal::unblock;
 
 use crate::{CliError, CliResult, go};
 
@@ -19,7 +20,7 @@ pub(crate) fn spawn<'a>(
     let mut child =
         spawned.map_err(|error| format!("{}: {}", command.get_program().display(), go::reason(&error)))?;
     let pid = Pid::from_child(&child);
-    let waiting = smol::unblock(move || child.wait());
+    let waiting = unblock(move || child.wait());
     let forwarding = async move {
         while let Some(signal) = signals.next().await {
             // SIGINT is not forwarded, because the terminal already sends it to the child.

@@ -151,10 +151,23 @@ impl Client {
 
     pub(super) async fn call_target<A: Message + Value>(
         &self,
-        Target { path, kind, .. }: Target,
+        target: Target,
         message: &impl Value,
     ) -> Result<A> {
-        let (body, timeout) = (rpc::encode(message), self.options.command_timeout);
+        let mut decoded = A::default();
+        let decode = &mut |body: &[u8]| rpc::decode(body).map(|response| decoded = response);
+        self.call_encoded(target, rpc::encode(message), decode).await?;
+        Ok(decoded)
+    }
+
+    /// The part of a call that does not depend on its types, so that it is compiled once.
+    async fn call_encoded(
+        &self,
+        Target { path, kind, .. }: Target,
+        body: Vec<u8>,
+        decode: &mut dyn FnMut(&[u8]) -> std::result::Result<(), rpc::ParseError>,
+    ) -> Result<()> {
+        let timeout = self.options.command_timeout;
         let traced = self.tracer_for(path).map(|_| trace::server_timeout(timeout));
         let traced = traced.iter().flat_map(|timeout| [(TRACE_HEADER, "1"), ("Grpc-Timeout", timeout)]);
         let headers = &Vec::from_iter(traced.chain(self.requires_leader.then_some(REQUIRE_LEADER)));
@@ -165,8 +178,8 @@ impl Client {
             error => kind == Kind::Read && error.is_transient(),
         };
         let (connection, failovers, response) =
-            self.send_with_failover(&request, kind, timeout, should_retry).await?;
-        let decoded = rpc::decode(&response)
+            self.send_with_failover(&request, kind, timeout, &should_retry).await?;
+        let decoded = decode(&response)
             .map_err(|error| connection.broken(format!("invalid response: {error}"), Kind::Read));
         // Keep the connection for the next call, unless the client has failed over in the meantime.
         let mut state = self.state.borrow_mut();
@@ -184,7 +197,7 @@ impl Client {
         request: &Request<'_>,
         kind: Kind,
         timeout: Duration,
-        should_retry: impl Fn(&ClientError) -> bool,
+        should_retry: &dyn Fn(&ClientError) -> bool,
     ) -> Result<(Connection, u64, Vec<u8>)> {
         let (mut attempted, mut last_error) = (BTreeSet::new(), None);
         let tracer = self.tracer_for(request.path);
@@ -227,7 +240,7 @@ impl Client {
 
     /// Requests a plain HTTP path from the first reachable endpoint. Never retries, because it may have side effects.
     pub async fn page(&self, method: &str, path: &str) -> Result<String> {
-        self.fetch_text(method, path, self.options.command_timeout, |_| false).await
+        self.fetch_text(method, path, self.options.command_timeout, &|_| false).await
     }
 
     /// Like `page`, but fails over if an endpoint has no leader. `timeout` is the timeout per endpoint. A GET is
@@ -242,7 +255,7 @@ impl Client {
             }
             _ => false,
         };
-        self.fetch_text(method, path, timeout, should_retry).await
+        self.fetch_text(method, path, timeout, &should_retry).await
     }
 
     async fn fetch_text(
@@ -250,7 +263,7 @@ impl Client {
         method: &str,
         path: &str,
         timeout: Duration,
-        should_retry: impl Fn(&ClientError) -> bool,
+        should_retry: &dyn Fn(&ClientError) -> bool,
     ) -> Result<String> {
         let request = Request { method, path, headers: &[], content_type: JSON, body: b"" };
         let (_, _, text) = self.send_with_failover(&request, Kind::Write, timeout, should_retry).await?;

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::{fmt, str::FromStr, sync::Arc};
 
 use solder_base::input;
+use solder_base::signal::unblock;
 
 use super::Security;
 
@@ -84,7 +85,7 @@ impl Endpoint {
         if let Ok(ip) = host.parse() {
             return Ok(vec![SocketAddr::new(ip, port)]);
         }
-        smol::unblock(move || Ok((host, port).to_socket_addrs()?.collect())).await
+        unblock(move || Ok((host, port).to_socket_addrs()?.collect())).await
     }
 }
 

@@ -43,7 +43,7 @@ impl<M: Message + Value> Message for StreamMessage<M> {
 
 impl<M: Message + Value> Value for StreamMessage<M> {
     fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        deserializer.deserialize_any(MessageVisitor(std::marker::PhantomData))
+        deserializer.deserialize_option(MessageVisitor(std::marker::PhantomData))
     }
 
     fn is_absent(&self) -> bool {

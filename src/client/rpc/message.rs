@@ -269,7 +269,7 @@ fn count_item() -> Option<usize> {
 
 impl<T: Value + Default> Value for Vec<T> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        deserializer.deserialize_any(ListVisitor(PhantomData))
+        deserializer.deserialize_option(ListVisitor(PhantomData))
     }
 
     fn is_absent(&self) -> bool {
@@ -328,8 +328,12 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
         f.write_str("a list")
     }
 
-    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
         Ok(None)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_seq(self)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
@@ -342,7 +346,7 @@ impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
     }
 }
 
-/// Reads an object, or null.
+/// Reads an object, or null. It avoids `deserialize_any`, which would compile a whole JSON parser for each message.
 pub(crate) struct MessageVisitor<M>(pub(crate) PhantomData<M>);
 
 impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
@@ -352,8 +356,12 @@ impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
         f.write_str("an object")
     }
 
-    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
         Ok(None)
+    }
+
+    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_map(self)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
@@ -409,7 +417,7 @@ macro_rules! message_value {
 
             impl Value for $Name {
                 fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                    deserializer.deserialize_any(MessageVisitor(std::marker::PhantomData))
+                    deserializer.deserialize_option(MessageVisitor(std::marker::PhantomData))
                 }
 
                 fn is_absent(&self) -> bool {

@@ -3,9 +3,8 @@
 //! An *automation* switches an output by an input (a *wire*), a sensor's threshold or a schedule. A *free line* is a
 //! GPIO line that is not a device yet.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 
 use super::{
     Automation, BoardList, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Gesture, KeyPart, ListedLine,
@@ -16,8 +15,8 @@ use super::{
 #[serde(default)]
 pub struct Overview {
     /// By `board/name`.
-    pub devices: BTreeMap<String, DeviceState>,
-    pub boards: BTreeMap<String, BoardOverview>,
+    pub devices: VecMap<String, DeviceState>,
+    pub boards: VecMap<String, BoardOverview>,
     /// One message for each dangling reference, such as a wire to a removed device.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

@@ -15,8 +15,9 @@
 //! expires when the board goes offline. Clients write commands to `set`, and the board acknowledges them in `reason`. A
 //! *wire* is a rule that lets an input switch an output.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::VecMap;
 use solder_base::types::Revision;
 use solder_core::store::RevRecord;
 
@@ -28,12 +29,12 @@ use super::{
 /// An in-memory registry of all boards and their devices.
 #[derive(Clone, Debug, Default)]
 pub struct DeviceRegistry {
-    boards: BTreeMap<String, BoardEntry>,
+    boards: VecMap<String, BoardEntry>,
     /// This server's board. Its devices are known even without the cluster.
     local_board: Option<String>,
     /// The names of the cluster's members, by ID in the format of `BoardList::member`. Empty if the members are
     /// unknown.
-    members: BTreeMap<String, String>,
+    members: VecMap<String, String>,
     /// This server has no quorum, so it receives no updates from other boards.
     is_cut_off: bool,
     changed: ChangeSet,
@@ -64,7 +65,7 @@ struct BoardEntry {
     list: Option<BoardList>,
     /// The board had a list before `DeviceRegistry::reset`.
     had_list: bool,
-    devices: BTreeMap<String, DeviceEntry>,
+    devices: VecMap<String, DeviceEntry>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -77,13 +78,13 @@ struct DeviceEntry {
     asked: Option<(Revision, String)>,
     reason: Revision,
     label: Option<Label>,
-    wires: BTreeMap<String, String>,
+    wires: VecMap<String, String>,
     schedule: Option<String>,
 }
 
 impl BoardEntry {
     /// Returns the devices in the board's list. Version 0.1 does not list its devices.
-    fn listed(&self) -> Option<&BTreeMap<String, ListedDevice>> {
+    fn listed(&self) -> Option<&VecMap<String, ListedDevice>> {
         self.list.as_ref()?.devices.as_ref()
     }
 
@@ -96,7 +97,7 @@ impl BoardEntry {
 
     /// Returns all devices that may exist on this board. `board` is the board's name.
     fn device_names(&self, board: &str) -> Vec<DeviceName> {
-        let listed = self.listed().into_iter().flat_map(BTreeMap::keys).map(String::as_str);
+        let listed = self.listed().into_iter().flat_map(VecMap::keys).map(String::as_str);
         let from_v0_1 = self.list.iter().flat_map(BoardList::v0_1_devices).map(|(name, _)| name);
         let entry = self.devices.keys().map(String::as_str);
         let from_v0_1 = from_v0_1.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
@@ -185,7 +186,7 @@ impl DeviceRegistry {
     }
 
     /// Replaces the reports of all devices of this server's board.
-    pub fn set_local_reports(&mut self, reports: BTreeMap<String, Report>) {
+    pub fn set_local_reports(&mut self, reports: VecMap<String, Report>) {
         let Some(own) = self.local_board.clone() else { return };
         let board = self.boards.entry(own.clone()).or_default();
         for name in reports.keys() {
@@ -208,7 +209,7 @@ impl DeviceRegistry {
     }
 
     /// Sets the cluster's members. Other boards are hidden, because a removed board leaves its keys behind.
-    pub fn set_members(&mut self, members: BTreeMap<String, String>) {
+    pub fn set_members(&mut self, members: VecMap<String, String>) {
         if self.members != members {
             self.members = members;
             self.changed.devices.extend(self.device_names());
@@ -475,7 +476,7 @@ mod tests {
         registry.apply_key(&fan, Revision(5), KeyPart::Info, Some(&report("on", 0)));
         registry.apply_key(&fan, Revision(6), KeyPart::Info, None);
         let members = |all: &[(&str, &str)]| {
-            all.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect::<BTreeMap<_, _>>()
+            all.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect::<VecMap<_, _>>()
         };
         registry.set_members(members(&[("7", "kitchen"), ("8", "attic")]));
         assert_eq!([seen(&registry, &lamp()), seen(&registry, &fan)], ["Away unknown", "Away on"]);
@@ -522,7 +523,7 @@ mod tests {
         assert_eq!([seen(&registry, &lamp()), seen(&registry, &bell)], ["Away on", "Healthy off"]);
         assert!(registry.take_changed().devices.contains(&lamp()));
         assert!(!registry.is_online("kitchen") && registry.is_online("hall"));
-        registry.set_local_reports(BTreeMap::new());
+        registry.set_local_reports(VecMap::new());
         assert_eq!(seen(&registry, &bell), "none");
     }
 

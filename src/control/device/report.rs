@@ -3,9 +3,8 @@
 //! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1. Fields marked
 //! "After 0.2.0" are unknown to version 0.2.0 too.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 use solder_base::types::Bytes;
 
 use super::{AutomationStatus, DEVICES};
@@ -33,15 +32,15 @@ pub struct Report {
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
     /// After 0.2.0: the thresholds and the schedule of an output, by `KeyPart::automation_id`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub progress: BTreeMap<String, AutomationStatus>,
+    #[serde(skip_serializing_if = "VecMap::is_empty")]
+    pub progress: VecMap<String, AutomationStatus>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
     /// After 0.2.0: the results of commands, by their revision. Each result appears in at least one report.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub answers: BTreeMap<u64, Outcome>,
+    #[serde(skip_serializing_if = "VecMap::is_empty")]
+    pub answers: VecMap<u64, Outcome>,
     /// Since 0.2.0: the requested level, if the hardware has a different level.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub wanted: String,
@@ -120,7 +119,7 @@ pub struct BoardList {
     pub host: String,
     /// Since 0.2.0. `None` means that the board runs version 0.1, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub devices: Option<BTreeMap<String, ListedDevice>>,
+    pub devices: Option<VecMap<String, ListedDevice>>,
     /// After 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,

@@ -4,6 +4,7 @@ use std::fmt;
 
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, civil::Date};
+use solder_base::collections::CompactSort as _;
 use solder_base::input;
 
 use super::{Location, SunEvent, action::excerpt};
@@ -239,7 +240,7 @@ impl Calendar {
             std::iter::successors(Some(self.zone.to_datetime(first).date()), |date| date.tomorrow().ok());
         for (day_index, date) in dates.take(SEARCH_DAYS).enumerate() {
             spans.extend(windows.iter().filter_map(|window| window.span_on(date, self)));
-            spans.sort_unstable();
+            spans.compact_sort();
             // Follow the spans that overlap or touch, from now on. If that gets beyond now, a window is open until
             // `end`.
             let extend = |end: i64, span: &(i64, i64)| if span.0 <= end { end.max(span.1) } else { end };

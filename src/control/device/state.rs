@@ -1,8 +1,7 @@
 //! The current state of one device, as the CLI, the web UI, MQTT and the pigpio server read it.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 
 use super::{AutomationStatus, Level, report::UNKNOWN};
 
@@ -52,13 +51,13 @@ pub struct DeviceState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<Label>,
     /// The wires and thresholds that switch this output, in text form, by input.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub wires: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "VecMap::is_empty")]
+    pub wires: VecMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
     /// What its thresholds and its schedule are doing, by `KeyPart::automation_id`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub progress: BTreeMap<String, AutomationStatus>,
+    #[serde(skip_serializing_if = "VecMap::is_empty")]
+    pub progress: VecMap<String, AutomationStatus>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]

@@ -14,6 +14,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::{Bug, NodeId};
 
 use super::{AutopilotSettings, MemberState, MembershipStep, explain, round_down_to_odd};
@@ -77,7 +78,7 @@ impl<'a> Planner<'a> {
     /// those that have been eligible for longest.
     fn preferred(&self) -> Vec<&'a MemberState> {
         let mut eligible: Vec<&MemberState> = self.eligible().collect();
-        eligible.sort_by_key(|member| {
+        eligible.compact_sort_by_key(|member| {
             (member.unreachable_peers.len(), !member.has_ca_key, Reverse(member.stable_for), member.id)
         });
         eligible

@@ -13,8 +13,9 @@
 //! But two boards may also share a hardware ID. Members that are both reachable for long are therefore marked as
 //! *distinct*, and are not removed for that reason.
 
-use std::{collections::BTreeMap, mem, time::Duration};
+use std::{mem, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::types::NodeId;
 
 use super::{
@@ -24,7 +25,7 @@ use super::{
 /// Autopilot's observations. One instance lives as long as the process.
 #[derive(Clone, Debug, Default)]
 pub struct Autopilot {
-    presence: BTreeMap<NodeId, Presence>,
+    presence: VecMap<NodeId, Presence>,
     leader_view: LeaderView,
 }
 
@@ -38,7 +39,7 @@ struct Presence {
 /// What this board has observed as the leader of the current term.
 #[derive(Clone, Debug, Default)]
 struct LeaderView {
-    timers: BTreeMap<NodeId, MemberTimers>,
+    timers: VecMap<NodeId, MemberTimers>,
     even_since: Option<Duration>,
 }
 

@@ -24,8 +24,7 @@
 //! *unchecked*, and then *trusted* once the peers' handshakes show no loss of synced data. Only a node with trusted
 //! storage campaigns (see `rollback`).
 
-use std::collections::BTreeMap;
-
+use solder_base::collections::VecMap;
 use solder_base::types::{Bug, EntryId, HardState, NodeId, Payload, Term};
 
 use super::{Envelope, Message, Node, leader::Leader, node::RoleState, quorum};
@@ -38,7 +37,7 @@ const REJECTIONS_BEFORE_CAMPAIGN: u32 = 8;
 pub(super) struct Candidacy {
     pub(super) pre: bool,
     /// The voters' answers.
-    votes: BTreeMap<NodeId, bool>,
+    votes: VecMap<NodeId, bool>,
 }
 
 impl Node {
@@ -117,7 +116,7 @@ impl Node {
         let term = self.hard_state.term.next();
         self.leader = None;
         // A node grants itself the pre-vote immediately. Its real vote counts once that is durable.
-        let votes = BTreeMap::from([(own_id, true)]);
+        let votes = VecMap::from([(own_id, true)]);
         self.state = RoleState::Candidate(Candidacy { pre, votes });
         if !pre {
             self.connected_voters = None;

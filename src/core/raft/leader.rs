@@ -9,8 +9,7 @@
 //! a *source* gets its entries from that member instead of the leader (see `relay`). A *paused* peer gets no entries,
 //! because its disk is nearly full.
 
-use std::collections::BTreeMap;
-
+use solder_base::collections::VecMap;
 use solder_base::types::{Bug, Entry, EntryId, Index, NodeId, Payload};
 
 use super::disk_space::DISK_FULL_INDEX;
@@ -25,7 +24,7 @@ use super::{Message, Node, Notice, Options, RejectReason, quorum};
 #[derive(Debug, Default)]
 pub(super) struct Leader {
     /// All other members, except the learners that `tree` has given a source.
-    pub(super) peers: BTreeMap<NodeId, Progress>,
+    pub(super) peers: VecMap<NodeId, Progress>,
     pub(super) tree: RelayTree,
     pub(super) reads: ReadQueue,
     pub(super) proposals: SeenProposals,

@@ -14,8 +14,9 @@
 //!
 //! Proposals that were sent in an earlier term are rejected in `Node::on_forwarded`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use solder_base::collections::VecMap;
 use solder_base::types::{NodeId, ProposalId};
 
 /// How many runs of a member are remembered, at 150 bytes each. A late message from a forgotten run would be accepted
@@ -30,7 +31,7 @@ const WORDS: usize = (WINDOW / 64) as usize;
 #[derive(Debug, Default)]
 pub(super) struct SeenProposals {
     /// For each member, its runs in the order in which they were first seen.
-    runs: BTreeMap<NodeId, VecDeque<(u32, SeenWindow)>>,
+    runs: VecMap<NodeId, VecDeque<(u32, SeenWindow)>>,
 }
 
 /// The newest count, and which of the `WINDOW` counts up to it were seen.

@@ -85,9 +85,10 @@
 //! terms. This needs no extra record, survives a restart, and is readable by version 0.1. When the member recovers, it
 //! records its vote in that term for the current leader, since it may have voted for that leader before.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 use solder_base::types::{
     Bug, Bugs, EntryId, HardState, Index, Membership, NodeId, ProcessStart, ProposalId, StartHistory, Term,
 };
@@ -194,7 +195,7 @@ pub(super) struct Unchecked {
     remaining_ticks: u32,
     handshakes: BTreeSet<NodeId>,
     /// The latest vote request from each candidate. They are processed when the check ends.
-    candidates: BTreeMap<NodeId, Envelope>,
+    candidates: VecMap<NodeId, Envelope>,
     /// The highest `last_candidacy` in the handshakes.
     last_candidacy: Term,
 }
@@ -223,7 +224,7 @@ pub(super) struct StartupState {
     /// Ticks since the start, or since a candidate with the longest log last asked for a vote.
     pub(super) ticks: u32,
     /// The ends of other members' logs in their handshakes.
-    pub(super) log_ends: BTreeMap<NodeId, EntryId>,
+    pub(super) log_ends: VecMap<NodeId, EntryId>,
     /// The members that reported this member as one of exactly two voters.
     pub(super) two_voter_reports: BTreeSet<NodeId>,
     /// The members that reported that their own storage was rolled back.

@@ -31,8 +31,9 @@
 //! store's state. A receiver that needs no transfer, or has forgotten it, sends `Decline`. `Want` and `Decline` also
 //! name a committed entry, because a new leader may not know yet that it is committed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::VecMap;
 use solder_base::types::{EntryId, KeyRev, NodeId};
 
 use super::{
@@ -44,7 +45,7 @@ use crate::{raft::Node, store::TransferBase};
 #[derive(Debug)]
 pub(super) struct TransferSender {
     id: NodeId,
-    transfers: BTreeMap<NodeId, OutgoingTransfer>,
+    transfers: VecMap<NodeId, OutgoingTransfer>,
     /// Members that need a transfer but must wait, because `transfers_max` are already running.
     queue: BTreeSet<NodeId>,
     transfers_max: usize,
@@ -79,7 +80,7 @@ impl TransferSender {
     pub(super) fn new(id: NodeId, options: &Options, rng: fastrand::Rng) -> TransferSender {
         TransferSender {
             id,
-            transfers: BTreeMap::new(),
+            transfers: VecMap::new(),
             queue: BTreeSet::new(),
             transfers_max: options.transfers_max,
             resend_ticks: options.transfer_resend_ticks,

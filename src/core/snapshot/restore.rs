@@ -27,6 +27,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::{collections::BTreeSet, os::unix::fs::DirBuilderExt as _, sync::Arc};
 
+use solder_base::collections::CompactSort as _;
 use solder_base::system::{rename_durably, sync_directory, with_suffix};
 use solder_base::types::{
     Bugs, Bytes, ClusterId, EntryId, HardState, Index, KeyRev, LeaseId, Membership, NodeId, Revision,
@@ -235,7 +236,7 @@ impl StagingDir {
             let file = file?;
             staged.push((!file.file_type()?.is_dir(), file.file_name().to_string_lossy().into_owned()));
         }
-        staged.sort();
+        staged.compact_sort();
         let names: String = staged.iter().map(|(_, name)| format!("{name}\n")).collect();
         let mut mark = File::create(self.path.join(MARKER_FILE))?;
         mark.write_all(names.as_bytes())?;
@@ -400,7 +401,7 @@ impl StoreBuilder {
         let Some(internal) = &options.internal_keys else { return Ok(bumped.map(Revision)) };
         self.leases.retain(|(id, _)| !self.dropped_leases.contains(id));
         self.leases.extend(internal.leases.iter().copied());
-        self.leases.sort_by_key(|(id, _)| *id);
+        self.leases.compact_sort_by_key(|(id, _)| *id);
         self.leases.dedup_by_key(|(id, _)| *id);
         // The internal keys take one more revision, unless there are none.
         let newest = bumped.and_then(|bumped| bumped.checked_add(i64::from(!internal.rows.is_empty())));

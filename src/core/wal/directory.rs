@@ -8,7 +8,6 @@
 //! Only the owner can read the files, since values may be secrets. A file is renamed to `.seg` only after it has been
 //! filled with zeros and synced, so a `.seg` file that is too short must be damaged.
 
-use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
@@ -16,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::system::{
     create_private, disable_copy_on_write, is_copy_on_write, rename_durably, restrict_to_owner,
     sync_directory,
@@ -35,7 +35,7 @@ const SYNC_CHUNK_BYTES: u64 = 128 << 10;
 pub struct WalDirectory {
     path: PathBuf,
     writable: bool,
-    files: BTreeMap<Slot, File>,
+    files: VecMap<Slot, File>,
 }
 
 impl WalDirectory {
@@ -48,14 +48,14 @@ impl WalDirectory {
         }
         restrict_to_owner(&path);
         disable_copy_on_write(&path);
-        Ok(WalDirectory { path, writable: true, files: BTreeMap::new() })
+        Ok(WalDirectory { path, writable: true, files: VecMap::new() })
     }
 
     /// Opens the directory read-only. Another process may be writing the WAL at the same time.
     pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<WalDirectory> {
         let path = path.into();
         fs::read_dir(&path)?;
-        Ok(WalDirectory { path, writable: false, files: BTreeMap::new() })
+        Ok(WalDirectory { path, writable: false, files: VecMap::new() })
     }
 
     /// The file of a slot.
@@ -64,13 +64,11 @@ impl WalDirectory {
     }
 
     fn open_file(&mut self, slot: Slot) -> io::Result<&File> {
-        Ok(match self.files.entry(slot) {
-            Entry::Occupied(open) => open.into_mut(),
-            Entry::Vacant(closed) => {
-                let path = path_in(&self.path, slot);
-                closed.insert(OpenOptions::new().read(true).write(self.writable).open(path)?)
-            }
-        })
+        if !self.files.contains_key(&slot) {
+            let file = OpenOptions::new().read(true).write(self.writable).open(self.path(slot))?;
+            self.files.insert(slot, file);
+        }
+        Ok(&self.files[&slot])
     }
 
     fn new_slot(&self, slot: Slot, bytes: u64) -> PendingSegment {
@@ -147,7 +145,7 @@ impl Disk for WalDirectory {
                 fs::remove_file(&path)?;
             }
         }
-        slots.sort_unstable();
+        slots.compact_sort();
         Ok(slots)
     }
 

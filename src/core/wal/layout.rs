@@ -14,6 +14,8 @@
 //! A *slot* is one of the WAL's files, and is reused for one *segment* after another. A segment holds two copies of its
 //! header, then numbered *batches* of records.
 
+use solder_base::collections::CompactSort as _;
+
 use super::disk::{Disk, Slot};
 use super::format::{BATCHES_START, BLOCK, SEGMENT_BLOCKS_MIN};
 use super::header::{HeaderCopy, SegmentHeader};
@@ -55,7 +57,7 @@ impl SegmentLayout {
         for (slot, bytes) in slots {
             layout.add(disk, slot, bytes)?;
         }
-        layout.chain.sort_by_key(|segment| segment.header.sequence);
+        layout.chain.compact_sort_by_key(|segment| segment.header.sequence);
         layout.check_chain(disk)?;
         layout.check_spares(disk)?;
         Ok(layout)
@@ -136,7 +138,7 @@ impl ReadableSegments {
                 Err(error) => return Err(error),
             }
         }
-        layout.chain.sort_by_key(|segment| segment.header.sequence);
+        layout.chain.compact_sort_by_key(|segment| segment.header.sequence);
         for check in [layout.check_spares(disk), layout.check_chain(disk)] {
             match check {
                 Ok(()) => {}

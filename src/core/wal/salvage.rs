@@ -18,6 +18,7 @@
 
 use std::io;
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::Bugs;
 
 use super::disk::{Disk, Slot};
@@ -84,7 +85,7 @@ impl SalvagePlan {
     pub fn slots(&self) -> Vec<Slot> {
         let changed = self.zeros.iter().map(|zeros| zeros.slot);
         let mut slots: Vec<Slot> = changed.chain(self.remove.iter().copied()).collect();
-        slots.sort_unstable();
+        slots.compact_sort();
         slots.dedup();
         slots
     }

@@ -8,15 +8,16 @@
 //! do. A *free line* is a GPIO line that the config does not name. A command can turn it into a device. pigpio is a
 //! GPIO daemon whose protocol Solder also serves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::{Future, pending, poll_fn};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
+use solder_base::collections::VecMap;
 use solder_base::logging;
-use solder_base::signal::{Job, finished, first_finished, sleep_until};
+use solder_base::signal::{Job, finished, first_finished, sleep_until, unblock};
 use solder_base::types::{Bugs, scaled_timeout};
 use solder_control::device::controller::{Config, Controller, Dimming, Effect};
 use solder_control::device::{BoardList, Level};
@@ -63,13 +64,13 @@ pub(super) struct DeviceAgent {
     cluster: Cluster,
     started: Instant,
     pub(super) controller: Controller,
-    pub(super) devices: BTreeMap<String, DeviceConfig>,
+    pub(super) devices: VecMap<String, DeviceConfig>,
     /// The devices that the config names. All others are free lines.
     pub(super) configured: BTreeSet<String>,
     pub(super) lines: OpenLines,
     programs: ProgramRunner,
     /// The last number that each sensor returned, before scaling.
-    last_readings: BTreeMap<String, f64>,
+    last_readings: VecMap<String, f64>,
     files: StateFiles,
     clock: ClockMonitor,
     has_quorum: bool,
@@ -85,7 +86,7 @@ pub(super) struct DeviceAgent {
 /// The parts of this process that wait for the agent.
 #[derive(Default)]
 struct Waiters {
-    commands: BTreeMap<u64, ReplySender>,
+    commands: VecMap<u64, ReplySender>,
     last_id: u64,
     subscribers: Vec<Sender<()>>,
     stopping: Option<Sender<()>>,
@@ -98,7 +99,7 @@ pub(super) struct PigpioState {
     pub(super) listeners: Vec<Sender<LevelMask>>,
     pub(super) mask: LevelMask,
     /// By line number.
-    pub(super) pulse_configs: BTreeMap<u32, PulseConfig>,
+    pub(super) pulse_configs: VecMap<u32, PulseConfig>,
 }
 
 impl DeviceAgent {
@@ -107,7 +108,7 @@ impl DeviceAgent {
         let (plan, migration) = key_migration::begin(&cluster, &settings.devices).await;
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let (reader, names) = (files.clone(), plan.names);
-        let ((local, durable), sensors) = smol::unblock(move || {
+        let ((local, durable), sensors) = unblock(move || {
             history::rename(&data_dir, &names);
             (reader.read(&names), sensor_names())
         })
@@ -139,7 +140,7 @@ impl DeviceAgent {
             devices: settings.devices,
             lines,
             programs: ProgramRunner(settings.command_socket),
-            last_readings: BTreeMap::new(),
+            last_readings: VecMap::new(),
             files,
             has_quorum: false,
             migration,
@@ -213,7 +214,7 @@ impl DeviceAgent {
             Effect::Save { .. } if self.waiters.has_stopped => {}
             Effect::Save { all, durable } => {
                 let files = self.files.clone();
-                let saved = smol::unblock(move || files.write(all, durable));
+                let saved = unblock(move || files.write(all, durable));
                 self.spawn(saved, |agent, now, result| agent.controller.saved(now, result));
             }
             Effect::Reply { id, outcome, state, is_replicated } => {
@@ -376,7 +377,7 @@ impl DeviceAgent {
             let is_safe =
                 reports.all(|report| report.device.direction != "output" || report.error.is_empty());
             let files = self.files.clone();
-            self.spawn(smol::unblock(move || files.mark_stopped(is_safe)), move |_, _, ()| drop(stopped));
+            self.spawn(unblock(move || files.mark_stopped(is_safe)), move |_, _, ()| drop(stopped));
         }
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! The check does not claim or switch anything, so it is safe while a server is using the devices.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt as _, path::Path};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+
+use solder_base::collections::VecMap;
 
 use super::hardware::Hardware;
 use super::settings::{DeviceSettings, HardwareKind};
@@ -18,7 +20,7 @@ pub fn check_hardware(settings: &DeviceSettings) -> Vec<String> {
         let lines: Vec<String> = lines.map(|(name, device)| format!("{} ({name})", device.line)).collect();
         faults.push(format!("{error}, so these lines cannot be checked here: {}", lines.join(", ")));
     }
-    let mut users: BTreeMap<String, (&str, &str)> = BTreeMap::new();
+    let mut users: VecMap<String, (&str, &str)> = VecMap::new();
     for (name, device) in &settings.devices {
         let found = match &device.kind {
             _ if device.has_line() && list_error.is_some() => continue,

@@ -8,6 +8,7 @@ use std::{fs, path::Path};
 
 use jiff::tz::TimeZone;
 use solder_base::dbus::{Body, Bus, Method};
+use solder_base::signal::unblock;
 use solder_base::{logging, types::scaled_timeout};
 use solder_client::rpc::conditions::CLOCK_NOT_SET;
 use solder_control::device::{Calendar, Location, controller::WallClock};
@@ -70,7 +71,7 @@ impl ClockMonitor {
         let is_trusted = self.is_trusted;
         Some(async move {
             let (is_confirmed, zone) =
-                smol::unblock(move || (is_trusted || is_confirmed(Path::new("/")), TimeZone::system())).await;
+                unblock(move || (is_trusted || is_confirmed(Path::new("/")), TimeZone::system())).await;
             (is_confirmed || is_synchronized().await, zone)
         })
     }

@@ -7,10 +7,10 @@
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::collections::VecMap;
 use solder_base::signal::within;
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
 use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
@@ -317,7 +317,7 @@ impl View {
         &self,
         device: &DeviceName,
         revision: Revision,
-    ) -> Result<BTreeMap<KeyPart, Bytes>, Error> {
+    ) -> Result<VecMap<KeyPart, Bytes>, Error> {
         let mut at = revision;
         for _ in 0..LOOKBACK_MAX {
             let range = KeyRange::prefix(&[&device.key(&KeyPart::State)[..], b"/"].concat());
@@ -332,7 +332,7 @@ impl View {
                 return Ok(rows.iter().filter(|row| row.rev.main >= at).filter_map(value).collect());
             }
         }
-        Ok(BTreeMap::new())
+        Ok(VecMap::new())
     }
 
     async fn txn_if_unchanged(&self, key: &Bytes, rev: Revision, ops: Vec<TxnOp>) -> Result<bool, Error> {

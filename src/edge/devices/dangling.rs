@@ -5,12 +5,13 @@
 //!
 //! A *wire* is a rule that lets an input switch an output. A board's *list* is the key `devices/<board>`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::VecMap;
 use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart};
 
 /// The device names of each board that has a list. `None`: the list does not name its devices.
-pub type DevicesByBoard = BTreeMap<String, Option<BTreeSet<String>>>;
+pub type DevicesByBoard = VecMap<String, Option<BTreeSet<String>>>;
 
 /// The names of the devices in a list, for `DevicesByBoard`.
 pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {

@@ -10,8 +10,9 @@
 //!
 //! All other outputs are left alone. If the file is missing, only rule 2 can apply.
 
-use std::{collections::BTreeMap, path::Path, thread};
+use std::{path::Path, thread};
 
+use solder_base::collections::VecMap;
 use solder_control::device::Level;
 
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
@@ -39,7 +40,7 @@ pub fn drive_to_safe_levels(
     // A recorded output that the config does not name is a *free line*: a GPIO line that a command has made an output.
     // It has the default rules. The config comes second, so it replaces the entries of the same name.
     let free_lines = recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
-    let devices: BTreeMap<String, DeviceConfig> = free_lines.chain(settings.devices.clone()).collect();
+    let devices: VecMap<String, DeviceConfig> = free_lines.chain(settings.devices.clone()).collect();
     let outputs = devices.iter().filter(|(_, device)| device.is_output()).filter(must_drive);
     // One thread each, so that a program that hangs delays no other output.
     thread::scope(|scope| {

@@ -5,9 +5,10 @@
 //! The *agent* is the task that owns this board's devices and their hardware. pigpio is a GPIO daemon whose protocol
 //! Solder also serves.
 
-use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use smol::channel::{Receiver, Sender, bounded};
+use solder_base::collections::VecMap;
 use solder_base::{signal::within, types::Error};
 use solder_control::device::{Action, Bias, Level, Outcome, Report};
 
@@ -170,7 +171,7 @@ impl AgentHandle {
     }
 
     /// Returns the current state of this board's devices, including changes that the cluster does not have yet.
-    pub async fn reports(&self) -> BTreeMap<String, Report> {
+    pub async fn reports(&self) -> VecMap<String, Report> {
         self.call(|agent, now| agent.controller.reports(now)).await.unwrap_or_default()
     }
 

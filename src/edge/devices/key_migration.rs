@@ -4,9 +4,10 @@
 //! cluster before its first report. The order matters, because that report replaces the list that records which line
 //! each device had.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::{cell::Cell, rc::Rc};
 
+use solder_base::collections::VecMap;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_control::device::{DEVICES, DeviceName, KeyPart};
 use solder_core::store::RevRecord;
@@ -18,7 +19,7 @@ use super::settings::DeviceConfig;
 /// Moves the keys in the cluster, once per start.
 #[derive(Clone)]
 pub(super) struct KeyMigration {
-    devices: Rc<BTreeMap<String, DeviceConfig>>,
+    devices: Rc<VecMap<String, DeviceConfig>>,
     /// The revision of this board's store when it started.
     revision: Revision,
     is_done: Rc<Cell<bool>>,
@@ -27,7 +28,7 @@ pub(super) struct KeyMigration {
 /// Returns what was renamed according to this board's own store.
 pub(super) async fn begin(
     cluster: &Cluster,
-    devices: &BTreeMap<String, DeviceConfig>,
+    devices: &VecMap<String, DeviceConfig>,
 ) -> (RenamePlan, KeyMigration) {
     let read = read(cluster).await;
     let failed =

@@ -1,8 +1,9 @@
 //! The lines that the devices of this board have open.
 
+use std::io;
 use std::task::{Context, Poll};
-use std::{collections::BTreeMap, io};
 
+use solder_base::collections::VecMap;
 use solder_control::device::{Level, ListedLine};
 
 use super::hardware::{EdgeChange, Hardware, InputLine, OutputLine};
@@ -10,14 +11,14 @@ use super::settings::{DeviceConfig, GpioBackend};
 
 pub(super) struct OpenLines {
     pub(super) hardware: Hardware,
-    outputs: BTreeMap<String, Box<dyn OutputLine>>,
+    outputs: VecMap<String, Box<dyn OutputLine>>,
     /// In the order in which they are polled.
     inputs: Vec<(String, Box<dyn InputLine>)>,
 }
 
 impl OpenLines {
     pub(super) fn new(chips: &GpioBackend) -> OpenLines {
-        OpenLines { hardware: Hardware::new(chips), outputs: BTreeMap::new(), inputs: Vec::new() }
+        OpenLines { hardware: Hardware::new(chips), outputs: VecMap::new(), inputs: Vec::new() }
     }
 
     /// Lists all lines of the board. A board whose devices are all LEDs or programs does not need any.

@@ -3,8 +3,9 @@
 //! The lists of version 0.1 do not include devices. There, the device name is taken from the line's consumer name,
 //! which the kernel truncates if it is too long.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::VecMap;
 use solder_control::device::{BoardList, ListedDevice, ListedLine};
 
 /// Identifies a device's hardware: its line (as `chip:offset`, if known), and whether it is an output.
@@ -12,10 +13,10 @@ pub(super) type DeviceLocation = (String, bool);
 
 /// Returns the line of each device in a list. `known` holds the device names in the board's keys, which are used to
 /// complete truncated names.
-pub(super) fn locate_all(list: &BoardList, known: &BTreeSet<String>) -> BTreeMap<String, DeviceLocation> {
+pub(super) fn locate_all(list: &BoardList, known: &BTreeSet<String>) -> VecMap<String, DeviceLocation> {
     let listed = list.devices.iter().flatten();
     let locate = |device: &ListedDevice| (line_address(list, &device.line), device.direction == "output");
-    let mut locations = BTreeMap::from_iter(listed.map(|(name, device)| (name.clone(), locate(device))));
+    let mut locations = VecMap::from_iter(listed.map(|(name, device)| (name.clone(), locate(device))));
     for (name, line) in list.v0_1_devices() {
         if let Some(name) = complete_name(name, known) {
             locations.entry(name).or_insert_with(|| (line.address.clone(), line.direction == "output"));

@@ -20,8 +20,9 @@
 //!
 //! This module does no I/O and reads no clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
 };
@@ -46,7 +47,7 @@ pub(super) struct BoardIdentity<'a> {
     pub(super) former_name: Option<&'a str>,
     /// The names of the other members.
     pub(super) others: &'a BTreeSet<String>,
-    pub(super) devices: &'a BTreeMap<String, DeviceConfig>,
+    pub(super) devices: &'a VecMap<String, DeviceConfig>,
     /// The newest revision that this board had when it started. Later commands refer to the devices by their current
     /// names.
     pub(super) revision: Revision,
@@ -61,7 +62,7 @@ pub(super) struct RenamePlan {
     /// `None`: there is nothing to move.
     pub(super) request: Option<TxnRequest>,
     /// Maps old device names that are no longer in use to the new names. This is for files outside the store.
-    pub(super) names: BTreeMap<String, String>,
+    pub(super) names: VecMap<String, String>,
     /// A log message for each changed name.
     pub(super) messages: Vec<String>,
     /// A warning for each name whose keys are not moved, because it is unclear which device they belong to.
@@ -101,13 +102,13 @@ pub(super) fn plan_renames(identity: &BoardIdentity<'_>, rows: &[RevRecord]) -> 
 /// name always has an entry.
 struct NameMapping<'a> {
     identity: &'a BoardIdentity<'a>,
-    names: BTreeMap<&'a str, BTreeMap<String, String>>,
+    names: VecMap<&'a str, VecMap<String, String>>,
     /// The lists stored under those board names, if they exist.
-    lists: BTreeMap<&'a str, (&'a RevRecord, BoardList)>,
+    lists: VecMap<&'a str, (&'a RevRecord, BoardList)>,
 }
 
 /// The rows, indexed by their keys after the move.
-type MovedRows<'a> = BTreeMap<Bytes, &'a RevRecord>;
+type MovedRows<'a> = VecMap<Bytes, &'a RevRecord>;
 
 impl<'a> NameMapping<'a> {
     /// Finds the board names under which this member has keys, and the renamed devices under each. A former name that
@@ -115,7 +116,7 @@ impl<'a> NameMapping<'a> {
     fn find(identity: &'a BoardIdentity<'a>, rows: &'a [RevRecord], renaming: &mut RenamePlan) -> Self {
         let list = |row: &'a RevRecord| (row, BoardList::parse(&row.value).unwrap_or_default());
         let lists = rows.iter().filter_map(|row| Some((BoardList::board_from_key(&row.key)?, list(row))));
-        let mut lists: BTreeMap<&str, (&RevRecord, BoardList)> = lists.collect();
+        let mut lists: VecMap<&str, (&RevRecord, BoardList)> = lists.collect();
         let member = identity.member.to_string();
         let is_ours = |board: &str| match lists.get(board).map_or("", |(_, list)| &list.member) {
             // The list was written by version 0.1, or is missing.
@@ -124,8 +125,8 @@ impl<'a> NameMapping<'a> {
         };
         let boards = lists.keys().copied().chain(identity.former_name).chain([identity.board]);
         let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).collect();
-        let names = BTreeMap::from([(identity.board, BTreeMap::new())]);
-        let mut mapping = NameMapping { identity, names, lists: BTreeMap::new() };
+        let names = VecMap::from([(identity.board, VecMap::new())]);
+        let mut mapping = NameMapping { identity, names, lists: VecMap::new() };
         for board in boards {
             let known = known_names(board, rows);
             let (own_board, is_taken) =
@@ -161,14 +162,14 @@ impl<'a> NameMapping<'a> {
         list: &BoardList,
         known: &BTreeSet<String>,
         renaming: &mut RenamePlan,
-    ) -> BTreeMap<String, String> {
+    ) -> VecMap<String, String> {
         let (before, now) = (locate_all(list, known), self.identity.devices);
         let locations_now =
             now.iter().map(|(name, new)| (name.clone(), (line_address(list, &new.line), new.is_output())));
         let (old, new) = (by_location(before.clone()), by_location(locations_now));
         // Maps each old name to the name that its line has now, and to that line.
         let next = old.into_iter().filter_map(|(at, old)| Some((old, (new.get(&at)?.clone(), at.0))));
-        let mut next = BTreeMap::from_iter(next.filter(|(old, (new, _))| old != new));
+        let mut next = VecMap::from_iter(next.filter(|(old, (new, _))| old != new));
         // Follow each chain of renames, such as a -> b -> c. It is unambiguous if its first name is no longer in use
         // and its last name was not in use before. Otherwise the whole chain is dropped. A swap has no first name, so
         // it always stays.
@@ -238,7 +239,7 @@ impl<'a> NameMapping<'a> {
 
     /// Returns the row's key after the move, or `None` if the row is deleted. `commanded` maps a device's current name
     /// to the name under which its newest command is stored.
-    fn new_key(&self, row: &RevRecord, commanded: &BTreeMap<DeviceName, DeviceName>) -> Option<Bytes> {
+    fn new_key(&self, row: &RevRecord, commanded: &VecMap<DeviceName, DeviceName>) -> Option<Bytes> {
         let Some((device, part)) = DeviceName::from_key(&row.key) else {
             let is_former = |board| board != self.identity.board && self.names.contains_key(board);
             return (!BoardList::board_from_key(&row.key).is_some_and(is_former)).then(|| row.key.clone());
@@ -288,7 +289,7 @@ impl<'a> NameMapping<'a> {
         let own_board = self.identity.board;
         let exists = |key: &&Bytes| rows.iter().any(|row| row.key == **key);
         // Sorted by key, `reason` is written before `set`, as in reports.
-        let mut puts = BTreeMap::from([(BoardList::key(own_board), list)]);
+        let mut puts = VecMap::from([(BoardList::key(own_board), list)]);
         let mut deleted =
             BTreeSet::from_iter(rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)));
         for (key, row) in after.iter().filter(|(key, row)| **key != row.key) {
@@ -343,7 +344,7 @@ impl<'a> NameMapping<'a> {
             Vec::from_iter(moved.filter_map(|(_, row)| Some((row, DeviceName::from_key(&row.key)?))));
         moved.retain(|(_, (_, part))| matches!(part, KeyPart::Set | KeyPart::Label) || part.is_automation());
         // Wires to outputs of other boards are in none of the ranges above, so they come first.
-        moved.sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
+        moved.compact_sort_by_key(|(_, (device, _))| self.names.contains_key(&*device.board));
         conditions.extend(moved.iter().map(|(row, _)| unchanged(row.key.clone(), row.rev.main)));
         conditions.truncate(COMPARES_MAX);
         conditions
@@ -353,7 +354,7 @@ impl<'a> NameMapping<'a> {
 /// Indexes devices by line. Omits lines that several devices share, because they identify no device.
 fn by_location(
     devices: impl IntoIterator<Item = (String, DeviceLocation)>,
-) -> BTreeMap<DeviceLocation, String> {
+) -> VecMap<DeviceLocation, String> {
     let devices = Vec::from_iter(devices);
     let is_unique = |at: &DeviceLocation| devices.iter().filter(|(_, other)| other == at).count() == 1;
     devices.iter().filter(|(_, at)| is_unique(at)).cloned().map(|(name, at)| (at, name)).collect()
@@ -398,7 +399,7 @@ mod tests {
     /// The keys below `devices/`, as a cluster has them.
     #[derive(Clone, Default)]
     struct Cluster {
-        rows: BTreeMap<String, (i64, String)>,
+        rows: VecMap<String, (i64, String)>,
         revision: i64,
     }
 
@@ -490,7 +491,7 @@ mod tests {
     }
 
     /// `lamp@17`: an output; `button<27`: an input.
-    fn devices(text: &str) -> BTreeMap<String, DeviceConfig> {
+    fn devices(text: &str) -> VecMap<String, DeviceConfig> {
         let device = |text: &str| {
             let (name, line, kind) = match text.split_once('@') {
                 Some((name, line)) => (name, line, HardwareKind::Output(Drive::default())),

@@ -2,8 +2,9 @@
 //!
 //! A *free line* is a GPIO line that the config does not name. A command can turn it into a device.
 
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_control::device::controller::{CounterSpec, DeviceSpec, Dimming, Role};
 use solder_control::device::{Bias, Location, OutputRules};
 
@@ -17,7 +18,7 @@ pub struct DeviceSettings {
     pub allows_free_lines: bool,
     /// The number of bytes per day that this board's reports may write to the WAL.
     pub report_bytes_per_day: u64,
-    pub devices: BTreeMap<String, DeviceConfig>,
+    pub devices: VecMap<String, DeviceConfig>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
     pub location: Option<Location>,

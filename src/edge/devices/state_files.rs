@@ -17,9 +17,10 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeMap, env, os::unix::fs::OpenOptionsExt as _, sync::Once};
+use std::{env, os::unix::fs::OpenOptionsExt as _, sync::Once};
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
 use solder_node::member::file;
@@ -67,7 +68,7 @@ impl StateFiles {
     }
 
     /// Returns the newest state of each output under its current name, and the content of the durable file.
-    pub(super) fn read(&self, renamed: &BTreeMap<String, String>) -> (SavedOutputs, SavedOutputs) {
+    pub(super) fn read(&self, renamed: &VecMap<String, String>) -> (SavedOutputs, SavedOutputs) {
         let durable = self.read_durable().unwrap_or_else(|error| {
             log::warn!("{error}. Outputs start with the state stored in the cluster");
             SavedOutputs::new()
@@ -159,7 +160,7 @@ mod tests {
     fn the_newest_state_is_read() {
         let dir = tempfile::TempDir::new().expect("a temporary directory");
         let files = StateFiles::new(dir.path(), "a");
-        let read = |files: &StateFiles| files.read(&BTreeMap::new());
+        let read = |files: &StateFiles| files.read(&VecMap::new());
         files.write(lamp(1000), Some(lamp(3))).expect("free space");
         files.write(lamp(4), None).expect("free space");
         assert_eq!(read(&files), (lamp(4), lamp(3)));

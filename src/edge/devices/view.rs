@@ -12,12 +12,12 @@
 //! device. `is_current` means that this server receives and applies the cluster's changes.
 
 use std::cell::{Cell, Ref, RefCell};
-use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
+use solder_base::collections::VecMap;
 use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, KeyRange, LeaseId};
 use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
@@ -118,12 +118,12 @@ impl View {
         registry
     }
 
-    async fn local_reports(&self) -> BTreeMap<String, Report> {
-        if let Some(agent) = self.agent() { agent.reports().await } else { BTreeMap::new() }
+    async fn local_reports(&self) -> VecMap<String, Report> {
+        if let Some(agent) = self.agent() { agent.reports().await } else { VecMap::new() }
     }
 
     /// Applies everything that does not come from keys.
-    fn refresh(&self, registry: &mut DeviceRegistry, reports: BTreeMap<String, Report>, is_current: bool) {
+    fn refresh(&self, registry: &mut DeviceRegistry, reports: VecMap<String, Report>, is_current: bool) {
         let members = self.0.cluster.named_members().into_iter();
         registry.set_local_reports(reports);
         registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
@@ -187,7 +187,7 @@ impl View {
             // `Some`: the watch has delivered changed keys. `None`: the agent, the cluster or the subscribers have
             // changed.
             let message = or(async { Some(stream.next().await) }, other).await.transpose()?;
-            let reports = if message.is_none() { self.local_reports().await } else { BTreeMap::new() };
+            let reports = if message.is_none() { self.local_reports().await } else { VecMap::new() };
             let mut borrowed = registry.borrow_mut();
             // Drop the cache and return if there are no subscribers.
             borrowed.take_if(|_| !self.has_subscribers());

@@ -6,6 +6,7 @@ use std::{io, rc::Rc, time::Duration};
 use async_io::{Async, Timer};
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _, future::zip};
 use smol::LocalExecutor;
+use solder_base::collections::CompactSort as _;
 use solder_base::{input::Url, signal::within, types::Error};
 use solder_node::member::{Cluster, primary_address};
 
@@ -200,7 +201,7 @@ fn weighted_shuffle(instances: Vec<BoardInstance>, limit: usize) -> Vec<BoardIns
         weight => -fastrand::f64().max(f64::MIN_POSITIVE).ln() / f64::from(weight),
     };
     let mut keyed: Vec<_> = instances.into_iter().map(|entry| (sort_key(&entry), entry)).collect();
-    keyed.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+    keyed.compact_sort_by(|a, b| a.0.total_cmp(&b.0));
     keyed.into_iter().take(limit).map(|(_, entry)| entry).collect()
 }
 
@@ -208,6 +209,7 @@ fn weighted_shuffle(instances: Vec<BoardInstance>, limit: usize) -> Vec<BoardIns
 mod tests {
     use super::*;
     use crate::services::Instance;
+    use solder_base::collections::VecMap;
 
     #[test]
     fn heavier_ones_come_first_more_often() {
@@ -215,7 +217,7 @@ mod tests {
             board: board.into(),
             instance: Instance { weight, ..Instance::default() }.into(),
         };
-        let mut firsts = std::collections::BTreeMap::<String, u32>::new();
+        let mut firsts = VecMap::<String, u32>::new();
         for _ in 0..4000 {
             let all = || vec![entry("light", 1), entry("heavy", 3), entry("last", 0)];
             let chosen = weighted_shuffle(all(), 3);

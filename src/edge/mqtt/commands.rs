@@ -1,9 +1,10 @@
 //! Executes commands from the broker in background tasks, because some take seconds and must not block the session.
 
-use std::{collections::BTreeMap, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use smol::{LocalExecutor, Task, lock::Semaphore};
-use solder_base::signal::within;
+use solder_base::collections::VecMap;
+use solder_base::signal::{SpawnBoxed as _, within};
 use solder_control::device::{Action, DeviceName};
 
 use crate::devices::{Command, CommandSender, IfOffline, View};
@@ -23,13 +24,13 @@ const CLIENT_NAME: &str = "MQTT";
 pub(super) struct CommandTasks {
     view: View,
     executor: Rc<LocalExecutor<'static>>,
-    tasks: BTreeMap<DeviceName, Task<()>>,
+    tasks: VecMap<DeviceName, Task<()>>,
     permits: Rc<Semaphore>,
 }
 
 impl CommandTasks {
     pub(super) fn new(view: View, executor: Rc<LocalExecutor<'static>>) -> CommandTasks {
-        CommandTasks { view, executor, tasks: BTreeMap::new(), permits: Rc::new(Semaphore::new(RUNNING_MAX)) }
+        CommandTasks { view, executor, tasks: VecMap::new(), permits: Rc::new(Semaphore::new(RUNNING_MAX)) }
     }
 
     pub(super) fn spawn(&mut self, device: DeviceName, action: Action) {
@@ -42,7 +43,7 @@ impl CommandTasks {
             );
         }
         let (view, permits, name) = (self.view.clone(), self.permits.clone(), device.clone());
-        let task = self.executor.spawn(async move {
+        let task = self.executor.spawn_boxed(async move {
             let Some(_permit) = within(QUEUE_TIMEOUT, permits.acquire()).await else {
                 return log::warn!("dropping an MQTT command for {name}: other commands took too long");
             };

@@ -7,9 +7,8 @@
 //!
 //! A *component* describes one entity in the config. Its *platform* is its type, such as `switch` or `sensor`.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Map, Value, json};
+use solder_base::collections::VecMap;
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Label};
 
 use super::classes;
@@ -39,7 +38,7 @@ pub(super) struct EntitySpec {
 pub(super) struct RetainedConfig {
     pub(super) board: String,
     /// The platform of each component, by the component's key.
-    pub(super) components: BTreeMap<String, String>,
+    pub(super) components: VecMap<String, String>,
 }
 
 impl EntitySpec {
@@ -94,7 +93,7 @@ pub(super) fn topic(ids: &Identifiers, board: &str) -> String {
 pub(super) fn components(
     ids: &Identifiers,
     board: &str,
-    devices: &BTreeMap<String, EntitySpec>,
+    devices: &VecMap<String, EntitySpec>,
 ) -> Map<String, Value> {
     let id = identifier(&ids.topics, &ids.board(board));
     let device_components = |(name, spec): (&String, &EntitySpec)| {
@@ -178,7 +177,7 @@ fn component(topics: &Topics, entity: &Entity, spec: &EntitySpec) -> Value {
 }
 
 /// Returns the room that has the most devices. Home Assistant accepts only one area for a whole board.
-pub(super) fn area(devices: &BTreeMap<String, EntitySpec>) -> Option<String> {
+pub(super) fn area(devices: &VecMap<String, EntitySpec>) -> Option<String> {
     let rooms = devices.values().map(|spec| &spec.room).filter(|room| !room.is_empty());
     rooms.clone().max_by_key(|room| rooms.clone().filter(|other| other == room).count()).cloned()
 }
@@ -207,7 +206,7 @@ pub(super) fn config(
 }
 
 /// The platforms of components, by their keys.
-pub(super) fn platforms(components: &Map<String, Value>) -> BTreeMap<String, String> {
+pub(super) fn platforms(components: &Map<String, Value>) -> VecMap<String, String> {
     let platform = |component: &Value| component["platform"].as_str().unwrap_or_default().to_owned();
     components.iter().map(|(key, component)| (key.clone(), platform(component))).collect()
 }

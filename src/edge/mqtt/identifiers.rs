@@ -10,8 +10,9 @@
 //! An entity's *key* is unique within its board, and its full identifier is `BOARD_ID-KEY`. Its *platform* is its type
 //! in Home Assistant, such as `switch`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_control::device::DeviceName;
 
 use super::topics::Topics;
@@ -28,9 +29,9 @@ pub(super) struct Identifiers {
     /// This cluster's topics. All of its identifiers start with the topic prefix.
     pub(super) topics: Topics,
     /// The identifier of each board, by the board's name.
-    boards: BTreeMap<String, String>,
+    boards: VecMap<String, String>,
     /// For each entity, the part of its identifier that follows the board's identifier, and its platform.
-    entities: BTreeMap<Entity, (String, String)>,
+    entities: VecMap<Entity, (String, String)>,
     /// The full identifiers that are in use, with their platforms. Home Assistant distinguishes entities by platform
     /// too, so version 0.1 may have used one identifier twice.
     taken: BTreeSet<(String, String)>,
@@ -45,7 +46,7 @@ impl Identifiers {
     pub(super) fn assign(&mut self, entities: &[(Entity, &str)]) {
         let mut boards: Vec<&str> = entities.iter().map(|(entity, _)| &*entity.device.board).collect();
         // Names that are already valid identifiers have priority.
-        boards.sort_by_key(|board| (sanitize(board) != **board, *board));
+        boards.compact_sort_by_key(|board| (sanitize(board) != **board, *board));
         for board in boards {
             if !self.boards.contains_key(board) {
                 let id =
@@ -56,7 +57,7 @@ impl Identifiers {
         let mut new: Vec<_> =
             entities.iter().filter(|(entity, _)| !self.entities.contains_key(entity)).collect();
         // Earlier entities win a collision: devices before sliders, and then names that need no sanitizing.
-        new.sort_by_key(|(entity, _)| {
+        new.compact_sort_by_key(|(entity, _)| {
             (entity.is_slider, sanitize(&entity.device.name) != entity.device.name, entity)
         });
         for (entity, platform) in new {

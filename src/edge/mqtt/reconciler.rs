@@ -16,10 +16,11 @@
 //! complete (it was read with a quorum), and never from an offline board that runs version 0.1, whose devices may not
 //! all be known.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use serde_json::{Map, Value, json};
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_control::device::{
     BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, ListedDevice, UNKNOWN,
 };
@@ -53,13 +54,13 @@ pub(super) struct Message {
 pub(super) struct Reconciler {
     ids: Identifiers,
     /// The digest of each retained payload, by topic.
-    retained: BTreeMap<String, u64>,
+    retained: VecMap<String, u64>,
     /// The retained discovery configs, by topic.
-    configs: BTreeMap<String, RetainedConfig>,
+    configs: VecMap<String, RetainedConfig>,
     /// The published devices, by board and device name.
-    boards: BTreeMap<String, BTreeMap<String, EntitySpec>>,
+    boards: VecMap<String, VecMap<String, EntitySpec>>,
     /// The removed components that Home Assistant must delete, with their platforms, by board.
-    removed: BTreeMap<String, BTreeMap<String, String>>,
+    removed: VecMap<String, VecMap<String, String>>,
     /// The devices were read while the cluster had a quorum. Otherwise recently added devices may be missing.
     is_complete: bool,
     /// The messages to send.
@@ -130,13 +131,13 @@ impl Reconciler {
     /// It first updates the topics of each device, then the config and availability of each affected board. Last, it
     /// deletes the topics of removed devices.
     pub(super) fn update(&mut self, registry: &DeviceRegistry, changed: &ChangeSet) -> Vec<Message> {
-        let known = changed.boards.iter().filter_map(|board| self.boards.get_key_value(board));
+        let known = changed.boards.iter().filter_map(|board| Some((board, self.boards.get(board)?)));
         let known = known.flat_map(|(board, devices)| devices_of(board, devices.keys()));
         let names: BTreeSet<DeviceName> = known.chain(changed.devices.iter().cloned()).collect();
         let unlisted_boards = offline_v0_1(registry);
         let mut removed = Vec::new();
         // Each affected board, and whether a spec was added, changed or removed, so that its config may differ.
-        let mut boards: BTreeMap<String, bool> =
+        let mut boards: VecMap<String, bool> =
             changed.boards.iter().map(|board| (board.clone(), false)).collect();
         for name in names {
             let has_new_spec = boards.entry(name.board.clone()).or_default();
@@ -240,7 +241,7 @@ impl Reconciler {
 
     /// Publishes a board's config, or deletes it if the board has no devices. Remembers the components that the config
     /// no longer has, for `repeat_removals`.
-    fn put_config(&mut self, topic: &str, board: &str, devices: &BTreeMap<String, EntitySpec>) {
+    fn put_config(&mut self, topic: &str, board: &str, devices: &VecMap<String, EntitySpec>) {
         if devices.is_empty() {
             self.configs.remove(topic);
             return self.put(topic.to_owned(), "");
@@ -249,7 +250,7 @@ impl Reconciler {
         let platforms = discovery::platforms(&components);
         let known = self.configs.get(topic).map(|known| known.components.clone()).unwrap_or_default();
         // The components of the retained config that were removed, or that now have another platform.
-        let changed: BTreeMap<String, String> =
+        let changed: VecMap<String, String> =
             known.into_iter().filter(|(key, platform)| platforms.get(key) != Some(platform)).collect();
         let removed = self.removed.entry(board.to_owned()).or_default();
         removed.retain(|key, _| !platforms.contains_key(key));
@@ -269,7 +270,7 @@ impl Reconciler {
         &mut self,
         board: &str,
         components: &Map<String, Value>,
-        removed: &BTreeMap<String, String>,
+        removed: &VecMap<String, String>,
     ) {
         let (topic, area) =
             (discovery::topic(&self.ids, board), self.boards.get(board).and_then(discovery::area));
@@ -340,7 +341,7 @@ impl Reconciler {
             may_remove(board) && !is_known(topic)
         };
         let mut old: Vec<_> = retained_topics.iter().filter(|(_, topic)| is_stale(topic)).collect();
-        old.sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
+        old.compact_sort_by_key(|(_, topic)| matches!(topic, Topic::Device(_, TopicPart::Availability)));
         for topic in old_configs.iter().chain(old.into_iter().map(|(topic, _)| topic)) {
             self.configs.remove(topic);
             self.put(topic.clone(), "");
@@ -366,8 +367,8 @@ fn devices_of<'a>(
     names.map(move |name| DeviceName::new(board, name))
 }
 
-fn listed(list: Option<&BoardList>) -> &BTreeMap<String, ListedDevice> {
-    static EMPTY: BTreeMap<String, ListedDevice> = BTreeMap::new();
+fn listed(list: Option<&BoardList>) -> &VecMap<String, ListedDevice> {
+    static EMPTY: VecMap<String, ListedDevice> = VecMap::new();
     list.and_then(|list| list.devices.as_ref()).unwrap_or(&EMPTY)
 }
 
@@ -411,9 +412,9 @@ mod tests {
     /// Simulates the broker's retained messages, and the entities that Home Assistant creates from the configs.
     #[derive(Default)]
     struct Broker {
-        retained: BTreeMap<String, String>,
+        retained: VecMap<String, String>,
         /// The platform and name of each entity, by identifier.
-        entities: BTreeMap<String, (String, String)>,
+        entities: VecMap<String, (String, String)>,
     }
 
     impl Broker {
@@ -463,7 +464,7 @@ mod tests {
 
     /// Adds a board. Each device is given as name, kind and state: `lamp output 40%`.
     fn board(registry: &mut DeviceRegistry, board: &str, devices: &[&str]) {
-        let mut list = BTreeMap::new();
+        let mut list = VecMap::new();
         for (at, device) in devices.iter().enumerate() {
             let [name, kind, state] = device.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 panic!("{device}")

@@ -16,7 +16,7 @@ use mqtt_protocol_core::mqtt::connection::{ConnectionOptions, Event, TimerKind};
 use mqtt_protocol_core::mqtt::packet::{GenericPacketTrait as _, Packet, Qos, SubEntry, SubOpts, v3_1_1};
 use mqtt_protocol_core::mqtt::result_code::{ConnectReturnCode, SubackReturnCode};
 use mqtt_protocol_core::mqtt::{Connection, Version, common::Cursor, role::Client};
-use solder_base::signal::{returning, sleep_until, within};
+use solder_base::signal::{returning, sleep_until, unblock, within};
 
 use super::reconciler::{Message, OFFLINE};
 use super::transport::{self, Transport};
@@ -399,7 +399,7 @@ impl BrokerSession {
 
 async fn connect(broker: &Broker) -> Result<Async<TcpStream>, String> {
     let (host, port) = (broker.host.clone(), broker.port);
-    let resolved = smol::unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
+    let resolved = unblock(move || std::net::ToSocketAddrs::to_socket_addrs(&(host, port))).await;
     let mut last = format!("cannot resolve {}", broker.host);
     for address in resolved.map_err(describe)? {
         match Async::<TcpStream>::connect(address).await {

@@ -8,6 +8,7 @@ use futures_rustls::TlsConnector;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 use solder_base::logging::format_utc;
+use solder_base::signal::unblock;
 use solder_base::tls::{self, Clock, Trust};
 
 use super::{Broker, Tls};
@@ -30,7 +31,7 @@ pub(super) async fn maybe_tls(socket: Async<TcpStream>, broker: &Broker) -> Resu
     }
     let tls = broker.tls.clone();
     // The file is read for each connection, so a new CA needs no restart.
-    let config = smol::unblock(move || config(&tls)).await?;
+    let config = unblock(move || config(&tls)).await?;
     let name = ServerName::try_from(broker.host.clone()).map_err(|_| {
         format!("{:?} is not a valid name for a certificate. Use a host name or an IP address", broker.host)
     })?;

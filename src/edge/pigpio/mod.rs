@@ -23,6 +23,7 @@ use std::rc::Rc;
 
 use async_io::Async;
 use smol::LocalExecutor;
+use solder_base::signal::SpawnBoxed as _;
 
 pub use self::pins::{PinBackend, RemoteBoard};
 use self::session::PigpioServer;
@@ -57,7 +58,7 @@ pub async fn serve(
         Err(error) => return log::error!("cannot serve the pigpio protocol: {error}"),
     };
     let server = Rc::new(PigpioServer::new(pins, settings.ignores_first_off));
-    let _notifying = executor.spawn({
+    let _notifying = executor.spawn_boxed({
         let server = server.clone();
         async move { server.run_notifier().await }
     });
@@ -89,6 +90,6 @@ pub async fn serve(
             }
             drop(permit);
         };
-        executor.spawn(serving).detach();
+        executor.spawn_boxed(serving).detach();
     }
 }

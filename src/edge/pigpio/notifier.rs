@@ -10,11 +10,11 @@
 //! changes a line that a client compares but does not watch yet, its response is delayed by `CLIENT_SETTLE_TIME`.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
+use solder_base::collections::VecMap;
 use solder_base::signal::{Signal, returning, sleep_until};
 
 use super::protocol::Notification;
@@ -43,9 +43,9 @@ pub(super) struct Notifier {
 #[derive(Default)]
 struct NotifierState {
     levels: LevelMask,
-    handles: BTreeMap<u32, NotifyHandle>,
+    handles: VecMap<u32, NotifyHandle>,
     /// By line number. A watchdog sends a report whenever its line has not changed for its timeout.
-    watchdogs: BTreeMap<u32, Watchdog>,
+    watchdogs: VecMap<u32, Watchdog>,
     /// Counts the changes of lines that a client compares but does not watch yet.
     unwatched: u64,
 }

@@ -7,12 +7,13 @@
 //! For another board, a command is a write to the device's `set` key. That board publishes a *report* with the device's
 //! state and the revision of the last command that it has processed. Reads are served from a cache of those reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use async_io::Timer;
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, bounded};
+use solder_base::collections::VecMap;
 use solder_base::signal::within;
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
 use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart, Level, Report, txn::put};
@@ -61,7 +62,7 @@ pub struct RemoteBoard {
     cluster: Cluster,
     board: String,
     /// The cached state of each line, by line number.
-    lines: RefCell<BTreeMap<u32, RemoteLine>>,
+    lines: RefCell<VecMap<u32, RemoteLine>>,
     /// Lines that the board does not have, or does not allow clients to use.
     unavailable: RefCell<BTreeSet<u32>>,
     /// Calls wait on this channel for the next report. Each report closes the channel and replaces it.

@@ -4,7 +4,7 @@
 //! holds a result, which is negative for an error. After the command NOIB, the same connection also carries reports of
 //! level changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::{cell::RefCell, io, net::TcpStream, time::Duration};
 
 use async_io::{Async, Timer};
@@ -12,6 +12,7 @@ use futures_lite::future::{or, yield_now};
 use futures_lite::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustix::net::sockopt;
 use smol::channel::Receiver;
+use solder_base::collections::VecMap;
 use solder_control::device::Level;
 
 use super::notifier::{CLIENT_SETTLE_TIME, Notifier};
@@ -45,7 +46,7 @@ pub(super) struct PigpioServer {
     pins: PinBackend,
     notifier: Notifier,
     /// The PWM ranges that clients have set, by line. All other lines use `DEFAULT_RANGE`.
-    ranges: RefCell<BTreeMap<u32, u32>>,
+    ranges: RefCell<VecMap<u32, u32>>,
     /// A connection's first write to a line cannot switch it off, because some programs write zeros when they start.
     ignores_first_off: bool,
 }

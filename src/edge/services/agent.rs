@@ -15,7 +15,7 @@
 //! A check that leaves a service's health unchanged takes constant work. The keys and names are rebuilt only after a
 //! change, so idle work grows linearly with the number of services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 use std::{mem, path::PathBuf, rc::Rc};
@@ -23,8 +23,9 @@ use std::{mem, path::PathBuf, rc::Rc};
 use futures_lite::future::or;
 use smol::channel::{Receiver, Sender, unbounded};
 use smol::{LocalExecutor, Task};
+use solder_base::collections::VecMap;
 use solder_base::logging;
-use solder_base::signal::{returning, sleep_until};
+use solder_base::signal::{SpawnBoxed as _, returning, sleep_until, unblock};
 use solder_client::rpc::conditions::SERVICES_MISSING;
 use solder_node::mdns::Network;
 use solder_node::member::{Cluster, networks, primary_address};
@@ -77,7 +78,7 @@ struct ServiceAgent {
     data_dir: PathBuf,
     runner: ProgramRunner,
     started_at: Instant,
-    services: BTreeMap<String, LocalService>,
+    services: VecMap<String, LocalService>,
     /// Runs the checks, so that only those that can make progress are polled.
     executor: Rc<LocalExecutor<'static>>,
     /// The names of services whose checks have finished. It holds one name for each check that was started.
@@ -114,7 +115,7 @@ pub async fn run(
         data_dir,
         runner: ProgramRunner(settings.command_socket),
         started_at: Instant::now(),
-        services: BTreeMap::new(),
+        services: VecMap::new(),
         executor: Rc::default(),
         checked: unbounded(),
         scanned_at: Duration::ZERO,
@@ -250,7 +251,7 @@ impl ServiceAgent {
             let is_missed = service.check == HealthCheck::Heartbeat && !mem::take(&mut local.has_heartbeat);
             let probe = check(name.clone(), service.clone(), self.primary_ip, self.runner.clone());
             let (name, checked) = (name.clone(), self.checked.0.clone());
-            local.running_check = Some(self.executor.spawn(async move {
+            local.running_check = Some(self.executor.spawn_boxed(async move {
                 let result =
                     if is_missed { Err(format!("no heartbeat for {interval:?}")) } else { probe.await };
                 // The agent holds the receiver.
@@ -287,7 +288,7 @@ impl ServiceAgent {
             let error = match &health.state {
                 HealthState::Unknown => {
                     // Publish no instance before the first result, but keep an existing registration.
-                    values.extend(self.desired.remove_entry(&registration));
+                    values.extend(self.desired.remove(&registration).map(|value| (registration, value)));
                     continue;
                 }
                 HealthState::Healthy => String::new(),
@@ -365,7 +366,7 @@ impl ServiceAgent {
     }
 
     /// Adds or replaces a service at a client's request, and saves it unless it is temporary.
-    async fn register(&mut self, name: String, pairs: &BTreeMap<String, String>) -> Result<(), ServiceError> {
+    async fn register(&mut self, name: String, pairs: &VecMap<String, String>) -> Result<(), ServiceError> {
         let is_trusted = false;
         let service =
             Service::parse(pairs, is_trusted).map_err(|error| ServiceError::Invalid(error.to_string()))?;
@@ -400,7 +401,7 @@ impl ServiceAgent {
     /// Writes `services.toml`.
     async fn save(&self) -> Result<(), String> {
         let (data_dir, saved) = (self.data_dir.clone(), self.saved.clone());
-        smol::unblock(move || saved::write(&data_dir, &saved)).await?;
+        unblock(move || saved::write(&data_dir, &saved)).await?;
         self.cluster.clear(SERVICES_MISSING);
         Ok(())
     }

@@ -3,10 +3,11 @@
 //! Each board announces its own addresses, so this works without a leader. A name that another machine already uses is
 //! not announced.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use solder_base::collections::VecMap;
 use solder_base::signal::{join_all, sleep_until};
 use solder_base::{system::is_own_address, types::KeyRange};
 use solder_node::mdns::{self, SharedNames};
@@ -36,7 +37,7 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
     // The names that no other machine uses. They are not checked again while the service stays healthy.
     let mut free = BTreeSet::new();
     // Each conflicting name, with the machine that uses it.
-    let mut conflicts: BTreeMap<String, String> = BTreeMap::new();
+    let mut conflicts: VecMap<String, String> = VecMap::new();
     loop {
         let wanted = healthy.desired();
         free.retain(|name| wanted.names.contains(name));

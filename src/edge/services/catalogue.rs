@@ -12,9 +12,10 @@
 use std::cell::{Cell, RefCell};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, io, rc::Rc};
+use std::{io, rc::Rc};
 
 use async_io::{Async, Timer};
+use solder_base::collections::VecMap;
 use solder_base::signal::{Signal, join_all, within};
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_core::store::RevRecord;
@@ -39,10 +40,10 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_CACHE_TTL: Duration = Duration::from_secs(5);
 
 /// Instances by service and board.
-type InstanceMap = BTreeMap<String, BTreeMap<Rc<str>, Rc<Instance>>>;
+type InstanceMap = VecMap<String, VecMap<Rc<str>, Rc<Instance>>>;
 
 /// Instances by service and board, as `GET /services` returns them.
-pub type ServiceListing = BTreeMap<String, BTreeMap<String, Instance>>;
+pub type ServiceListing = VecMap<String, VecMap<String, Instance>>;
 
 pub struct Catalogue {
     cluster: Cluster,
@@ -51,7 +52,7 @@ pub struct Catalogue {
     /// Raised by the first lookup, which starts loading the cache.
     load_requested: Signal,
     /// The time and result of recent probes, by address. Only used while this board is not current.
-    probes: RefCell<BTreeMap<SocketAddr, (Instant, bool)>>,
+    probes: RefCell<VecMap<SocketAddr, (Instant, bool)>>,
 }
 
 /// A lookup result: one instance of a service, and the board that it runs on.
@@ -91,7 +92,7 @@ impl Catalogue {
         self.services.replace(services(&rows));
         self.is_loaded.set(true);
         loop {
-            if self.services.borrow().values().map(BTreeMap::len).sum::<usize>() > INSTANCES_MAX {
+            if self.services.borrow().values().map(VecMap::len).sum::<usize>() > INSTANCES_MAX {
                 return Err(Error::RequestTooLarge);
             }
             let Some(events) = into_events(stream.next().await?.payload) else { return Ok(()) };
@@ -121,7 +122,7 @@ impl Catalogue {
         }
         if !self.cluster.is_current() {
             let mut healthy: Vec<_> =
-                listing.values_mut().flat_map(BTreeMap::values_mut).filter(|entry| entry.healthy).collect();
+                listing.values_mut().flat_map(VecMap::values_mut).filter(|entry| entry.healthy).collect();
             self.probe(healthy.iter().map(|instance| &**instance)).await;
             for instance in healthy.iter_mut().filter(|instance| !self.has_responded(instance)) {
                 let target = instance.socket_addr().map_or("it".to_owned(), |address| address.to_string());

@@ -148,8 +148,8 @@ async fn unit_state(unit: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use solder_base::collections::VecMap;
     use std::{
-        collections::BTreeMap,
         io::{Read as _, Write as _},
         net::TcpListener,
     };
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     fn checked(pairs: &[(&str, &str)], is_trusted: bool) -> Result<(), String> {
-        let pairs: BTreeMap<String, String> =
+        let pairs: VecMap<String, String> =
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let service = Service::parse(&pairs, is_trusted).expect("right");
         smol::block_on(check(

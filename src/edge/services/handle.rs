@@ -1,8 +1,7 @@
 //! The request channel through which the rest of the process controls this board's services.
 
-use std::collections::BTreeMap;
-
 use smol::channel::{Receiver, Sender, bounded};
+use solder_base::collections::VecMap;
 
 /// The capacity of the request queue. Each client waits for its response, so it has at most one request queued.
 const REQUESTS_MAX: usize = 64;
@@ -11,7 +10,7 @@ const REQUESTS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub enum ServiceRequest {
     /// Adds or replaces a service, described by the same keys and values as in the config file.
-    Add(BTreeMap<String, String>),
+    Add(VecMap<String, String>),
     Remove,
     /// Removes a temporary service, because its command has exited. A permanent service is not removed.
     RemoveTemporary,

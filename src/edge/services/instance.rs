@@ -1,9 +1,9 @@
 //! The value stored at `services/<service>/<board>`, which tells clients where a service instance listens.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 
 /// A service on one board. Other programs may write such values too, and only need to give an address.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -21,8 +21,8 @@ pub struct Instance {
     /// The relative probability that DNS lists this instance first.
     #[serde(skip_serializing_if = "is_default_weight")]
     pub weight: u16,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub meta: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "VecMap::is_empty")]
+    pub meta: VecMap<String, String>,
     /// Why the instance is unhealthy.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
@@ -52,7 +52,7 @@ impl Default for Instance {
             healthy: true,
             tags: Vec::new(),
             weight: DEFAULT_WEIGHT,
-            meta: BTreeMap::new(),
+            meta: VecMap::new(),
             error: String::new(),
             since: String::new(),
             web: false,

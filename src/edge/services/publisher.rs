@@ -10,10 +10,10 @@
 //! The caller passes the desired values to `start`, and then waits for `finish_pending` or for the time that `due`
 //! returns.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
+use solder_base::collections::VecMap;
 use solder_base::signal::{Job, finished};
 use solder_base::types::{DeleteRangeRequest, Error, KeyRange, LeaseId, PutRequest, TxnOp, scaled_timeout};
 use solder_client::rpc::conditions::SERVICES_NOT_RUNNING;
@@ -40,7 +40,7 @@ const CHANGES_MAX: usize = 100;
 pub(super) const REGISTRATION_MARK: char = '~';
 
 /// The value of each service's key.
-pub(super) type ServiceValues = BTreeMap<String, Vec<u8>>;
+pub(super) type ServiceValues = VecMap<String, Vec<u8>>;
 
 /// New values by service name. `None` deletes the key.
 type ValueChanges = Vec<(String, Option<Vec<u8>>)>;

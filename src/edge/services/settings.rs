@@ -1,8 +1,9 @@
 //! Parses the definition of a service from the key-value pairs in the config file or in a request.
 
 use std::net::{IpAddr, SocketAddr};
-use std::{collections::BTreeMap, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_client::client::Endpoint;
 
@@ -44,7 +45,7 @@ pub const KEYS: [&str; 12] = [
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceSettings {
-    pub services: BTreeMap<String, Service>,
+    pub services: VecMap<String, Service>,
     /// The socket of the unit that runs programs. `None`: they are children of this process.
     pub command_socket: Option<PathBuf>,
     /// The addresses on which the DNS server listens.
@@ -99,7 +100,7 @@ pub struct DefinitionError {
 impl Service {
     /// Parses a service definition. `is_trusted` means that it comes from the board's config file, which is the only
     /// place that may name a check program.
-    pub fn parse(pairs: &BTreeMap<String, String>, is_trusted: bool) -> Result<Service, DefinitionError> {
+    pub fn parse(pairs: &VecMap<String, String>, is_trusted: bool) -> Result<Service, DefinitionError> {
         let pairs = Pairs(pairs);
         if let Some(unknown) = pairs.0.keys().find(|key| !KEYS.contains(&key.as_str())) {
             let message = format!("unknown key. Valid keys are {}", KEYS.join(", "));
@@ -150,7 +151,7 @@ impl Service {
 }
 
 /// The keys and values of a service definition.
-struct Pairs<'a>(&'a BTreeMap<String, String>);
+struct Pairs<'a>(&'a VecMap<String, String>);
 
 impl Pairs<'_> {
     fn get<T>(
@@ -287,7 +288,7 @@ fn address(text: &str) -> Result<IpAddr, String> {
 }
 
 /// Parses the value of `meta`, such as `path=/shop, version="2", owner="Ann, Bob"`.
-fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
+fn meta(text: &str) -> Result<VecMap<String, String>, String> {
     let pair = |pair: &str| match pair.split_once('=') {
         None => Err(format!("{pair:?} is not a KEY=VALUE pair. Example: path=/shop")),
         Some((key, _)) if pair.len() > META_BYTES_MAX => {
@@ -316,7 +317,7 @@ fn meta(text: &str) -> Result<BTreeMap<String, String>, String> {
 mod tests {
     use super::*;
 
-    fn pairs(text: &str) -> BTreeMap<String, String> {
+    fn pairs(text: &str) -> VecMap<String, String> {
         let pairs = text.split(';').filter(|pair| !pair.is_empty());
         pairs
             .map(|pair| pair.split_once('=').expect("KEY=VALUE"))

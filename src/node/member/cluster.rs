@@ -1,8 +1,9 @@
 //! `Cluster`: the narrow interface to a member that devices, services, DNS, MQTT and pigpio use. It covers keys, leases
 //! and the member list.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use solder_base::collections::VecMap;
 use solder_base::types::{Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest};
 use solder_client::rpc::{Condition, conditions::Code};
 use solder_core::store::RevRecord;
@@ -66,12 +67,12 @@ impl Cluster {
         }
     }
 
-    pub fn named_members(&self) -> BTreeMap<NodeId, String> {
+    pub fn named_members(&self) -> VecMap<NodeId, String> {
         self.0.membership().names_by_id()
     }
 
     /// Waits until the members or their names differ from `known`. Checks once per tick.
-    pub async fn members_changed(&self, known: &BTreeMap<NodeId, String>) {
+    pub async fn members_changed(&self, known: &VecMap<NodeId, String>) {
         let has_changed =
             |core: &mut Core| !names(core).eq(known.iter().map(|(id, name)| (*id, name.as_str())));
         self.0.engine.wait_on_ticks(has_changed).await;

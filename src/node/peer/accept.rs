@@ -14,6 +14,7 @@ use std::{rc::Rc, time::Duration};
 
 use async_io::{Async, Timer};
 use futures_lite::future::yield_now;
+use solder_base::signal::SpawnBoxed as _;
 
 use super::exchange::{ca_key, certificate, join::JoinSession, member_query};
 use super::link::{Greetings, PeerEvent, PeerListener, Shared, read_greeting, session, write_greeting};
@@ -47,7 +48,7 @@ fn spawn_connection(shared: &Rc<Shared>, socket: Async<TcpStream>, address: Sock
     shared.metrics.borrow_mut().accepted += 1;
     let mut pending = shared.pending.borrow_mut();
     let id = pending.next_id();
-    let task = shared.executor.spawn(serve(shared.clone(), id, socket, address, is_tls));
+    let task = shared.executor.spawn_boxed(serve(shared.clone(), id, socket, address, is_tls));
     // Dropping the evicted task cancels it and closes its socket.
     if pending.add(address.ip(), task).is_some() {
         shared.metrics.borrow_mut().evicted += 1;

@@ -12,6 +12,7 @@ use std::{cell::RefCell, collections::BTreeSet, future::Future, rc::Rc, task::Wa
 
 use async_io::Timer;
 use smol::{LocalExecutor, Task};
+use solder_base::signal::SpawnBoxed as _;
 use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_core::replica::PeerMessage;
@@ -77,7 +78,7 @@ impl Peers {
         let tls = start_tls(options.tls, options.wall_clock, &listeners)?;
         let ids = (options.cluster, options.member, options.incarnation, options.start);
         let shared = Rc::new(Shared::new(ids, options.limits, tls, executor.clone(), rng));
-        let ticker = executor.spawn(tick_loop(shared.clone()));
+        let ticker = executor.spawn_boxed(tick_loop(shared.clone()));
         let wall_clock = options.wall_clock;
         let peers = Peers { shared, accept_tasks: RefCell::default(), wall_clock, _ticker: ticker };
         peers.spawn_acceptors(listeners);
@@ -85,7 +86,8 @@ impl Peers {
     }
 
     fn spawn_acceptors(&self, listeners: Vec<PeerListener>) {
-        let spawn = |listener| self.shared.executor.spawn(accept::accept_loop(self.shared.clone(), listener));
+        let spawn =
+            |listener| self.shared.executor.spawn_boxed(accept::accept_loop(self.shared.clone(), listener));
         *self.accept_tasks.borrow_mut() = listeners.into_iter().map(spawn).collect();
     }
 
@@ -234,7 +236,7 @@ impl Peers {
             }
             if is_new || was_guest {
                 let dial_task = dial::maintain(shared.clone(), peer.clone(), purpose);
-                peer.dial_tasks.borrow_mut().push(shared.executor.spawn(dial_task));
+                peer.dial_tasks.borrow_mut().push(shared.executor.spawn_boxed(dial_task));
             }
         }
     }

@@ -62,7 +62,7 @@ async fn serve_until_revoked(
     if endpoint.handles::<StatusRequest>()
         && let Caller::User(_) = caller
         && let Err(error) =
-            api.authorize_with(caller, || Needs::of(Need::Authenticated).for_users(UserRule::RootRole)).await
+            api.authorize_with(caller, &|| Needs::of(Need::Authenticated).for_users(UserRule::RootRole)).await
     {
         return grpc.finish(Err(&error));
     }

@@ -6,12 +6,13 @@
 //! `get_from_board` and `post_to_all` send other requests to the boards' client APIs, with the same token.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 use std::{net::IpAddr, sync::Arc};
 
 use serde_json::Value;
+use solder_base::collections::VecMap;
 use solder_base::signal::{Job, join_all};
 use solder_base::{input::Url, tls::Trust, types::NodeId};
 use solder_client::client::{Endpoint, PlainRequest, Security, ask_plain};
@@ -39,7 +40,7 @@ pub(super) struct PollError {
 
 type PollResult = Result<Value, PollError>;
 
-type PollResults = BTreeMap<NodeId, PollResult>;
+type PollResults = VecMap<NodeId, PollResult>;
 
 #[derive(Default)]
 pub(super) struct BoardPoller {
@@ -74,7 +75,7 @@ impl BoardPoller {
             let members = member.membership().list(linearizable).await.unwrap_or_default();
             let infos: Vec<MemberInfo> = members.into_iter().filter(|info| info.id != member.id()).collect();
             let security = own_security(&member).map(Arc::new);
-            let mut results = BTreeMap::new();
+            let mut results = VecMap::new();
             for group in infos.chunks(CONCURRENT_MAX) {
                 results.extend(join_all(group.iter().map(|info| poll_board(info, security.as_ref()))).await);
             }
@@ -228,7 +229,7 @@ mod tests {
         let (peers, id) = (BoardPoller::default(), NodeId(2));
         let timed_out = || Err(PollError { reason: "timed out".into(), is_timeout: true });
         let is_timeout = |response: PollResult| {
-            peers.store(BTreeMap::from([(id, response)]));
+            peers.store(VecMap::from([(id, response)]));
             peers.status(id).is_err_and(|unknown| unknown.is_timeout)
         };
         assert!(!is_timeout(timed_out()), "the first answer of all");

@@ -1,8 +1,9 @@
 //! Command-line flags for settings. Generates clap's arguments from the table in `keys.rs`.
 
-use std::{collections::BTreeMap, ffi::OsString};
+use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_node::member::join::JoinUrl;
 
@@ -12,7 +13,7 @@ use super::keys::{Handling, KEYS, Key};
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
     /// The values, keyed by the name or alias that the user typed.
-    pub(super) values: BTreeMap<&'static str, String>,
+    pub(super) values: VecMap<&'static str, String>,
     /// The process is a standalone discovery service instead of a member.
     pub(super) discovery_only: bool,
 }

@@ -12,8 +12,9 @@
 //! active-low = true
 //! ```
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{net::IpAddr, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::{input, types::scaled_timeout};
 use solder_control::device::{Failsafe, Interlock, Level, Location, OutputRules, controller::CounterSpec};
 use solder_edge::devices::{
@@ -188,7 +189,7 @@ fn pairs(text: &str) -> Result<Vec<(String, String)>, String> {
     input::split_commas(pairs).map(pair).collect()
 }
 
-fn devices(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>, String> {
+fn devices(reader: &SettingsReader<'_>) -> Result<VecMap<String, DeviceConfig>, String> {
     let device = |section: Section<'_>| {
         let name = validate_name(section.name).map_err(|error| section.error(error))?;
         let device = section.device()?;
@@ -209,7 +210,7 @@ fn devices(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, DeviceConfig>
 ///
 /// At most one output of an interlock group may be on. The pause is the time between one going off and another going
 /// on.
-fn unify_interlock_pauses(devices: &mut BTreeMap<String, DeviceConfig>) -> Vec<String> {
+fn unify_interlock_pauses(devices: &mut VecMap<String, DeviceConfig>) -> Vec<String> {
     let all = Vec::from_iter(devices.values().filter_map(|device| device.rules.interlock.clone()));
     let mut warnings = Vec::new();
     for (name, device) in devices {
@@ -259,8 +260,8 @@ fn warn_without_unit(reader: &mut SettingsReader<'_>) {
 
 /// Warns about devices that share a line, because only one of them can work. This is not an error, so that the
 /// store and the other devices still run.
-fn shared_line_warnings(devices: &BTreeMap<String, DeviceConfig>) -> Vec<String> {
-    let mut first: BTreeMap<&str, &str> = BTreeMap::new();
+fn shared_line_warnings(devices: &VecMap<String, DeviceConfig>) -> Vec<String> {
+    let mut first: VecMap<&str, &str> = VecMap::new();
     let mut warnings = Vec::new();
     for (name, device) in devices {
         if matches!(device.kind, HardwareKind::Program(_) | HardwareKind::Sensor(_)) {

@@ -15,8 +15,9 @@
 //!
 //! A file that is not valid TOML is rewritten line by line and parsed again. This also accepts etcd's YAML format.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, path::Path};
+use std::{borrow::Cow, fmt, path::Path};
 
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::input;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
@@ -111,7 +112,7 @@ pub(super) fn parse_entries(file: &[u8]) -> Result<Vec<FileEntry>, String> {
         parse_toml(&lines.iter().map(|line| repair_line(line)).collect::<Vec<_>>().join("\n"))
     })?;
     // TOML refuses a key that is given twice, but not in different letter cases.
-    let mut lines = BTreeMap::new();
+    let mut lines = VecMap::new();
     for FileEntry { table, key, line, .. } in &entries {
         if let Some(first) = lines.insert((table, key.to_ascii_lowercase()), line) {
             return Err(format!("line {line}: `{key}` is already set on line {first}"));
@@ -206,7 +207,7 @@ fn parse_toml(file: &str) -> Result<Vec<FileEntry>, String> {
             _ => entries.push(parse_entry(None, (key, value), &line)?),
         }
     }
-    entries.sort_by_key(|entry| entry.line);
+    entries.compact_sort_by_key(|entry| entry.line);
     Ok(entries)
 }
 

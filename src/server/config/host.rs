@@ -2,9 +2,10 @@
 //! They are read once, so tests can substitute their own.
 
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeMap, env, fs, os::unix::fs::MetadataExt as _};
+use std::{env, fs, os::unix::fs::MetadataExt as _};
 
 use rustix::{fs::statvfs, system::uname};
+use solder_base::collections::VecMap;
 use solder_base::input;
 
 use super::quota::DiskSpace;
@@ -12,7 +13,7 @@ use super::quota::DiskSpace;
 #[derive(Clone, Debug)]
 pub struct HostInfo {
     /// `SOLDER_...`, etcd's `ETCD_...`, systemd's variables for directories, and `HOME`.
-    pub environment: BTreeMap<String, String>,
+    pub environment: VecMap<String, String>,
     /// The base of relative paths.
     pub current_dir: PathBuf,
     pub hostname: String,
@@ -47,8 +48,8 @@ impl HostInfo {
     }
 }
 
-fn environment() -> Result<BTreeMap<String, String>, String> {
-    let mut found = BTreeMap::new();
+fn environment() -> Result<VecMap<String, String>, String> {
+    let mut found = VecMap::new();
     for (name, value) in env::vars_os() {
         let Ok(name) = name.into_string() else { continue };
         // `ETCD_` variables only cause a warning, so their values are not needed.

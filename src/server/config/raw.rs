@@ -1,8 +1,9 @@
 //! Merges flags, environment variables, the config file and the board profile. The result is one unparsed value per
 //! key, with its source.
 
-use std::{collections::BTreeMap, fs, io::ErrorKind, path::PathBuf};
+use std::{fs, io::ErrorKind, path::PathBuf};
 
+use solder_base::collections::VecMap;
 use solder_base::input;
 
 use super::file::{self, FileEntry, Section, TableKind};
@@ -64,7 +65,7 @@ impl RawValue {
 #[derive(Debug, Default)]
 pub(super) struct RawSettings {
     /// Only keys that were set.
-    values: BTreeMap<&'static str, RawValue>,
+    values: VecMap<&'static str, RawValue>,
     pub(super) discovery_only: bool,
     pub(super) profile: Option<Profile>,
     /// Empty if there is no config file.
@@ -90,8 +91,8 @@ impl RawSettings {
     }
 
     /// Returns the values from environment variables and flags. Flags take precedence.
-    pub(super) fn from_flags_and_env(flags: &Flags, host: &HostInfo) -> BTreeMap<&'static str, RawValue> {
-        let mut overrides = BTreeMap::new();
+    pub(super) fn from_flags_and_env(flags: &Flags, host: &HostInfo) -> VecMap<&'static str, RawValue> {
+        let mut overrides = VecMap::new();
         for key in KEYS {
             for name in key.names() {
                 let variable = Key::env_name(name);
@@ -162,7 +163,7 @@ impl RawSettings {
     /// The devices or services that the file describes, by their names.
     pub(super) fn sections(&self, kind: TableKind) -> Vec<Section<'_>> {
         let path = &self.config_file;
-        let mut sections: BTreeMap<&str, Vec<&FileEntry>> = BTreeMap::new();
+        let mut sections: VecMap<&str, Vec<&FileEntry>> = VecMap::new();
         for entry in &self.tables {
             if let Some(table) = entry.table.as_ref().filter(|table| table.kind == kind) {
                 sections.entry(&table.name).or_default().push(entry);
@@ -178,7 +179,7 @@ impl RawSettings {
 }
 
 /// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, if there is one.
-fn config_file(overrides: &BTreeMap<&str, RawValue>, host: &HostInfo) -> Result<Option<PathBuf>, String> {
+fn config_file(overrides: &VecMap<&str, RawValue>, host: &HostInfo) -> Result<Option<PathBuf>, String> {
     if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
         let path = if text.is_empty() { Err("empty".to_owned()) } else { host.resolve_path(text) };
         return path.map(Some).map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));

@@ -1,7 +1,8 @@
 //! Parses the text of settings into typed values. Records each value and its source for `solder check-config`.
 
-use std::{collections::BTreeMap, fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
+use std::{fmt, ops::RangeInclusive, path::PathBuf, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::input::{self, Url, write_duration};
 use toml::Value;
 
@@ -9,7 +10,7 @@ use super::HostInfo;
 use super::raw::{RawSettings, ValueSource};
 
 /// For each key, the value as TOML and its source.
-pub(super) type SettingsReport = BTreeMap<&'static str, (Value, String)>;
+pub(super) type SettingsReport = VecMap<&'static str, (Value, String)>;
 
 /// Reads typed values from the raw settings, and collects the report and warnings.
 pub(super) struct SettingsReader<'a> {

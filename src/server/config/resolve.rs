@@ -7,10 +7,11 @@
 //! Reading a key through `SettingsReader` also records its value and source in the report. `record_derived` replaces
 //! that entry with a computed value.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{net::SocketAddr, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::input::{self, Url, write_duration};
 use solder_base::types::{Error, limits};
 use solder_base::{logging, tls::ClientPolicy};
@@ -364,7 +365,7 @@ fn listen_peer(reader: &mut SettingsReader<'_>) -> Result<Vec<Url>, String> {
     Ok(pairs.map(|(url, address)| Url { host: address.ip().to_string(), ..url }).collect())
 }
 
-type PeerUrlsByName = BTreeMap<String, Vec<String>>;
+type PeerUrlsByName = VecMap<String, Vec<String>>;
 
 /// Returns this member's peer URLs and the cluster's initial members. --initial-advertise-peer-urls must match this
 /// member's URLs in --initial-cluster. If only one of the two flags is set, the other is derived from it.
@@ -405,10 +406,10 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
 }
 
 /// Parses `a=http://x:1,a=http://y:1,b=http://z:1`.
-fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<BTreeMap<String, Vec<Url>>, String> {
+fn initial_cluster(reader: &mut SettingsReader<'_>) -> Result<VecMap<String, Vec<Url>>, String> {
     const KEY: &str = "initial-cluster";
     let text = reader.text(KEY);
-    let mut cluster: BTreeMap<String, Vec<Url>> = BTreeMap::new();
+    let mut cluster: VecMap<String, Vec<Url>> = VecMap::new();
     for item in input::split_commas(&text) {
         let malformed = || reader.error(KEY, format!("{item:?} does not have the form NAME=URL"));
         let (name, url) = item.split_once('=').ok_or_else(malformed)?;

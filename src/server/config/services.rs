@@ -7,8 +7,9 @@
 //! ```
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::{collections::BTreeMap, path::PathBuf};
+use std::path::PathBuf;
 
+use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_edge::services::{KEYS, Service, ServiceSettings, validate_name};
 
@@ -62,8 +63,8 @@ pub(super) fn parse_listen_address(text: &str, port: u16) -> Option<SocketAddr> 
     address.or_else(|| Some(SocketAddr::new(IpAddr::from([127, 0, 0, 1]), text.parse().ok()?)))
 }
 
-fn services(reader: &SettingsReader<'_>) -> Result<BTreeMap<String, Service>, String> {
-    let mut all = BTreeMap::new();
+fn services(reader: &SettingsReader<'_>) -> Result<VecMap<String, Service>, String> {
+    let mut all = VecMap::new();
     for section in reader.raw.sections(TableKind::Service) {
         // An empty key means that the error is about the whole table.
         let invalid = |key: &str, message: String| match key {

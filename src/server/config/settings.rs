@@ -1,7 +1,8 @@
 //! The effective settings: validated, typed, and with absolute paths.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::logging;
 use solder_edge::services;
 use solder_node::member::{AutoCompaction, AutopilotOptions, PeerNetwork};
@@ -27,7 +28,7 @@ pub struct Settings {
     pub advertise_client_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
     /// The names and peer URLs of the founding members, including this one. When joining, the existing members.
-    pub initial_cluster: BTreeMap<String, Vec<String>>,
+    pub initial_cluster: VecMap<String, Vec<String>>,
     /// A board without data joins an existing cluster, rather than found a new one.
     pub joins_existing: bool,
     /// The URL by which a board without data joins.

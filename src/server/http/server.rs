@@ -3,11 +3,12 @@
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, collections::BTreeMap, future::Future, rc::Rc};
+use std::{cell::RefCell, future::Future, rc::Rc};
 
 use async_io::{Async, Timer};
 use futures_lite::future::{or, yield_now};
 use smol::{LocalExecutor, Task};
+use solder_base::collections::VecMap;
 use solder_base::{logging::RateLimit, signal::within};
 
 use super::connection::{self, Connection, ConnectionAddresses};
@@ -31,7 +32,7 @@ pub struct HttpServer<H> {
     handler: Rc<H>,
     executor: Rc<LocalExecutor<'static>>,
     /// One accept task per address. Dropping a task closes its listener, but not its connections.
-    accepting: RefCell<BTreeMap<SocketAddr, Task<()>>>,
+    accepting: RefCell<VecMap<SocketAddr, Task<()>>>,
 }
 
 impl<H: Handler> HttpServer<H> {

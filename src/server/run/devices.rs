@@ -5,6 +5,7 @@
 use std::net::TcpListener;
 
 use smol::Task;
+use solder_base::signal::SpawnBoxed as _;
 use solder_edge::devices::{self, AgentHandle, HistoryRecorder, View};
 use solder_edge::mqtt;
 use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
@@ -47,32 +48,32 @@ impl DeviceTasks {
         self.agent = settings.devices.clone().map(|devices| {
             let (handle, requests) = AgentHandle::new(devices.report_bytes_per_day);
             let serving = devices::run(cluster.clone(), devices, settings.data_dir.clone(), requests);
-            tasks.push(executor.spawn(serving));
+            tasks.push(executor.spawn_boxed(serving));
             handle
         });
         let history = HistoryRecorder::new(&settings.data_dir);
         match &self.agent {
-            Some(handle) => tasks.push(executor.spawn(history.clone().run(handle.clone()))),
-            None => tasks.push(executor.spawn(devices::delete_published_keys(cluster.clone()))),
+            Some(handle) => tasks.push(executor.spawn_boxed(history.clone().run(handle.clone()))),
+            None => tasks.push(executor.spawn_boxed(devices::delete_published_keys(cluster.clone()))),
         }
         let view = View::new(cluster.clone(), self.agent.clone(), history);
-        tasks.push(executor.spawn(view.clone().run()));
+        tasks.push(executor.spawn_boxed(view.clone().run()));
         for (listener, (_, board)) in self.pigpio.drain(..).zip(&settings.pigpio.listen) {
             let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent) {
                 (Some(board), _) => {
                     let remote = RemoteBoard::new(cluster.clone(), board);
-                    tasks.push(executor.spawn(remote.clone().follow()));
+                    tasks.push(executor.spawn_boxed(remote.clone().follow()));
                     PinBackend::Remote(remote)
                 }
                 (None, Some(handle)) => PinBackend::Local(handle.clone()),
                 (None, None) => continue,
             };
             let serving = pigpio::serve(listener, pins, settings.pigpio.clone(), executor.clone());
-            tasks.push(executor.spawn(serving));
+            tasks.push(executor.spawn_boxed(serving));
         }
         if let Some(broker) = settings.mqtt.clone() {
             let publishing = mqtt::publish(view.clone(), broker, settings.data_dir.clone(), executor.clone());
-            tasks.push(executor.spawn(publishing));
+            tasks.push(executor.spawn_boxed(publishing));
         }
         api.with_devices(view)
     }

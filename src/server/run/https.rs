@@ -4,14 +4,15 @@
 //! listens only on loopback also opens its other addresses, for HTTPS only.
 
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
-use std::{collections::BTreeMap, rc::Rc};
 
 use async_io::Timer;
 use futures_lite::future::or;
 use rustls::ServerConfig;
-use solder_base::signal::within;
+use solder_base::collections::VecMap;
+use solder_base::signal::{unblock, within};
 use solder_base::tls::{self, ClientPolicy, Clock, Expiry, Reloadable, ServerTlsSettings};
 use solder_client::rpc::conditions::HTTPS_NOT_LISTENING;
 use solder_node::member::{Member, addresses};
@@ -48,7 +49,7 @@ impl ProvidedCert {
     async fn keep_installed<T>(mut self, slot: CertificateSlot) -> T {
         loop {
             install(&slot, Some(self.0.current()));
-            self = smol::unblock(move || {
+            self = unblock(move || {
                 // This rereads the files if they have changed, so it runs off the main thread.
                 self.0.current();
                 self.0.warn_about_expiry();
@@ -119,7 +120,7 @@ async fn keep_cluster_cert<T>(member: &Member, slot: &CertificateSlot, always: b
 
 /// Keeps HTTPS listeners open on all of this board's addresses while access tokens exist.
 async fn manage_listeners<T>(member: &Member, server: &HttpServer<Api>, settings: &Settings) -> T {
-    let mut opened: BTreeMap<IpAddr, SocketAddr> = BTreeMap::new();
+    let mut opened: VecMap<IpAddr, SocketAddr> = VecMap::new();
     loop {
         member.auth().wait_client_tokens(true).await;
         let poll = async {
@@ -149,7 +150,7 @@ fn sync_listeners(
     member: &Member,
     server: &HttpServer<Api>,
     settings: &Settings,
-    opened: &mut BTreeMap<IpAddr, SocketAddr>,
+    opened: &mut VecMap<IpAddr, SocketAddr>,
 ) {
     let port = settings.https_port();
     let current = addresses();

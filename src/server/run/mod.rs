@@ -38,6 +38,8 @@ use std::{net::SocketAddr, path::PathBuf, pin::pin, rc::Rc};
 use async_io::Timer;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
+use solder_base::collections::CompactSort as _;
+use solder_base::signal::{SpawnBoxed as _, unblock};
 use solder_base::system::{is_own_address, local_server};
 use solder_base::{logging, signal::returning, types::Revision};
 use solder_client::rpc::{Condition, conditions};
@@ -118,14 +120,15 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
             return exit.map_err(ServeError::from);
         }
     }
-    let address_watch = executor.spawn(addresses::watch(member.clone(), missing));
-    let wifi_watch = executor.spawn(wifi::watch(member.clone()));
+    let address_watch = executor.spawn_boxed(addresses::watch(member.clone(), missing));
+    let wifi_watch = executor.spawn_boxed(wifi::watch(member.clone()));
     let warning = plain_http_warning(settings);
-    let warning = warning.map(|text| executor.spawn(warn_while_auth_disabled(member.clone(), text)));
-    let founding = founding.map(|state| executor.spawn(finish_founding(member.clone(), state, tls_dir)));
-    let advertising = executor.spawn(advertise_mdns(member.clone(), settings.clone(), is_first_start));
-    let serving =
-        executor.spawn(sockets.serve(member.clone(), cert, settings.clone(), executor.clone(), started_at));
+    let warning = warning.map(|text| executor.spawn_boxed(warn_while_auth_disabled(member.clone(), text)));
+    let founding =
+        founding.map(|state| executor.spawn_boxed(finish_founding(member.clone(), state, tls_dir)));
+    let advertising = executor.spawn_boxed(advertise_mdns(member.clone(), settings.clone(), is_first_start));
+    let serving = sockets.serve(member.clone(), cert, settings.clone(), executor.clone(), started_at);
+    let serving = executor.spawn_boxed(serving);
     let exit = member.block_on(executor.run(engine));
     // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(advertising.cancel()));
@@ -177,7 +180,7 @@ async fn warn_while_auth_disabled(member: Member, warning: Condition) {
 /// this happens only once.
 async fn finish_founding(member: Member, founding: FounderState, tls_dir: PathBuf) {
     member.joining().start_formation(&founding.formation, founding.secret).await;
-    smol::unblock(move || FounderState::remove(&tls_dir)).await;
+    unblock(move || FounderState::remove(&tls_dir)).await;
 }
 
 /// The listening sockets for clients, metrics, DNS and pigpio.
@@ -207,7 +210,7 @@ impl Listeners {
     fn publish_addresses(&self) -> Option<std::os::unix::net::UnixDatagram> {
         let mut addresses: Vec<SocketAddr> = self.clients.iter().map(Listener::address).collect();
         // The addresses that this board has now come first.
-        addresses.sort_by_key(|address| !is_own_address(address.ip()));
+        addresses.compact_sort_by_key(|address| !is_own_address(address.ip()));
         let problem = "cannot announce this server's address, so commands on this board need --endpoints";
         local_server::announce(&addresses).inspect_err(|error| log::debug!("{problem}: {error}")).ok()?
     }
@@ -232,10 +235,10 @@ impl Listeners {
         let mut devices = self.devices;
         let api = Rc::new(devices.start(api, &member, &settings, &executor));
         let metrics = Rc::new(MetricsHandler(api.clone()));
-        let wear = executor.spawn(watch_wear(api.clone()));
+        let wear = executor.spawn_boxed(watch_wear(api.clone()));
         let runner = ProgramRunner(settings.services.command_socket.clone());
         let alerts = settings.on_alert.clone().map(|program| send_alerts(api.clone(), program, runner));
-        let alerts = alerts.map(|sending| executor.spawn(sending));
+        let alerts = alerts.map(|sending| executor.spawn_boxed(sending));
         let stop = StopSignal::new();
         let slot = http::CertificateSlot::default();
         let client_options = options::http_options(&settings, Some(slot.clone()));
@@ -243,14 +246,20 @@ impl Listeners {
         let metrics_options = http::Options { traffic, ..options::http_options(&settings, None) };
         let server = Rc::new(HttpServer::new(client_options, api.clone(), executor.clone()));
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
-        let https: Task<()> = executor.spawn(https);
+        let https: Task<()> = executor.spawn_boxed(https);
         let stopped = stop.clone().triggered();
         let sockets = [
-            executor.spawn(serve_clients(member.clone(), server, self.clients, stop.clone())),
-            executor.spawn(http::serve(self.metrics, metrics_options, metrics, executor.clone(), stopped)),
+            executor.spawn_boxed(serve_clients(member.clone(), server, self.clients, stop.clone())),
+            executor.spawn_boxed(http::serve(
+                self.metrics,
+                metrics_options,
+                metrics,
+                executor.clone(),
+                stopped,
+            )),
         ];
-        let watchdog = executor.spawn(watchdog::run(member.clone()));
-        let announcement = executor.spawn(report_ready(member.clone(), settings, urls, started_at));
+        let watchdog = executor.spawn_boxed(watchdog::run(member.clone()));
+        let announcement = executor.spawn_boxed(report_ready(member.clone(), settings, urls, started_at));
         signals::wait_for_termination().await;
         notify::stopping();
         log::info!("stopping: finishing requests in progress");

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use solder_base::collections::CompactSort as _;
 use solder_client::rpc::{Condition, conditions::OTHER_DATA_DIR};
 use solder_node::member;
 
@@ -55,7 +56,7 @@ fn other_data_dirs(dir: &Path) -> Vec<(PathBuf, String)> {
             found.push((path, name));
         }
     }
-    found.sort();
+    found.compact_sort();
     found
 }
 

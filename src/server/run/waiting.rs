@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use std::{cell::Cell, rc::Rc};
 
 use smol::LocalExecutor;
+use solder_base::signal::SpawnBoxed as _;
 
 use super::{Listeners, START_TIMEOUT, notify, options, signals::StopSignal};
 use crate::http::{self, Listener};
@@ -43,7 +44,7 @@ impl<'a> WaitingServer<'a> {
         config.limits.stop_timeout = STOP_TIMEOUT;
         let serving =
             http::serve(sockets, config, self.handler.clone(), executor.clone(), stop.clone().triggered());
-        let serving = executor.spawn(serving);
+        let serving = executor.spawn_boxed(serving);
         let result = async_io::block_on(executor.run(async {
             let result = work.await;
             stop.trigger();

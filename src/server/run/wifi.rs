@@ -13,6 +13,7 @@ use std::{fs, os::unix::net::UnixDatagram, path::Path, time::Duration};
 
 use async_io::Timer;
 use rustix::ioctl::{Opcode, Updater, ioctl};
+use solder_base::signal::unblock;
 use solder_base::types::scaled_timeout;
 use solder_client::rpc::conditions::WIFI_POWER_SAVING;
 use solder_node::member::Member;
@@ -39,7 +40,7 @@ pub(super) async fn watch(member: Member) {
         let has_none = names.is_empty();
         // The ioctls wait for the kernel's network configuration lock, which a driver can hold for seconds.
         let find = || names.into_iter().find(|name| saves_power(name));
-        let Some(name) = (if has_none { None } else { smol::unblock(find).await }) else {
+        let Some(name) = (if has_none { None } else { unblock(find).await }) else {
             member.health().clear(WIFI_POWER_SAVING);
             continue;
         };

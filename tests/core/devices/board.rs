@@ -1,8 +1,9 @@
 //! One simulated board: its hardware, its files, and the process that runs the controller.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use fastrand::Rng;
+use solder_base::collections::VecMap;
 use solder_control::device::{
     Bias, BoardList, DeviceName, Failsafe, Interlock, KeyPart, Level, OutputRules, Trigger,
     controller::{
@@ -53,10 +54,10 @@ pub(super) struct Input {
 
 #[derive(Default)]
 pub(super) struct Board {
-    pub(super) outputs: BTreeMap<&'static str, Output>,
-    pub(super) inputs: BTreeMap<&'static str, Input>,
+    pub(super) outputs: VecMap<&'static str, Output>,
+    pub(super) inputs: VecMap<&'static str, Input>,
     /// When each sensor was last read successfully.
-    pub(super) sensors: BTreeMap<&'static str, Duration>,
+    pub(super) sensors: VecMap<&'static str, Duration>,
     pub(super) process: Option<Process>,
     /// Counts the starts and ends of the process, so that events for an earlier process are dropped.
     pub(super) run: u64,
@@ -147,7 +148,7 @@ impl Board {
         self.outputs.iter().filter_map(|(name, output)| Some((*name, output.link?))).collect()
     }
 
-    fn specs(&self) -> BTreeMap<String, DeviceSpec> {
+    fn specs(&self) -> VecMap<String, DeviceSpec> {
         let sensor = SensorSpec {
             unit: String::new(),
             interval: SENSOR_INTERVAL,
@@ -428,7 +429,7 @@ impl World {
     }
 
     fn drive(&mut self, at: usize, now: Duration, name: &str, level: Level) {
-        let name = *self.boards[at].outputs.get_key_value(name).expect("an output").0;
+        let name = *self.boards[at].outputs.keys().find(|known| **known == name).expect("an output");
         self.trace(|| format!("b{at}/{name}: drive {level}"));
         self.check_drive(at, name, level);
         let is_broken = self.now < self.boards[at].broken_until && self.rng.u8(..4) > 0;

@@ -1,8 +1,9 @@
 //! Two boards and a cluster that respond instantly, for tests that cover hours or years.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use jiff::tz::TimeZone;
+use solder_base::collections::VecMap;
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
 use solder_control::device::{
     Action, BoardList, Calendar, Location, Report,
@@ -23,7 +24,7 @@ pub(super) const LEASE_TTL: Duration = s(400 * 86_400);
 #[derive(Default)]
 pub(super) struct Board {
     name: &'static str,
-    devices: BTreeMap<String, DeviceSpec>,
+    devices: VecMap<String, DeviceSpec>,
     controller: Option<Controller>,
     started: Duration,
     starts: u64,
@@ -44,11 +45,11 @@ pub(super) struct Pair {
     /// What the clocks showed at time zero. `None`: they are not trusted.
     pub(super) clock_s: Option<i64>,
     /// A sensor without a value fails.
-    pub(super) values: BTreeMap<String, f64>,
+    pub(super) values: VecMap<String, f64>,
     /// The level of each input and output.
-    levels: BTreeMap<String, bool>,
+    levels: VecMap<String, bool>,
     /// How often each output has come on.
-    pub(super) starts: BTreeMap<String, u64>,
+    pub(super) starts: VecMap<String, u64>,
     pub(super) wakeups: u64,
 }
 

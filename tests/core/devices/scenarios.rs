@@ -1,7 +1,8 @@
 //! One board with a healthy cluster, step by step. These cover what the simulation does not generate.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use solder_base::collections::VecMap;
 use solder_base::types::{Bugs, KeyRange, LeaseId, TxnOp, TxnRequest};
 use solder_control::device::{
     Action, Bias, BoardList, Failsafe, Interlock, Level, ListedLine, Outcome, OutputRules, Report,
@@ -21,7 +22,7 @@ const LAMP: &str = "devices/hall/lamp";
 #[derive(Default)]
 struct Hall {
     store: Store,
-    devices: BTreeMap<String, DeviceSpec>,
+    devices: VecMap<String, DeviceSpec>,
     controller: Option<Controller>,
     now: Duration,
     watched: usize,

@@ -12,6 +12,7 @@ use std::{io, net::IpAddr, path::PathBuf, sync::Arc};
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
+use solder_base::collections::CompactSort as _;
 use solder_base::input::{self, Url};
 use solder_base::system::if_exists;
 use solder_base::tls::{Trust, pem, sha256};
@@ -101,7 +102,7 @@ impl Login {
             |member: &&KnownMember| member.client_urls.iter().any(|url| Url::https_host(url).is_some());
         let published = list.members.iter().filter(|member| !member.https_key.is_empty());
         let mut published: Vec<String> = published.map(|member| member.https_key.clone()).collect();
-        published.sort_unstable();
+        published.compact_sort();
         let all_published = list.members.iter().filter(has_https).all(|member| !member.https_key.is_empty());
         // If all boards have published keys before, a board without one is new and will publish its key soon.
         let use_published = !published.is_empty() && (all_published || !self.keys.is_empty());

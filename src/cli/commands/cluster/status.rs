@@ -3,6 +3,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use solder_base::collections::CompactSort as _;
 use solder_client::client::ClientError;
 use solder_client::rpc::{Condition, conditions};
 use solder_server::api::summarize;
@@ -54,7 +55,8 @@ impl StatusOverview {
         let mut output = Output::new();
         output.single_line(&self.summary);
         // Boards that are offline ("away") or need attention come first.
-        self.boards.sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
+        self.boards
+            .compact_sort_by_key(|board| (!["away", "warning"].contains(&&*board.state), board.name.clone()));
         output.list(&Vec::from_iter(self.boards.iter().map(BoardStatus::row)), Format::Simple);
 
         let devices: Vec<&Value> =

@@ -4,7 +4,6 @@
 //! `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local board, which runs the health
 //! checks and writes that key. `list`, `resolve` and `watch` can use any board.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
@@ -14,6 +13,7 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use clap::{Args, Subcommand};
 use futures_lite::future::or;
+use solder_base::collections::VecMap;
 use solder_base::{system::is_own_address, types::KeyRange};
 use solder_client::client::{ClientError, Endpoint, PlainRequest, ask_plain};
 use solder_client::rpc::{EventType, RangeResponse};
@@ -115,7 +115,7 @@ pub(crate) struct ServiceArgs {
 
 impl ServiceArgs {
     /// Returns the flags and `extra` as key-value pairs, named as in the config file.
-    fn pairs(&self, extra: &[(&str, &str)]) -> BTreeMap<String, String> {
+    fn pairs(&self, extra: &[(&str, &str)]) -> VecMap<String, String> {
         let (tags, meta) = (self.tags.join(","), self.meta.join(","));
         let given = [
             ("port", self.port.as_deref()),
@@ -136,7 +136,7 @@ impl ServiceArgs {
 }
 
 /// The body of a request.
-fn body(pairs: &BTreeMap<String, String>) -> String {
+fn body(pairs: &VecMap<String, String>) -> String {
     serde_json::to_string(pairs).expect("texts")
 }
 
@@ -331,7 +331,7 @@ async fn list(service: Option<&str>, session: &Session) -> CliResult {
 
 async fn resolve(service: &str, session: &Session) -> CliResult {
     let all: Vec<Instance> =
-        fetch_listing(Some(service), session).await?.into_values().flat_map(BTreeMap::into_values).collect();
+        fetch_listing(Some(service), session).await?.into_values().flat_map(VecMap::into_values).collect();
     let mut output = Output::new();
     // Several boards can register the same address, for example that of a printer.
     let addresses = distinct(all.iter().filter(|instance| instance.healthy).map(address_text));

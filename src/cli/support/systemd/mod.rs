@@ -5,10 +5,10 @@ mod deadline;
 pub(crate) mod poll;
 pub(crate) mod settings;
 
-use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
+use solder_base::collections::VecMap;
 use solder_base::system::is_own_address;
 use solder_client::client::Endpoint;
 use solder_client::rpc::{Condition, conditions::SERVER_DOWN};
@@ -23,7 +23,7 @@ const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,StatusText,I
 
 /// The properties of `solder.service` at the time of `find`.
 pub(crate) struct Unit {
-    properties: BTreeMap<String, String>,
+    properties: VecMap<String, String>,
     /// The service is active, starting or reloading.
     pub(crate) is_running: bool,
 }
@@ -110,7 +110,7 @@ pub(crate) fn server_down<'a>(endpoints: impl IntoIterator<Item = &'a str>) -> C
 
 /// Maps systemd's properties to a state. While the invocation ID is still `old_invocation`, they describe the old
 /// process.
-fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> UnitState {
+fn parse_state(properties: &VecMap<String, String>, old_invocation: &str) -> UnitState {
     let property = |name: &str| properties.get(name).map(String::as_str).unwrap_or_default();
     let status_text = || property("StatusText").to_owned();
     match (property("ActiveState"), property("SubState")) {
@@ -125,7 +125,7 @@ fn parse_state(properties: &BTreeMap<String, String>, old_invocation: &str) -> U
     }
 }
 
-fn show_properties() -> Result<BTreeMap<String, String>, String> {
+fn show_properties() -> Result<VecMap<String, String>, String> {
     let properties = systemctl(&["show", PROPERTIES, UNIT])?;
     let pairs = properties.lines().filter_map(|line| line.split_once('='));
     Ok(pairs.map(|(key, value)| (key.into(), value.into())).collect())

@@ -1,8 +1,9 @@
 //! Loads the settings as the systemd service would, and finds the user and group that it runs as.
 
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _};
+use std::{fs, os::unix::fs::MetadataExt as _};
 
+use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_base::system::if_exists;
 use solder_server::config::{self, Flags, HostInfo, Settings};
@@ -113,7 +114,7 @@ fn lookup_field(database: &str, name: &str, field: usize) -> Option<String> {
 }
 
 /// Parses a file of variables as systemd's `EnvironmentFile=` does.
-fn parse_env_file(file: &[u8]) -> Result<BTreeMap<String, String>, String> {
+fn parse_env_file(file: &[u8]) -> Result<VecMap<String, String>, String> {
     let text = input::decode_text(file).map_err(|error| format!("{ENVIRONMENT_FILE}: {error}"))?;
     let settings = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     let pairs = settings.filter_map(|line| line.split_once('='));
@@ -121,8 +122,8 @@ fn parse_env_file(file: &[u8]) -> Result<BTreeMap<String, String>, String> {
 }
 
 /// Parses variables as `systemctl show` prints them: `A=b "C=d e"`.
-fn parse_environment(shown: &str) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
+fn parse_environment(shown: &str) -> VecMap<String, String> {
+    let mut found = VecMap::new();
     let mut rest = shown.trim();
     while !rest.is_empty() {
         let (word, after) = match rest.strip_prefix('"') {

@@ -9,7 +9,9 @@
 //! The *intent* is the level that an output should keep, and an *attempt* is a command that the hardware has not
 //! confirmed yet. `timer.is_due` also schedules a wakeup if its time is still ahead.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
+
+use solder_base::collections::VecMap;
 
 use super::driver::DriverState;
 use super::output::{Cause, Output};
@@ -65,7 +67,7 @@ impl Reading {
 /// What automations read. Devices that have not been read since the start are missing.
 #[derive(Default)]
 pub(super) struct AutomationInputs {
-    pub(super) readings: BTreeMap<DeviceName, Reading>,
+    pub(super) readings: VecMap<DeviceName, Reading>,
     /// A reading has changed at an unknown time.
     pub(super) is_late: bool,
     pub(super) clock: WallClock,
@@ -277,7 +279,7 @@ impl Output {
     /// `saved` supplies the hysteresis just after a restart. `is_requested`: a client has just made this change.
     pub(super) fn set_automations(
         &mut self,
-        automations: BTreeMap<KeyPart, Automation>,
+        automations: VecMap<KeyPart, Automation>,
         saved: Option<&SavedState>,
         is_requested: bool,
     ) -> Vec<DeviceName> {
@@ -368,7 +370,7 @@ impl Output {
 
     /// The status of each automation for the report. If the output differs from what an automation wants, a note says
     /// why.
-    pub(super) fn progress(&self) -> BTreeMap<String, AutomationStatus> {
+    pub(super) fn progress(&self) -> VecMap<String, AutomationStatus> {
         let progress = |(part, runner): (&KeyPart, &AutomationRunner)| {
             let mut progress = runner.progress.clone();
             let level = Level::from(self.wanted().is_on());

@@ -4,7 +4,9 @@
 //! its own debt is less than what is left of the burst. So one device can use at most half of the burst, two noisy ones
 //! a third each, and so on. There is always some left for a device that has been quiet.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
+
+use solder_base::collections::VecMap;
 
 const DAY_S: f64 = 86_400.0;
 
@@ -15,14 +17,14 @@ const WAIT_MIN: Duration = Duration::from_millis(100);
 pub(super) struct WriteBudget {
     bytes_per_s: f64,
     burst_bytes: f64,
-    debts: BTreeMap<String, f64>,
+    debts: VecMap<String, f64>,
     repaid_at: Duration,
 }
 
 impl WriteBudget {
     pub(super) fn new(bytes_per_day: u64, burst_bytes: u64) -> WriteBudget {
         let (bytes_per_s, burst_bytes) = (bytes_per_day.max(1) as f64 / DAY_S, burst_bytes as f64);
-        WriteBudget { bytes_per_s, burst_bytes, debts: BTreeMap::new(), repaid_at: Duration::ZERO }
+        WriteBudget { bytes_per_s, burst_bytes, debts: VecMap::new(), repaid_at: Duration::ZERO }
     }
 
     /// Returns `now` if the device may write. Otherwise returns when to check again.

@@ -5,8 +5,9 @@
 //! that lets an input switch an output. A *free line* is a GPIO line that the config does not name. A command can turn
 //! it into a device.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use solder_base::collections::VecMap;
 use solder_base::types::{Backoff, Bugs, Bytes, Revision};
 
 use super::input::{Counter, CounterSpec, GestureDetector};
@@ -107,7 +108,7 @@ pub(super) struct DeviceStatus {
     by: String,
     pub(super) presses: u64,
     pub(super) gestures: [u64; 3],
-    pub(super) progress: BTreeMap<String, AutomationStatus>,
+    pub(super) progress: VecMap<String, AutomationStatus>,
     pub(super) changes: u64,
     /// Why the hardware cannot be used.
     pub(super) fault: Option<String>,
@@ -143,7 +144,7 @@ pub(super) struct Mailbox {
     pub(super) completed: Revision,
     pub(super) claim: Option<PendingClaim>,
     /// Outcomes that the cluster does not have yet.
-    pub(super) outcomes: BTreeMap<u64, Outcome>,
+    pub(super) outcomes: VecMap<u64, Outcome>,
 }
 
 /// A command that starts once this board has rewritten `set`.

@@ -7,9 +7,10 @@
 //! - `info`: the board's report. `saved`: the state that survives a restart.
 //! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this output.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Bytes, Revision};
 use solder_core::store::RevRecord;
 
@@ -24,10 +25,10 @@ const UNKNOWN_NAMES_MAX: usize = 256;
 /// This board's keys, as the cluster has them.
 #[derive(Default)]
 pub(super) struct KeyCache {
-    pub(super) devices: BTreeMap<String, DeviceKeys>,
+    pub(super) devices: VecMap<String, DeviceKeys>,
     pub(super) list: Option<Bytes>,
     /// The wires from this board's inputs, by the input's name and the output.
-    consumers: BTreeMap<(String, DeviceName), InputConsumer>,
+    consumers: VecMap<(String, DeviceName), InputConsumer>,
 }
 
 /// A wire that reads an input of this board.
@@ -39,14 +40,14 @@ struct InputConsumer {
 /// The keys of one device.
 #[derive(Default)]
 pub(super) struct DeviceKeys {
-    pub(super) rows: BTreeMap<KeyPart, RevRecord>,
+    pub(super) rows: VecMap<KeyPart, RevRecord>,
     /// The parsed value of `saved`.
     pub(super) saved: Option<SavedState>,
 }
 
 impl KeyCache {
     pub(super) fn device(&self, name: &str) -> &DeviceKeys {
-        static EMPTY: DeviceKeys = DeviceKeys { rows: BTreeMap::new(), saved: None };
+        static EMPTY: DeviceKeys = DeviceKeys { rows: VecMap::new(), saved: None };
         self.devices.get(name).unwrap_or(&EMPTY)
     }
 
@@ -173,7 +174,7 @@ impl Controller {
     pub(super) fn load_automations(&mut self, now: Duration, name: &str) {
         let Some(device) = self.devices.get_mut(name).filter(|_| !self.is_stopping) else { return };
         let (keys, mut wires, mut runners, mut notes) =
-            (self.keys.device(name), BTreeMap::new(), BTreeMap::new(), Vec::new());
+            (self.keys.device(name), VecMap::new(), VecMap::new(), Vec::new());
         for (part, row) in keys.rows.iter().filter(|(part, _)| part.is_automation()) {
             let subject =
                 part.input().map_or("the schedule".to_owned(), |input| format!("the wire from {input}"));
@@ -252,7 +253,7 @@ impl Controller {
         }
         // Changes apply in the order in which they were made, so that the latest one wins.
         let mut changes: Vec<&RevRecord> = rows.iter().collect();
-        changes.sort_by_key(|row| row.rev);
+        changes.compact_sort_by_key(|row| row.rev);
         let mut unreported_inputs = self.remote_inputs();
         for row in changes {
             let Some((device, part)) = DeviceName::from_key(&row.key) else { continue };

@@ -47,7 +47,7 @@ mod switching;
 mod timer;
 mod wire;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::automation::{AutomationInputs, Reading};
@@ -64,6 +64,7 @@ use self::timer::Deadlines;
 use self::wire::Observation;
 pub use self::{automation::WallClock, input::CounterSpec, sensor::SensorSpec};
 use super::{Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report};
+use solder_base::collections::VecMap;
 use solder_base::types::{Bugs, LeaseId, TxnRequest};
 use solder_core::store::RevRecord;
 
@@ -80,7 +81,7 @@ pub struct Config {
     pub start_number: u64,
     /// The parts of `devices/<board>` that the controller does not derive from its devices.
     pub list: BoardList,
-    pub devices: BTreeMap<String, DeviceSpec>,
+    pub devices: VecMap<String, DeviceSpec>,
     /// A command may turn any unused line into a device.
     pub allows_free_lines: bool,
     pub report_bytes_per_day: u64,
@@ -116,7 +117,7 @@ pub enum Effect {
 /// The state machine of all devices of one board. Its times count from its creation.
 pub struct Controller {
     config: Config,
-    devices: BTreeMap<String, Device>,
+    devices: VecMap<String, Device>,
     keys: KeyCache,
     link: ClusterLink,
     inputs: AutomationInputs,
@@ -160,7 +161,7 @@ impl Controller {
     /// cut.
     pub fn new(config: Config, rows: &[RevRecord], local: SavedOutputs, durable: &SavedOutputs) -> Self {
         let mut controller = Controller {
-            devices: BTreeMap::new(),
+            devices: VecMap::new(),
             keys: KeyCache::default(),
             link: ClusterLink { is_late: true, ..ClusterLink::default() },
             inputs: AutomationInputs::default(),
@@ -394,7 +395,7 @@ impl Controller {
     }
 
     /// The current state of all devices, whether the cluster has it or not.
-    pub fn reports(&self, now: Duration) -> BTreeMap<String, Report> {
+    pub fn reports(&self, now: Duration) -> VecMap<String, Report> {
         let report = |device: &Device| device.report(now, self.publisher.clock);
         self.devices.iter().map(|(name, device)| (name.clone(), report(device))).collect()
     }

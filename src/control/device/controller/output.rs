@@ -15,8 +15,9 @@
 //! press. *Runners* evaluate thresholds and schedules. An output *resumes its level* after a restart unless its config
 //! forbids that or sets `longest-on`, an interlock or `pulse`. `bugs` enables deliberate faults for tests.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use solder_base::collections::VecMap;
 use solder_base::types::{Bug, Bugs, Revision};
 
 use super::wire::{Origin, WireRequest, WireRunner};
@@ -136,8 +137,8 @@ enum FailsafeState {
 pub(super) struct Output {
     pub(super) rules: OutputRules,
     pub(super) driver: DriverState,
-    pub(super) wires: BTreeMap<DeviceName, WireRunner>,
-    pub(super) runners: BTreeMap<KeyPart, AutomationRunner>,
+    pub(super) wires: VecMap<DeviceName, WireRunner>,
+    pub(super) runners: VecMap<KeyPart, AutomationRunner>,
     /// When thresholds take over from an override.
     pub(super) takeover_at: Option<Duration>,
     /// `decisions` when `takeover_at` was last updated.
@@ -177,8 +178,8 @@ impl Output {
         let starts_safe = rules.failsafe.is_some() && !has_synced && !bugs.has(Bug::RestartEndsFailsafe);
         Output {
             driver: DriverState::new(is_program),
-            wires: BTreeMap::new(),
-            runners: BTreeMap::new(),
+            wires: VecMap::new(),
+            runners: VecMap::new(),
             takeover_at: None,
             decisions_seen: 0,
             intent: Intent::level(rules.initial, Cause::Start(None)),

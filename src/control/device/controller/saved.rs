@@ -13,9 +13,10 @@
 //! command. State is *unreplicated* while the key `saved` has a lower version. `timer.is_due` also schedules a wakeup
 //! if its time is still ahead.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 
 use super::device::{Device, Urgency};
 use super::{Controller, Effect, input::Counter, timer::Deadlines};
@@ -54,12 +55,12 @@ pub struct SavedState {
     #[serde(skip_serializing_if = "is_zero")]
     pub count: u64,
     /// What each automation wanted last, by `KeyPart::automation_id`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub wires: BTreeMap<String, bool>,
+    #[serde(skip_serializing_if = "VecMap::is_empty")]
+    pub wires: VecMap<String, bool>,
 }
 
 /// By device name.
-pub type SavedOutputs = BTreeMap<String, SavedState>;
+pub type SavedOutputs = VecMap<String, SavedState>;
 
 impl SavedState {
     pub fn level(&self) -> Level {
@@ -67,7 +68,7 @@ impl SavedState {
     }
 }
 
-type Versions = BTreeMap<String, u64>;
+type Versions = VecMap<String, u64>;
 
 /// Decides when the state files are written.
 #[derive(Default)]

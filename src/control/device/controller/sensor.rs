@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::Bug;
 
 use super::{Controller, Effect, timer::Deadlines};
@@ -86,7 +87,7 @@ impl Controller {
                 None => {}
             }
         }
-        due.sort_by_key(|(_, sensor)| sensor.next_read_at);
+        due.compact_sort_by_key(|(_, sensor)| sensor.next_read_at);
         for (name, sensor) in due.into_iter().take(reads_max.saturating_sub(running)) {
             (sensor.reading_since, sensor.next_read_at) = (Some(timer.now), timer.now + sensor.spec.interval);
             self.effects.push(Effect::Measure(name.clone()));

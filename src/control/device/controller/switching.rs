@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::Bug;
 
 use super::device::{Device, Dimming, Urgency};
@@ -158,7 +159,7 @@ impl Controller {
         }
         self.inputs.is_late = false;
         // In each group, the output that was commanded last wins.
-        interlocked.sort_by(|a, b| b.cmp(a));
+        interlocked.compact_sort_by(|a, b| b.cmp(a));
         interlocked.retain(|(_, name)| self.acquire_interlock(timer, name));
         for (name, device) in &mut self.devices {
             // A free line (a device that the config does not name) is not opened while the board is still claiming its

@@ -29,9 +29,10 @@ mod source;
 mod subscription;
 mod tree;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 use solder_base::types::{Entry, EntryId, Index, NodeId, limits};
 
 use self::source::{RelayThrottle, Subscriber};
@@ -75,7 +76,7 @@ pub type RelayRequest = (u64, u64);
 pub(super) struct RelayState {
     /// The peers whose version supports relaying.
     capable: BTreeSet<NodeId>,
-    subscribers: BTreeMap<NodeId, Subscriber>,
+    subscribers: VecMap<NodeId, Subscriber>,
     throttle: RelayThrottle,
     subscription: Subscription,
     is_corrupt: bool,

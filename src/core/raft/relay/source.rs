@@ -162,7 +162,9 @@ impl Node {
                 (Some(leader), Some(term)) if self.may_feed() => {
                     let entries = self.log.slice_to(index.next(), last, self.options.append_bytes_max);
                     let sent = entries.last().map_or(index, |entry| entry.id.index);
-                    self.relay.subscribers.entry(id).and_modify(|sub| sub.sent = sent);
+                    if let Some(sub) = self.relay.subscribers.get_mut(&id) {
+                        sub.sent = sent;
+                    }
                     let (prev, silent_ticks) = (EntryId { term, index }, self.elapsed_ticks);
                     RelayMessage::Entries { request, leader, silent_ticks, prev, entries }
                 }

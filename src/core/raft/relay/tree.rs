@@ -15,9 +15,10 @@
 //! from the leader again. The *roots* are the sources that the leader feeds itself.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Index, NodeId};
 
 use super::{Node, RelayMessage, subscription::FIRST_RESPONSE_TIMEOUTS};
@@ -52,7 +53,7 @@ pub struct ReplicationStatus {
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct RelayTree {
-    learners: BTreeMap<NodeId, Learner>,
+    learners: VecMap<NodeId, Learner>,
     now_tick: u64,
     assignments: u64,
     /// The commit index at the last planning round. A member that has not reached it is lagging and cannot be a source.
@@ -75,7 +76,7 @@ struct Learner {
     failures: u32,
     /// Sources that failed this learner, and the tick until which each is excluded. The pause after each failure keeps
     /// this map small.
-    excluded: BTreeMap<NodeId, u64>,
+    excluded: VecMap<NodeId, u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -138,8 +139,8 @@ impl RelayTree {
     }
 
     /// The learners assigned to each source, including those that it has not delivered to yet.
-    fn subscribers(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
-        let mut all = BTreeMap::<NodeId, Vec<NodeId>>::new();
+    fn subscribers(&self) -> VecMap<NodeId, Vec<NodeId>> {
+        let mut all = VecMap::<NodeId, Vec<NodeId>>::new();
         for (id, learner) in &self.learners {
             if let Some(source) = learner.feed.source() {
                 all.entry(source).or_default().push(*id);
@@ -382,7 +383,7 @@ impl Node {
         if candidates.is_empty() {
             let direct = tree.filter_learners(|learner| learner.feed == Feed::Direct);
             candidates.extend(direct.iter().filter(|id| healthy.contains(id)).map(|id| candidate(id, 0)));
-            candidates.sort_by_key(|candidate| Reverse(candidate.subscribers));
+            candidates.compact_sort_by_key(|candidate| Reverse(candidate.subscribers));
             candidates.truncate(ROOTS);
         }
         let mut next = 0;

@@ -21,6 +21,7 @@ use std::{fs::File, ops::RangeInclusive};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use solder_base::input;
+use solder_base::signal::unblock;
 use solder_control::device::controller::SensorSpec;
 
 use super::SYSFS_ROOT;
@@ -123,7 +124,7 @@ impl SensorSource {
     ) -> Result<(f64, f64), String> {
         match self {
             // A sensor on a slow bus takes up to a second, and one on a broken bus may never return.
-            SensorSource::File(file) => smol::unblock(move || read_scaled(&file, previous)).await,
+            SensorSource::File(file) => unblock(move || read_scaled(&file, previous)).await,
             SensorSource::Program(program) => match &*runner.run(name, program, None).await? {
                 "" => Err("the sensor's program printed nothing".to_owned()),
                 text => parse_number(text)

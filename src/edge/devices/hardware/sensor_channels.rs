@@ -13,6 +13,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use solder_base::collections::CompactSort as _;
+
 use super::{SYSFS_ROOT, sensor::is_thermometer_id};
 
 /// A quantity's name and unit, and then its channel type and factor in IIO and in hwmon.
@@ -80,7 +82,7 @@ fn names(all: &[SensorChannel]) -> Vec<String> {
     let is_unique = |name: &&String| all.iter().filter(|other| other.names.contains(name)).count() == 1;
     let mut names =
         Vec::from_iter(all.iter().filter_map(|channel| channel.names.iter().find(is_unique).cloned()));
-    names.sort();
+    names.compact_sort();
     names
 }
 
@@ -157,7 +159,7 @@ pub(super) fn entries(dir: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut entries =
         Vec::from_iter(entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())));
-    entries.sort();
+    entries.compact_sort();
     entries
 }
 

@@ -2,9 +2,10 @@
 //!
 //! Times are relative to the start of the process, because the board may not know the date yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use solder_base::collections::VecMap;
 use solder_control::device::{Report, UNKNOWN, controller::STARTUP_CAUSE};
 
 use super::{CHANGES_MAX, DeviceHistory};
@@ -54,9 +55,9 @@ pub(super) struct HistoryEntry {
 #[derive(Default)]
 pub(super) struct HistoryBuffer {
     /// The summary of the current interval for each sensor that has a value.
-    sensors: BTreeMap<String, Sample>,
+    sensors: VecMap<String, Sample>,
     /// The last state of each other device, with its counts of changes and presses.
-    states: BTreeMap<String, (String, u64, u64)>,
+    states: VecMap<String, (String, u64, u64)>,
     /// The unwritten entries, oldest first. Their times count from the start of this process.
     entries: VecDeque<HistoryEntry>,
 }
@@ -64,7 +65,7 @@ pub(super) struct HistoryBuffer {
 impl HistoryBuffer {
     /// Takes the current reports of all devices. A sensor updates its summary, and any other device gets an entry if it
     /// has changed. A report without a line belongs to no real device. Devices without a report are forgotten.
-    pub(super) fn record(&mut self, now: Duration, reports: &BTreeMap<String, Report>) {
+    pub(super) fn record(&mut self, now: Duration, reports: &VecMap<String, Report>) {
         let (sensors, states) = (std::mem::take(&mut self.sensors), std::mem::take(&mut self.states));
         for (name, report) in reports.iter().filter(|(_, report)| !report.device.line.is_empty()) {
             if report.device.kind == "sensor" {
@@ -149,7 +150,7 @@ mod tests {
         }
     }
 
-    fn reports<const N: usize>(reports: [(&str, Report); N]) -> BTreeMap<String, Report> {
+    fn reports<const N: usize>(reports: [(&str, Report); N]) -> VecMap<String, Report> {
         reports.into_iter().map(|(name, report)| (name.to_owned(), report)).collect()
     }
 

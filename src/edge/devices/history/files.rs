@@ -11,9 +11,10 @@
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use serde_json::{Value, json};
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::{logging, system::write_atomic};
 
 use super::buffer::{HistoryEntry, HistoryEvent};
@@ -26,7 +27,7 @@ const DAYS_MAX: usize = 8;
 const BYTES_MAX: u64 = 8 * 96 * 1024;
 
 pub(super) fn append(folder: &Path, points: &[HistoryEntry]) -> io::Result<()> {
-    let mut days: BTreeMap<String, String> = BTreeMap::new();
+    let mut days: VecMap<String, String> = VecMap::new();
     for point in points {
         let Ok(at_s) = u64::try_from(point.at_s) else { continue };
         days.entry(logging::format_utc(at_s).chars().take(10).collect()).or_default().push_str(&line(point));
@@ -44,8 +45,8 @@ pub(super) fn append(folder: &Path, points: &[HistoryEntry]) -> io::Result<()> {
 }
 
 /// Returns the names and sizes of the history files, oldest first. Ignores all other files.
-fn days(folder: &Path) -> io::Result<BTreeMap<String, u64>> {
-    let mut days = BTreeMap::new();
+fn days(folder: &Path) -> io::Result<VecMap<String, u64>> {
+    let mut days = VecMap::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -77,12 +78,12 @@ pub(super) fn read(folder: &Path, device: &str) -> DeviceHistory {
         }
     }
     // The clock may have been set back.
-    history.samples.sort_by_key(|(at, _)| *at);
-    history.changes.sort_by_key(|(at, _)| *at);
+    history.samples.compact_sort_by_key(|(at, _)| *at);
+    history.changes.compact_sort_by_key(|(at, _)| *at);
     history
 }
 
-pub(super) fn rename(folder: &Path, names: &BTreeMap<String, String>) -> io::Result<()> {
+pub(super) fn rename(folder: &Path, names: &VecMap<String, String>) -> io::Result<()> {
     if names.is_empty() || !folder.exists() {
         return Ok(());
     }

@@ -13,14 +13,15 @@ mod files;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, collections::BTreeMap, io, rc::Rc};
+use std::{cell::RefCell, io, rc::Rc};
 
 use async_io::Timer;
 
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
 pub use self::buffer::{Sample, StateChange};
 use super::{agent::unix_time_of_zero, handle::AgentHandle};
-use solder_base::signal::within;
+use solder_base::collections::VecMap;
+use solder_base::signal::{unblock, within};
 
 /// The name of the history directory inside the data directory.
 const HISTORY_DIR: &str = "past";
@@ -99,7 +100,7 @@ impl HistoryRecorder {
         let Some(zero_s) = unix_time_of_zero(self.now()) else { return };
         let points = self.0.buffer.borrow_mut().take(zero_s);
         let dir = self.0.dir.clone();
-        if let Err(error) = smol::unblock(move || files::append(&dir, &points)).await {
+        if let Err(error) = unblock(move || files::append(&dir, &points)).await {
             log::warn!("cannot save the device history in {}: {error}", self.0.dir.display());
         }
     }
@@ -107,7 +108,7 @@ impl HistoryRecorder {
     /// Returns the history of one of this board's devices. Sensor values are limited to the last `max_age_s` seconds.
     pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
         let (dir, name) = (self.0.dir.clone(), device.to_owned());
-        let mut history = smol::unblock(move || files::read(&dir, &name)).await;
+        let mut history = unblock(move || files::read(&dir, &name)).await;
         if let Some(zero_s) = unix_time_of_zero(self.now()) {
             self.0.buffer.borrow().copy_into(device, zero_s, &mut history);
             let now_s = zero_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
@@ -138,7 +139,7 @@ pub fn import_history(data_dir: &Path, device: &str, history: DeviceHistory) -> 
 }
 
 /// Moves the history of renamed devices to their new names. This function blocks.
-pub(super) fn rename(dir: &Path, names: &BTreeMap<String, String>) {
+pub(super) fn rename(dir: &Path, names: &VecMap<String, String>) {
     if let Err(error) = files::rename(&dir.join(HISTORY_DIR), names) {
         log::warn!("cannot move the history of renamed devices to their new names: {error}");
     }

@@ -15,9 +15,10 @@
 //! `BOARD_PREFIX`. This file contains the background tasks that publish that token and revoke expired tokens, and the
 //! parser for the URL.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::collections::VecMap;
 use solder_base::types::{
     Bytes, Command, CompareValue, Error, LeaseId, LeaseRemaining, NodeId, Revision, from_hex, hex,
 };
@@ -291,7 +292,7 @@ impl AuthHandle<'_> {
     }
 
     /// Returns the hash of each board's HTTPS key in hexadecimal. Omits boards whose key is unknown.
-    pub fn https_keys(self) -> BTreeMap<NodeId, String> {
+    pub fn https_keys(self) -> VecMap<NodeId, String> {
         self.engine.with_core(|core| {
             let members = core.membership().members();
             let keys = members.map(|id| (id, core.tokens.https_key(id).to_owned()));

@@ -6,6 +6,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use rustix::net::netdevice::name_to_index;
+use solder_base::collections::CompactSort as _;
 use solder_base::system::is_own_address;
 
 use super::hardware::is_virtual;
@@ -100,7 +101,7 @@ pub fn networks() -> Vec<Network> {
 fn one_per_interface(mut ipv4: Vec<Network>, ipv6: Vec<Network>, primary: Option<IpAddr>) -> Vec<Network> {
     let is_fallback = |address: IpAddr| matches!(address, IpAddr::V4(address) if address.is_link_local());
     // False sorts first: the primary address leads, and link-local addresses come last.
-    ipv4.sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
+    ipv4.compact_sort_by_key(|network| (Some(network.address) != primary, is_fallback(network.address)));
     let mut found: Vec<Network> = Vec::new();
     for network in ipv4.into_iter().chain(ipv6) {
         // Two interfaces in one network have the same route, and therefore the same source address.
@@ -169,7 +170,7 @@ fn parse_addresses_v6(table: &str) -> Vec<Network> {
         is_usable.then(|| (interface.to_owned(), flags & TEMPORARY, IpAddr::V6(address), number, prefix_len))
     };
     let mut found: Vec<_> = table.lines().filter_map(address).collect();
-    found.sort();
+    found.compact_sort();
     found.dedup_by(|later, first| later.0 == first.0);
     let network = |(_, _, address, interface, prefix_len)| Network { interface, address, prefix_len };
     found.into_iter().map(network).collect()

@@ -1,8 +1,9 @@
 //! The options of a member, resolved by its caller.
 
 use std::path::{Path, PathBuf};
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{net::IpAddr, time::Duration};
 
+use solder_base::collections::VecMap;
 use solder_base::types::{AutopilotChange, Bugs, Bytes, ClusterId, NodeId, limits};
 use solder_core::{lease, store, wal};
 
@@ -104,7 +105,7 @@ pub struct HttpsOptions {
 }
 
 /// Names and their peer URLs.
-pub type InitialCluster = BTreeMap<String, Vec<String>>;
+pub type InitialCluster = VecMap<String, Vec<String>>;
 
 /// How a member without data starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,8 +12,9 @@
 //!
 //! `engine/core/corruption.rs` handles the consequences of a mismatch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use solder_base::collections::VecMap;
 use solder_base::types::NodeId;
 use solder_core::replica::DigestScope;
 
@@ -34,7 +35,7 @@ pub(super) enum Verdict {
 /// The checksums received so far, by kind, subject and member.
 #[derive(Debug, Default)]
 pub(super) struct Checksums {
-    received: [BTreeMap<DigestScope, BTreeMap<NodeId, u32>>; 2],
+    received: [VecMap<DigestScope, VecMap<NodeId, u32>>; 2],
 }
 
 impl Checksums {

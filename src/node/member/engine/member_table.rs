@@ -5,8 +5,9 @@
 //! `USERS_ROW` the users and roles. A member's `incarnation` is a random id of its data directory, and its `key` is the
 //! hash of its TLS key.
 
-use std::{collections::BTreeMap, mem, rc::Rc};
+use std::{mem, rc::Rc};
 
+use solder_base::collections::VecMap;
 use solder_base::types::{
     AuthState, Bytes, ClusterRow, Entry, MemberRow, Membership, MembershipChange, NodeId, Payload, USERS_ROW,
 };
@@ -17,18 +18,18 @@ use crate::peer::{ListedMember, MemberAddress, MemberList, PeerTable, PeerUrl};
 /// The rows as applied on this board, plus what this board has learned about members from other sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberTable {
-    rows: BTreeMap<NodeId, MemberRow>,
+    rows: VecMap<NodeId, MemberRow>,
     pub(crate) cluster: ClusterRow,
     pub(crate) users: Rc<AuthState>,
     /// Members whose addition has not been applied yet. Their votes may be needed to commit it.
-    pending: BTreeMap<NodeId, MemberRow>,
+    pending: VecMap<NodeId, MemberRow>,
     /// URLs at which discovery has found members.
-    hints: BTreeMap<NodeId, PeerUrl>,
+    hints: VecMap<NodeId, PeerUrl>,
     /// The voters, as reported by one of them. Used by a board that has been admitted but has not yet heard from the
     /// leader.
-    initial_voters: BTreeMap<NodeId, MemberRow>,
+    initial_voters: VecMap<NodeId, MemberRow>,
     /// Names from `--initial-cluster`, for members that have not published their names yet.
-    configured_names: BTreeMap<NodeId, String>,
+    configured_names: VecMap<NodeId, String>,
 }
 
 impl MemberTable {
@@ -84,7 +85,7 @@ impl MemberTable {
     pub(crate) fn set_initial_members(&mut self, reported: MemberList, url: PeerUrl) -> bool {
         let voters = reported.members.into_iter().filter(|entry| !entry.is_learner);
         let rows = voters.filter_map(|entry| Some((entry.id, MemberRow::decode(&entry.row).ok()?)));
-        let mut rows: BTreeMap<NodeId, MemberRow> = rows.collect();
+        let mut rows: VecMap<NodeId, MemberRow> = rows.collect();
         if let Some(row) = rows.get_mut(&reported.member) {
             row.peer_urls.insert(0, url.to_string());
         }

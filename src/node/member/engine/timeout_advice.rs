@@ -9,6 +9,7 @@
 
 use std::time::{Duration, Instant};
 
+use solder_base::collections::CompactSort as _;
 use solder_client::rpc::{Condition, conditions::TIMEOUTS_TOO_SHORT};
 
 /// Measurements count for at least one window and at most two.
@@ -40,7 +41,7 @@ impl SampleWindow {
             return None;
         }
         let mut all = [self.longest, other.longest].concat();
-        all.sort_unstable();
+        all.compact_sort();
         Some(all[2])
     }
 }

@@ -7,9 +7,10 @@
 //! - `~browser.laptop`: a browser's secret, which has the rights of the token `laptop`.
 
 use std::task::{Poll, Waker};
-use std::{cell::Cell, collections::BTreeMap, future::poll_fn, time::SystemTime};
+use std::{cell::Cell, future::poll_fn, time::SystemTime};
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, LeaseId, NodeId, from_hex, hex};
 
@@ -117,12 +118,12 @@ impl CachedToken {
 /// All access tokens by name, and the other rows that are stored under the same prefix.
 #[derive(Default)]
 pub(crate) struct TokenCache {
-    tokens: BTreeMap<String, CachedToken>,
+    tokens: VecMap<String, CachedToken>,
     /// See `RENEWAL_PREFIX`.
-    renewals: BTreeMap<String, Bytes>,
+    renewals: VecMap<String, Bytes>,
     https_ca: HttpsCa,
     /// Tasks that are waiting for a change, by waiter id.
-    waiters: BTreeMap<u64, Waker>,
+    waiters: VecMap<u64, Waker>,
     next_waiter_id: u64,
 }
 
@@ -168,7 +169,7 @@ impl TokenCache {
         self.tokens.get(&format!("{BOARD_PREFIX}{member}")).map_or("", |token| &token.https_key)
     }
 
-    pub(crate) fn tokens(&self) -> &BTreeMap<String, CachedToken> {
+    pub(crate) fn tokens(&self) -> &VecMap<String, CachedToken> {
         &self.tokens
     }
 

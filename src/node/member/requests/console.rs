@@ -11,6 +11,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
+use solder_base::signal::unblock;
 use solder_base::system::if_exists;
 use solder_base::types::hex;
 
@@ -28,7 +29,7 @@ impl AuthHandle<'_> {
     /// Returns whether `digits` match the file in the data directory. On a match, the file is deleted.
     pub async fn verify_console_proof(self, digits: &[u8]) -> bool {
         let (path, digits) = (self.engine.options.data_dir.join(FILE), digits.to_vec());
-        smol::unblock(move || {
+        unblock(move || {
             let mut stored = Vec::new();
             let read =
                 File::open(&path).and_then(|file| file.take(PROOF_BYTES as u64 + 1).read_to_end(&mut stored));

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use smol::LocalExecutor;
-use solder_base::signal::within;
+use solder_base::signal::{SpawnBoxed as _, within};
 use solder_base::types::{Error, NodeId};
 use solder_core::replica::{PeerMessage, PeerRequest, PeerResponse};
 
@@ -95,7 +95,7 @@ pub(crate) async fn serve_peer_requests<T>(member: Member) -> T {
                 continue;
             };
             member.engine.rpcs.borrow_mut().in_progress += 1;
-            executor.spawn(serve_request(member.clone(), from, request_id, request)).detach();
+            executor.spawn_boxed(serve_request(member.clone(), from, request_id, request)).detach();
         }
     };
     executor.run(accept_loop).await

@@ -6,10 +6,11 @@
 //! table. `read_barrier` waits until this member has applied all acknowledged writes, so the checks after it see the
 //! current membership. *Autopilot* is the leader's automatic choice of voters, and is off if `voters_max` is 0.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::time::Instant;
 
 use async_io::Timer;
 use futures_lite::future;
+use solder_base::collections::VecMap;
 use solder_base::logging::with_member_names;
 use solder_base::signal::{returning, within};
 use solder_base::types::{
@@ -343,7 +344,7 @@ impl MembershipHandle<'_> {
     }
 
     /// The name of each member, by id. A name is empty if the member has not published it yet.
-    pub fn names_by_id(self) -> BTreeMap<NodeId, String> {
+    pub fn names_by_id(self) -> VecMap<NodeId, String> {
         self.engine.with_core(|core| names(core).map(|(id, name)| (id, name.to_owned())).collect())
     }
 }

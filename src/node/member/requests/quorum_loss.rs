@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::NodeId;
 use solder_base::types::notes::{MISSING_VOTERS, NO_LEADER, REACHABILITY_UNKNOWN, UNREACHABLE};
 use solder_client::rpc::{Condition, conditions};
@@ -150,8 +151,8 @@ fn voter_connectivity(core: &Core, links: &[PeerReachability]) -> VoterConnectiv
             })
         }
     }
-    reachable.sort_unstable();
-    missing.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    reachable.compact_sort();
+    missing.compact_sort_by(|one, other| one.name.cmp(&other.name));
     let rolled_back = core.explain_rollback().map(|why| (core.rolled_back_voters().len(), why));
     let (is_voter, is_overdue) = (core.voters().contains(&me), core.is_election_overdue());
     VoterConnectivity { is_voter, reachable, missing, rolled_back, is_overdue }

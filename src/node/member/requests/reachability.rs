@@ -3,6 +3,7 @@
 //! There are two sources: the leader's report on each member (`roles`, which is empty if autopilot is off), and this
 //! member's own peer connections.
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::NodeId;
 use solder_core::autopilot::Contact;
 
@@ -29,7 +30,7 @@ impl HealthHandle<'_> {
         let is_missing = |id: &NodeId| *id != me && !self.engine.is_reachable(*id) && !untried.contains(id);
         let reported = roles.iter().filter(|role| role.contact == Contact::Unreachable).map(|role| role.id);
         let mut unreachable: Vec<_> = expected_peers.into_iter().filter(is_missing).chain(reported).collect();
-        unreachable.sort_unstable();
+        unreachable.compact_sort();
         unreachable.dedup();
         unreachable
     }

@@ -15,9 +15,10 @@
 //!
 //! A *row* is a record in the store's member table. The row of `NodeId(0)` holds the cluster's settings.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use futures_lite::future;
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Bytes, ClusterId, ClusterRow, Command, MemberRow, Membership, NodeId};
 use solder_base::{logging, signal::PollOnWake};
 use solder_core::lease;
@@ -207,7 +208,7 @@ pub(crate) fn initial_membership(options: &Options) -> (Membership, Vec<(NodeId,
 }
 
 fn sole_member(options: &Options) -> InitialCluster {
-    BTreeMap::from([(options.name.clone(), options.peer_urls.clone())])
+    VecMap::from([(options.name.clone(), options.peer_urls.clone())])
 }
 
 /// The identity that this board gets when it starts with an empty data directory.
@@ -285,7 +286,7 @@ fn founders(members: &InitialCluster, token: &str) -> Vec<(NodeId, MemberRow)> {
     let row = |urls: &Vec<String>| MemberRow { peer_urls: urls.clone(), ..MemberRow::default() };
     let mut founders: Vec<_> =
         members.values().map(|urls| (derive_member_id(urls, token), row(urls))).collect();
-    founders.sort_by_key(|(id, _)| *id);
+    founders.compact_sort_by_key(|(id, _)| *id);
     founders
 }
 
@@ -301,7 +302,7 @@ fn configured_names(options: &Options) -> Vec<(NodeId, String)> {
 /// derived from the member ids.
 fn derive_member_id(peer_urls: &[String], token: &str) -> NodeId {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    urls.sort_unstable();
+    urls.compact_sort();
     NodeId(derive_id(urls.iter().map(|url| url.as_bytes()).chain([token.as_bytes()])))
 }
 

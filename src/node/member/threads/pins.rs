@@ -4,9 +4,10 @@
 //! stalled reader from holding on to disk space. That reader's next request fails, so a result is never silently
 //! incomplete.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, sync::Arc};
 
+use solder_base::collections::VecMap;
 use solder_base::types::Revision;
 use solder_core::store::{PinId, Store};
 
@@ -21,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pins of this board's readers. Owned by the store thread.
 #[derive(Default)]
 pub(super) struct Pins {
-    used_at: BTreeMap<PinId, Instant>,
+    used_at: VecMap<PinId, Instant>,
 }
 
 impl Pins {

@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use async_io::Timer;
+use solder_base::signal::unblock;
 use solder_base::types::{Bytes, Error, KeyRange, LeaseId, TxnOp, hex};
 
 use crate::member::engine::https_ca::{CA_ROW, HttpsCa, HttpsCaRow};
@@ -138,7 +139,7 @@ impl CertificateHandle<'_> {
         // The lock prevents a concurrent renewal of this board's key.
         let _key_guard = self.engine.key_lock.lock_arc().await;
         let dir = self.engine.tls_dir();
-        let changed = smol::unblock(move || {
+        let changed = unblock(move || {
             let mut tls = TlsIdentity::open(&dir)?.ok_or("this board's keys are missing")?;
             let done = change(&mut tls)?;
             Ok::<_, String>((tls, done))

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use rustls::ServerConfig;
+use solder_base::signal::unblock;
 use solder_base::system::host_name;
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
@@ -91,7 +92,7 @@ impl CertificateHandle<'_> {
         requested_at: &mut Option<Instant>,
     ) -> Result<Option<Arc<ServerConfig>>, String> {
         let dir = self.engine.tls_dir();
-        let opened = smol::unblock(move || {
+        let opened = unblock(move || {
             let https = HttpsIdentity::open(&dir)?;
             let is_valid = https.is_current_for(&names, now_s);
             let board = TlsIdentity::open(&dir)?.filter(TlsIdentity::has_ca_key);
@@ -108,7 +109,7 @@ impl CertificateHandle<'_> {
             match self.sign_certificate(board, https.request(names, now_s)).await {
                 Ok(certificate) => {
                     let install = move || https.install_certificate(&certificate).map(|()| https);
-                    https = smol::unblock(install).await?;
+                    https = unblock(install).await?;
                 }
                 Err(why) if is_valid => {
                     log::debug!("cannot replace the HTTPS certificate yet: {why}");
@@ -135,7 +136,7 @@ impl CertificateHandle<'_> {
         request: HttpsCertRequest,
     ) -> Result<Bytes, String> {
         match board {
-            Some(board) => smol::unblock(move || board.issue_https_certificate(&request)).await,
+            Some(board) => unblock(move || board.issue_https_certificate(&request)).await,
             None => self.engine.with_peers(|peers| Ok(peers.request_https_certificate(request)))?.await,
         }
     }

@@ -17,6 +17,7 @@
 use std::{sync::PoisonError, time::Duration};
 
 use async_io::Timer;
+use solder_base::signal::unblock;
 use solder_base::types::{Bytes, Command, Error, LeaseId, MemberRow, NodeId, crash_point, hex};
 
 use super::InviteError;
@@ -40,13 +41,12 @@ impl CertificateHandle<'_> {
         // A member that was removed, or cannot reach the others, fails here, before anything has changed.
         self.member.read_barrier().await?;
         let dir = self.engine.tls_dir();
-        let started =
-            smol::unblock(move || TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard)));
+        let started = unblock(move || TlsIdentity::begin_renewal(&dir).map(|started| (started, key_guard)));
         let ((tls, staged_key), key_guard) = started.await.map_err(refused)?;
         let (mut tls, staged_key, certificate) = self.certify_key(tls, staged_key).await.map_err(refused)?;
         let renewed = self.engine.renewed_tls.clone();
         // The thread finishes even if the client disconnects.
-        let saved = smol::unblock(move || {
+        let saved = unblock(move || {
             tls.finish_renewal(staged_key, &certificate)?;
             *renewed.lock().unwrap_or_else(PoisonError::into_inner) = Some(tls);
             Ok(key_guard)
@@ -138,7 +138,7 @@ impl CertificateHandle<'_> {
             return Ok((board, next, certificate));
         }
         let me = self.member.id();
-        let signed = smol::unblock(move || {
+        let signed = unblock(move || {
             let certificate = board.issue_certificate(&next.public_key(), me)?;
             Ok((board, next, certificate))
         });

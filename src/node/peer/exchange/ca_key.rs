@@ -15,6 +15,7 @@
 
 use std::{io, rc::Rc};
 
+use solder_base::signal::unblock;
 use solder_base::types::{Bytes, NodeId};
 
 use super::voters;
@@ -75,5 +76,5 @@ async fn load_ca_keys(shared: &Shared) -> Option<CaKeys> {
 /// Reads this board's key directory on another thread, because the disk may be slow.
 pub(super) async fn load_identity(shared: &Shared) -> Result<Option<TlsIdentity>, String> {
     let Some(dir) = shared.key_dir() else { return Ok(None) };
-    smol::unblock(move || TlsIdentity::open(&dir)).await
+    unblock(move || TlsIdentity::open(&dir)).await
 }

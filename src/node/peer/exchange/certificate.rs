@@ -11,6 +11,7 @@
 
 use std::{io, path::PathBuf, rc::Rc};
 
+use solder_base::signal::unblock;
 use solder_base::types::{Bytes, NodeId};
 
 use super::{ca_key::load_identity, voters};
@@ -69,7 +70,7 @@ async fn handle_request(shared: &Shared, stream: &mut PeerStream, theirs: &Greet
 /// Signs on another thread, because signing is slow on a small board.
 async fn issue(dir: Option<PathBuf>, frame: Frame, member: NodeId) -> Result<Bytes, String> {
     let dir = dir.ok_or("this board has no TLS keys")?;
-    let signing = smol::unblock(move || {
+    let signing = unblock(move || {
         let identity = TlsIdentity::open(&dir)?.ok_or("this board's TLS keys are missing")?;
         match &frame {
             Frame::Certify(public_key) => identity.issue_certificate(public_key, member),

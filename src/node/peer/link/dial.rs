@@ -19,7 +19,8 @@ use std::{io, rc::Rc, sync::Arc};
 use async_io::Async;
 use futures_lite::future::or;
 use smol::{channel::bounded, lock::Semaphore};
-use solder_base::signal::{returning, within};
+use solder_base::collections::CompactSort as _;
+use solder_base::signal::{SpawnBoxed as _, returning, unblock, within};
 use solder_base::{input::Url, types::NodeId};
 
 use super::{Greetings, Peer, PeerEvent, Shared, lane::Lane, read_greeting, session, write_greeting};
@@ -150,7 +151,7 @@ async fn run_session(shared: &Rc<Shared>, peer: &Rc<Peer>, stream: PeerStream, g
         session::run(task_shared, peer, stream, is_outbound, greetings).await;
         drop(done);
     };
-    shared.executor.spawn(task).detach();
+    shared.executor.spawn_boxed(task).detach();
     // Nothing is ever sent: this waits until the sender is dropped.
     let _ = ended.recv().await;
 }
@@ -297,10 +298,10 @@ pub(crate) async fn resolve(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<V
 async fn resolve_blocking(lookups: &Arc<Semaphore>, url: &Url) -> io::Result<Vec<SocketAddr>> {
     let permit = lookups.acquire_arc().await;
     let (host, port) = (url.host.clone(), url.port);
-    smol::unblock(move || {
+    unblock(move || {
         let _permit = permit;
         let mut addresses: Vec<SocketAddr> = (host.as_str(), port).to_socket_addrs()?.collect();
-        addresses.sort_by_key(SocketAddr::is_ipv6);
+        addresses.compact_sort_by_key(SocketAddr::is_ipv6);
         Ok(addresses)
     })
     .await

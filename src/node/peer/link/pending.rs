@@ -5,13 +5,15 @@
 //! only its own connections. If the flood comes from a member's own address, the member only has to send its greeting
 //! before that many new connections arrive.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::net::IpAddr;
+
+use solder_base::collections::VecMap;
 
 /// `T` represents a connection. Dropping it ends the connection.
 #[derive(Debug)]
 pub(crate) struct PendingConnections<T> {
     /// In order of arrival.
-    connections: BTreeMap<u64, (IpAddr, T)>,
+    connections: VecMap<u64, (IpAddr, T)>,
     next_id: u64,
     capacity: usize,
 }
@@ -19,7 +21,7 @@ pub(crate) struct PendingConnections<T> {
 impl<T> PendingConnections<T> {
     pub(super) fn new(capacity: usize) -> PendingConnections<T> {
         assert!(capacity > 0, "invalid capacity {capacity} for pending connections");
-        PendingConnections { connections: BTreeMap::new(), next_id: 0, capacity }
+        PendingConnections { connections: VecMap::new(), next_id: 0, capacity }
     }
 
     /// The number that the next connection will get.
@@ -36,7 +38,7 @@ impl<T> PendingConnections<T> {
     }
 
     fn evict(&mut self) -> Option<T> {
-        let mut counts = BTreeMap::<IpAddr, usize>::new();
+        let mut counts = VecMap::<IpAddr, usize>::new();
         self.connections.values().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
         let (&address, _) = counts.iter().max_by_key(|(_, count)| **count)?;
         let (&id, _) = self.connections.iter().find(|(_, (other, _))| *other == address)?;

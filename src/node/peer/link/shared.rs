@@ -10,11 +10,12 @@
 //!   files. The member table then lists the hash of each member's key.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::{io, net::TcpStream, path::PathBuf, rc::Rc, sync::Arc, time::Instant};
 
 use async_io::Async;
 use smol::{LocalExecutor, Task, lock::Semaphore};
+use solder_base::collections::VecMap;
 use solder_base::input::Url;
 use solder_base::types::{ClusterId, EntryId, NodeId, ProcessStart, Term};
 use solder_core::raft::PeerMemory;
@@ -52,7 +53,7 @@ pub(crate) struct Shared {
     /// Permits for joining boards that are authenticated and waiting for admission.
     pub(crate) join_permits: Semaphore,
     pub(crate) inbox: PeerInbox,
-    pub(crate) peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
+    pub(crate) peers: RefCell<VecMap<NodeId, Rc<Peer>>>,
     pub(crate) removed: RefCell<BTreeSet<NodeId>>,
     pub(crate) member_list: RefCell<Vec<ListedMember>>,
     pub(crate) accepts_guests: Cell<bool>,
@@ -67,7 +68,7 @@ pub(crate) struct Shared {
     pub(super) next_connection: Cell<u64>,
     warned_at: Cell<Option<Instant>>,
     /// The refusals that were reported, one for each refusing member.
-    reported_rejections: RefCell<BTreeMap<NodeId, PeerRejection>>,
+    reported_rejections: RefCell<VecMap<NodeId, PeerRejection>>,
     /// The last caller that knew this board with a different incarnation, and whether it knew a leader. Prevents
     /// duplicate events.
     reported_mismatch: Cell<Option<(NodeId, bool)>>,

@@ -193,7 +193,7 @@ impl Api {
     }
 
     /// Like `authorize`, but does not compute the needs for a trusted client.
-    pub(crate) async fn authorize_with(&self, caller: &Caller, needs: impl FnOnce() -> Needs) -> ApiResult {
+    pub(crate) async fn authorize_with(&self, caller: &Caller, needs: &dyn Fn() -> Needs) -> ApiResult {
         match caller {
             Caller::Trusted => Ok(()),
             // Boxed, because most requests never come here.

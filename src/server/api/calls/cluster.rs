@@ -1,5 +1,6 @@
 //! RPC handlers for cluster membership and cluster-wide settings.
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::{Bytes, Error, NodeId, Revision, hex};
 use solder_client::rpc;
 use solder_node::member::{self, ClusterSettings, ClusterSettingsChange, InviteError, MemberInfo};
@@ -220,7 +221,7 @@ fn member(info: MemberInfo) -> rpc::Member {
 /// Validates peer URLs, and returns them trimmed and sorted, as etcd stores them.
 fn parse_peer_urls(requested: &[String]) -> ApiResult<Vec<String>> {
     let mut urls: Vec<String> = requested.iter().map(|url| url.trim().to_owned()).collect();
-    urls.sort();
+    urls.compact_sort();
     if !urls.is_empty() && urls.iter().all(|url| is_peer_url(url)) {
         Ok(urls)
     } else {

@@ -1,8 +1,8 @@
 //! Counters for `/metrics`: RPCs by method and result, and learner promotions.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 
+use solder_base::collections::VecMap;
 use solder_base::types::Error;
 use solder_client::rpc::{Kind, Target};
 
@@ -11,12 +11,12 @@ use super::Code;
 #[derive(Default)]
 pub(crate) struct CallCounters {
     /// The gRPC type of each method, and the number of calls that have started.
-    pub(crate) started: RefCell<BTreeMap<Method, (&'static str, u64)>>,
-    pub(crate) handled: RefCell<BTreeMap<MethodResult, (&'static str, u64)>>,
+    pub(crate) started: RefCell<VecMap<Method, (&'static str, u64)>>,
+    pub(crate) handled: RefCell<VecMap<MethodResult, (&'static str, u64)>>,
     /// Learners that were promoted by a call to this member.
     pub(crate) promoted: Cell<u64>,
     /// Failed promotions, by etcd's error text.
-    pub(crate) promotion_failures: RefCell<BTreeMap<String, u64>>,
+    pub(crate) promotion_failures: RefCell<VecMap<String, u64>>,
 }
 
 /// Service and method.

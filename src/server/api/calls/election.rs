@@ -172,7 +172,7 @@ enum LeaderState {
 
 impl Observer<'_> {
     async fn new<'a>(api: &'a Api, caller: &Caller, request: rpc::LeaderRequest) -> ApiResult<Observer<'a>> {
-        api.authorize_with(caller, || UnaryHandler::needs(&request)).await?;
+        api.authorize_with(caller, &|| UnaryHandler::needs(&request)).await?;
         api.member.wait_replayed().await;
         let (name, stream) = (request.name, api.member.watch_stream());
         let state = LeaderState::Unknown { is_local: false };

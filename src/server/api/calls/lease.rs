@@ -107,7 +107,7 @@ async fn renew(
     caller: &Caller,
     request: rpc::LeaseKeepAliveRequest,
 ) -> ApiResult<rpc::LeaseKeepAliveResponse> {
-    api.authorize_with(caller, || request.needs()).await.map_err(ApiError::without_explanation)?;
+    api.authorize_with(caller, &|| request.needs()).await.map_err(ApiError::without_explanation)?;
     // A TTL of 0 tells the client that the lease does not exist.
     let ttl = api.member.leases().keep_alive(LeaseId(request.id)).await?.unwrap_or(0);
     Ok(rpc::LeaseKeepAliveResponse { header: Some(api.header()), id: request.id, ttl })

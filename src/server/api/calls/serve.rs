@@ -27,7 +27,7 @@ pub(super) fn unary<'a, C: RawUnaryHandler>(
         // Free the body now, because the call may wait for a long time.
         drop(body);
         let served = async {
-            api.authorize_with(caller, || request.needs()).await?;
+            api.authorize_with(caller, &|| request.needs()).await?;
             request.serve(api, caller, responder).await
         };
         served.await.map_err(map_etcd_codes::<C>)

@@ -16,6 +16,7 @@
 
 use serde_json::json;
 use solder_base::input;
+use solder_base::signal::unblock;
 use solder_control::device::{DeviceName, Overview};
 use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
@@ -59,7 +60,7 @@ async fn get(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<'_>
         "" => {
             // A 1-Wire sensor may have been connected since the start.
             if let Some(own) = overview.boards.get_mut(&api.member.name()) {
-                own.sensors = smol::unblock(sensor_names).await;
+                own.sensors = unblock(sensor_names).await;
             }
             serde_json::to_string(&overview)
         }

@@ -8,9 +8,10 @@
 //! table of clients has a bounded size and is kept only in memory.
 
 use std::time::{Duration, Instant};
-use std::{cell::RefCell, collections::BTreeMap, net::IpAddr};
+use std::{cell::RefCell, net::IpAddr};
 
 use smol::lock::{Semaphore, SemaphoreGuard};
+use solder_base::collections::VecMap;
 use solder_base::types::limits;
 use solder_node::auth::client_network;
 
@@ -30,7 +31,7 @@ const FULL_REFILL: Duration = REFILL_INTERVAL.saturating_mul(limits::DISCOVERY_B
 pub(crate) struct TokenRateLimiter {
     permits: Semaphore,
     /// For each remote client, the time at which it has its full burst again. A client without an entry has it now.
-    clients: RefCell<BTreeMap<IpAddr, Instant>>,
+    clients: RefCell<VecMap<IpAddr, Instant>>,
 }
 
 impl Default for TokenRateLimiter {

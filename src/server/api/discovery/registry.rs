@@ -1,6 +1,7 @@
 //! The contents of a token, and the transaction that adds a member. This file does no I/O, so that
 //! `tests/joining/simulation` can try every order of events.
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::{
     Compare, CompareResult, CompareValue, KeyRange, LeaseId, Revision, TxnRequest, limits,
 };
@@ -45,7 +46,7 @@ impl Registry {
             Some(Registration { created: row.create, id, value: text(&row.value) })
         };
         let mut members: Vec<Registration> = rows.iter().filter_map(member).collect();
-        members.sort_by_key(|member| member.created);
+        members.compact_sort_by_key(|member| member.created);
         Some(Registry { size: text(&size.value), lease: size.lease, members, revision })
     }
 

@@ -8,10 +8,11 @@
 //!
 //! A condition is a problem that `solder status` shows, such as an offline board.
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, rc::Rc};
 
 use async_io::Timer;
+use solder_base::collections::VecMap;
 use solder_base::types::{
     Backoff, Compare, CompareResult, CompareValue, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest,
     scaled_timeout,
@@ -63,7 +64,7 @@ fn is_reported_by_all(condition: &Condition) -> bool {
 /// Tracks since when each condition has been present but not sent, or sent but no longer present.
 /// The map's key is the condition's `identity` and whether the condition is resolved.
 #[derive(Default)]
-struct AlertTracker(BTreeMap<((String, String), bool), Duration>);
+struct AlertTracker(VecMap<((String, String), bool), Duration>);
 
 impl AlertTracker {
     /// Returns the alerts that are due, each with whether it is resolved.

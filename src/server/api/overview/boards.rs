@@ -8,12 +8,13 @@
 //! is empty if it is about the whole cluster.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::zip;
 use serde_json::{Value, json};
+use solder_base::collections::VecMap;
 use solder_base::types::{Error, KeyRange, NodeId};
 use solder_base::{logging, signal::within};
 use solder_client::rpc::{Condition, conditions};
@@ -39,7 +40,7 @@ const DEMO_KEY: &str = "demo/cut-off";
 #[derive(Default, PartialEq, Eq)]
 pub(crate) struct ClusterStatus {
     /// The status of each board, by member ID.
-    pub(crate) boards: BTreeMap<String, String>,
+    pub(crate) boards: VecMap<String, String>,
     pub(crate) cluster: String,
     /// The names of the boards that are offline.
     pub(crate) offline: Vec<String>,

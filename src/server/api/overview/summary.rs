@@ -7,6 +7,7 @@
 
 use serde::Deserialize as _;
 use serde_json::{Value, json};
+use solder_base::collections::CompactSort as _;
 use solder_client::rpc::{Condition, conditions};
 
 /// Sets the fields `summary` and `conditions`.
@@ -35,7 +36,7 @@ pub fn summarize(overview: &mut Value) {
         );
     }
     // Errors first, then warnings, then the rest: `false` sorts before `true`.
-    all.sort_by_key(|condition| ["error", "warning"].map(|severity| condition.severity != severity));
+    all.compact_sort_by_key(|condition| ["error", "warning"].map(|severity| condition.severity != severity));
     overview["summary"] = summary.into();
     overview["conditions"] = json!(all);
 }
@@ -56,7 +57,7 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
     let online: Vec<&&Value> = voters.iter().filter(|board| board["state"] != "away").collect();
     let current = online.iter().filter(|board| board["isStale"] != true);
     let mut current: Vec<&str> = current.map(|board| text(&board["name"])).collect();
-    current.sort_unstable();
+    current.compact_sort();
     let (total, count, quorum) = (boards.len(), voters.len(), voters.len() / 2 + 1);
     let noun = if count == total { "boards" } else { "voters" };
     let advice = if total == 2 { ". Add a third board" } else { "" };

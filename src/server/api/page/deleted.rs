@@ -1,10 +1,10 @@
 //! Lists deleted keys whose values may still be in the history. The store has no index of deleted keys, so this scans
 //! the history.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Bytes, KeyRange, Revision, hex};
 use solder_node::member::{WatchId, WatchUpdate, changes_after, into_events};
 
@@ -32,7 +32,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
     let range = KeyRange::prefix(&prefix);
     let started = Instant::now();
     let mut stream = api.member.watch_stream();
-    let mut tombstones: BTreeMap<Bytes, Revision> = BTreeMap::new();
+    let mut tombstones: VecMap<Bytes, Revision> = VecMap::new();
     stream.create(WATCH, changes_after(range.clone(), Revision(0)))?;
     // The progress message with this ID arrives after all changes.
     let mut end_marker = WatchId(1);
@@ -64,7 +64,7 @@ pub(super) async fn list(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>
         }
     }
     let mut newest: Vec<(Bytes, Revision)> = tombstones.into_iter().collect();
-    newest.sort_by_key(|(_, deleted)| std::cmp::Reverse(*deleted));
+    newest.compact_sort_by_key(|(_, deleted)| std::cmp::Reverse(*deleted));
     let entry = |(key, deleted): &(Bytes, Revision)| json!({ "key": hex(key), "text": text(&key[prefix.len()..]), "deleted": deleted.0 });
     let entries: Vec<_> = newest.iter().take(ENTRIES_MAX).map(entry).collect();
     send_json(exchange, json!({ "entries": entries })).await

@@ -21,12 +21,13 @@
 //! The parameter `show` selects boards, devices and services. The parameter `keys` is the prefix that the key browser
 //! displays, in hexadecimal. `hello` carries the CSRF token and the client's limits. An error ends the stream.
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, rc::Rc};
 
 use async_io::Timer;
 use futures_lite::future;
 use serde_json::{Value, json};
+use solder_base::collections::VecMap;
 use solder_base::signal::{Job, finished, returning};
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest, Revision};
 use solder_control::device::ChangeSet;
@@ -297,7 +298,7 @@ impl EventStream<'_, '_> {
     /// Sends a change, batched with the changes that follow shortly. Returns false if the history was compacted, in
     /// which case the web UI has to reconnect.
     async fn send_changes(&mut self, first: WatchMessage) -> HandlerResult<bool> {
-        let mut items: BTreeMap<Bytes, Value> = BTreeMap::new();
+        let mut items: VecMap<Bytes, Value> = VecMap::new();
         let (mut message, mut count) = (Some(first), 0);
         // Only changes to services wait for a batch. `keys_changed` limits the rate of `keys` events.
         if message.as_ref().is_some_and(|first| first.watch <= SERVICES_WATCH) {

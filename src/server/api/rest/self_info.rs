@@ -13,9 +13,8 @@
 //! A setting is stored in the key `settings/<board>/interval`. The key `settings/all/interval` is the default for all
 //! boards.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
+use solder_base::collections::VecMap;
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_edge::services::{Instance, SERVICES_PREFIX, parse_key};
 use solder_node::auth::Need;
@@ -91,7 +90,7 @@ fn wants_text(exchange: &Exchange<'_>) -> bool {
 }
 
 async fn board_info(api: &Api, board: &str) -> Result<Value, Error> {
-    let (mut settings, mut services) = (BTreeMap::new(), BTreeMap::new());
+    let (mut settings, mut services) = (VecMap::new(), VecMap::new());
     let mut oldest = Revision(0);
     // The board's own settings are read second, so they override the defaults.
     for range in ranges(board) {

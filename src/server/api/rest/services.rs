@@ -7,8 +7,7 @@
 //! | `DELETE /services/web` | removes the service; with `?temporary`, only if it is a temporary service |
 //! | `PUT /services/web/pass`, `PUT /services/web/fail` with a reason | reports the service's health |
 
-use std::collections::BTreeMap;
-
+use solder_base::collections::VecMap;
 use solder_base::types::{Error, KeyRange};
 use solder_edge::services::{SERVICES_PREFIX, ServiceError, ServiceRequest, key, validate_name};
 use solder_node::auth::Need;
@@ -107,8 +106,8 @@ async fn change(
 const LIST_PARAMETERS: [&str; 2] = ["tags", "meta"];
 
 /// Merges the query and the body of a request, which may both describe the service.
-fn parse_description(query: Option<&str>, body: &str) -> Result<BTreeMap<String, String>, String> {
-    let mut all: BTreeMap<String, String> = BTreeMap::new();
+fn parse_description(query: Option<&str>, body: &str) -> Result<VecMap<String, String>, String> {
+    let mut all: VecMap<String, String> = VecMap::new();
     for (key, value) in parse_form(query.unwrap_or_default())?.into_iter().chain(parse_body(body.trim())?) {
         match all.get_mut(&key) {
             None => drop(all.insert(key, value)),

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use solder_base::collections::CompactSort as _;
 use solder_client::client::{Client, ClientError};
 use solder_client::rpc::{Condition, MemberListResponse, conditions};
 use solder_node::member::join::Discovery;
@@ -131,7 +132,7 @@ fn join_result(
 ) -> Joined {
     let own_name = list.members.iter().find(|member| member.id == own_id).map(|member| &*member.name);
     let mut names: Vec<&str> = list.members.iter().map(|member| &*member.name).collect();
-    names.sort_unstable();
+    names.compact_sort();
     let message =
         format!("{} is a member of the cluster: {}", own_name.unwrap_or("This board"), names.join(", "));
     let Some(name) = replaces else { return Joined { message, replace_error: None } };

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::{MemberRow, NodeId, USERS_ROW};
 use solder_core::snapshot::SnapshotExtract;
 use solder_edge::services::{Instance, parse_key};
@@ -77,7 +78,7 @@ fn other_boards(outcome: &RestoreOutcome, contents: &SnapshotExtract) -> Vec<Str
     let members = contents.members.iter().filter(|(id, _)| ![NodeId(0), USERS_ROW].contains(id));
     let names = members.filter_map(|(_, row)| MemberRow::decode(row).ok()).map(|row| row.name);
     let mut names: Vec<String> = names.filter(|name| !name.is_empty() && *name != outcome.name).collect();
-    names.sort_unstable();
+    names.compact_sort();
     names
 }
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
+use solder_base::collections::CompactSort as _;
 use solder_control::device::{
     DeviceKind, DeviceName, DeviceState, Health, Overview, controller::STARTUP_CAUSE,
 };
@@ -65,7 +66,9 @@ fn device_rows(overview: &Overview) -> Vec<[String; 7]> {
     let mut rows = vec![["DEVICE", "STATE", "DIRECTION", "LINE", "USER", "SINCE", "BY"].map(str::to_owned)];
     // A line that is in use but not configured is named after the line. These follow the configured devices.
     let mut devices = Vec::from_iter(&overview.devices);
-    devices.sort_by_key(|(name, state)| name.split_once('/').is_some_and(|(_, name)| name == state.line));
+    devices.compact_sort_by_key(|(name, state)| {
+        name.split_once('/').is_some_and(|(_, name)| name == state.line)
+    });
     for (name, state) in devices {
         rows.push(row(name, state, user_column(state)));
     }

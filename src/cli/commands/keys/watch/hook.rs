@@ -6,6 +6,7 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, os::unix::ffi::OsStrExt as _};
 
+use solder_base::signal::unblock;
 use solder_base::{signal::sleep_until, types::Bytes};
 use solder_client::rpc::{Event, WatchResponse};
 
@@ -116,7 +117,7 @@ impl Hook {
     async fn execute(&mut self, run: Invocation) -> CliResult {
         let command = self.command.clone();
         // Runs on a thread, so that other watches continue.
-        let (exit, run) = smol::unblock(move || (run_command(&command, &run.variables), run)).await;
+        let (exit, run) = unblock(move || (run_command(&command, &run.variables), run)).await;
         let (problem, on_failure) = match exit {
             Ok(status) if status.success() => return Ok(()),
             Ok(status) => (go::exit_status(status), self.on_failure),

@@ -6,7 +6,7 @@ use clap::Parser;
 use futures_lite::FutureExt as _;
 use smol::channel::{Receiver, Sender, bounded};
 use smol::{LocalExecutor, Unblock, io::AsyncBufReadExt as _};
-use solder_base::signal::returning;
+use solder_base::signal::{SpawnBoxed as _, returning};
 
 use super::{DefaultRange, Hook, WatchOpArgs, Watcher};
 use crate::{CliError, CliResult, Session, Status, commands::keys::txn::words};
@@ -88,7 +88,7 @@ impl<'a> Watches<'a, '_> {
         let (sender, progress_requests) = bounded(1);
         self.progress.push(sender);
         let (session, failed) = (self.session, self.errors.clone());
-        let task = self.executor.spawn(async move {
+        let task = self.executor.spawn_boxed(async move {
             if let Err(error) = follow(watcher, session, progress_requests).await {
                 let _ = failed.try_send(error);
             }

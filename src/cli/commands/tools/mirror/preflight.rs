@@ -7,6 +7,7 @@
 //! A checkpoint is a key at the target that records which source was copied, and up to which revision. Its *sample*
 //! identifies the newest copied value, and is used to recognize the source's history.
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::KeyRange;
 use solder_client::client::ClientError;
 use solder_client::rpc::{
@@ -158,7 +159,7 @@ async fn source_chain(
         }
         chain.extend(upstream.sources);
     }
-    chain[1..].sort();
+    chain[1..].compact_sort();
     Ok(chain)
 }
 

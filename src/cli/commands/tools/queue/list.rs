@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use solder_base::collections::CompactSort as _;
 use solder_base::types::{Bytes, KeyRange};
 
 use super::keys::{Attempts, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
@@ -49,7 +50,7 @@ pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
         }
         revision = keys.revision();
     }
-    rows.sort_by_key(|(order, _)| *order);
+    rows.compact_sort_by_key(|(order, _)| *order);
     print(["id", "state", "tries", "taker", "value", "error"], rows.into_iter().map(|(_, row)| row), session);
     Ok(())
 }

@@ -4,19 +4,20 @@
 //! placeholder instead. The placeholder counts as a problem until it reaches `default` or `is defined`. Each other use
 //! of it counts as another problem.
 
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::{collections::BTreeMap, fmt};
 
 use minijinja::value::{Object, ObjectRepr};
 use minijinja::{Environment, Value};
+use solder_base::collections::VecMap;
 
 /// The number of problems for each missing key. The reader limits the number of keys.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MissingKeys(Arc<Mutex<BTreeMap<String, usize>>>);
+pub(super) struct MissingKeys(Arc<Mutex<VecMap<String, usize>>>);
 
 impl MissingKeys {
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+    fn counts(&self) -> MutexGuard<'_, VecMap<String, usize>> {
         self.0.lock().expect("one thread uses it")
     }
 

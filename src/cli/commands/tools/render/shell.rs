@@ -6,6 +6,7 @@ use std::{fs::File, io, time::Duration};
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
+use solder_base::signal::unblock;
 use solder_base::{input::write_duration, signal::within};
 
 use crate::go;
@@ -30,7 +31,7 @@ async fn try_run(line: &str, time_limit: Duration) -> io::Result<Option<String>>
     let mut child =
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
     let group = Pid::from_child(&child);
-    let status = within(time_limit, smol::unblock(move || child.wait())).await.transpose()?;
+    let status = within(time_limit, unblock(move || child.wait())).await.transpose()?;
     if status.is_none() {
         kill_process_group(group, Signal::KILL)?;
     }

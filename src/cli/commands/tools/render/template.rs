@@ -4,6 +4,7 @@ use std::{fs, io, mem, path::Path};
 
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior, syntax::SyntaxConfig};
 use solder_base::input;
+use solder_base::signal::unblock;
 use solder_client::client::Client;
 
 use super::filters::{self, require_defined};
@@ -37,7 +38,7 @@ impl Rendered {
 
 pub(super) async fn render(path: &Path, is_strict: bool, client: &Client) -> Rendered {
     let (path, options) = (path.to_owned(), client.options().clone());
-    smol::unblock(move || {
+    unblock(move || {
         let context = RenderContext::new(KeyReader::new(Client::new(options).for_bulk_transfers()));
         let text = read_source(&path).and_then(|template| render_checked(&template, is_strict, &context));
         let reads = mem::take(&mut context.reader().reads);

@@ -11,10 +11,11 @@
 //! the id of its data there. The cluster's row holds two settings that matter here: `voters_max` is 0 if autopilot is
 //! off, and `forming` is the number of founding boards, or 0 once the cluster has formed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::iter;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use solder_base::collections::VecMap;
 use solder_base::types::notes::WAITING_FOR;
 use solder_base::types::{
     AutopilotChange, Bytes, Command, Error, MemberRow, MembershipChange, NodeId, Payload, RoleChange, Term,
@@ -59,7 +60,7 @@ pub(super) struct AutopilotState {
     /// The learners that must have the CA key before they become voters.
     awaiting_key: Vec<NodeId>,
     /// When each of those learners was first seen without the key in this term.
-    awaiting_key_since: BTreeMap<NodeId, Instant>,
+    awaiting_key_since: VecMap<NodeId, Instant>,
     /// Different boards that report the same hardware id. The leader proposes to clear the id in their rows.
     hardware_clashes: Vec<NodeId>,
     /// This board was a voter at the previous tick.
@@ -378,7 +379,7 @@ impl Core {
     /// Counts the boards that have served. Being admitted is not enough, because a board may never start, or may return
     /// as a different member. Two members with the same hardware id count as two boards only while both are connected.
     fn count_boards(&self) -> u32 {
-        let (node, mut online_by_hardware_id) = (self.replica.node(), BTreeMap::<Bytes, u32>::new());
+        let (node, mut online_by_hardware_id) = (self.replica.node(), VecMap::<Bytes, u32>::new());
         let mut without_hardware_id = 0;
         for id in node.membership().members() {
             let Some(row) = self.member_table.row(id).filter(|row| row.has_served()) else { continue };

@@ -15,9 +15,10 @@
 //! input for autopilot and into conditions (problems shown to operators), which also cover members that share a peer
 //! URL.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use solder_base::collections::VecMap;
 use solder_base::types::NodeId;
 use solder_client::rpc::{Condition, conditions};
 use solder_core::replica::{PeerMessage, PeerResponse, UNSOLICITED};
@@ -77,11 +78,11 @@ struct SentReport {
 /// The other members' reports to the leader.
 #[derive(Debug, Default)]
 pub(super) struct LinkReports {
-    by_member: BTreeMap<NodeId, (Instant, BrokenLinks)>,
+    by_member: VecMap<NodeId, (Instant, BrokenLinks)>,
     /// Since when this leader has been receiving responses from each member.
-    online_since: BTreeMap<NodeId, Instant>,
+    online_since: VecMap<NodeId, Instant>,
     /// Learners that were asked to test their connections, and when.
-    under_test: BTreeMap<NodeId, Instant>,
+    under_test: VecMap<NodeId, Instant>,
     requested_at: Option<Instant>,
     /// The broken links that were logged. Only a new one triggers a warning, because logging wears out SD cards.
     warned: BTreeSet<(NodeId, NodeId)>,
@@ -310,7 +311,7 @@ impl Core {
     /// member with a shared URL are left out.
     pub(super) fn link_conditions(&self) -> Vec<Condition> {
         let members = || self.membership().members();
-        let mut shared = BTreeMap::<&str, Vec<String>>::new();
+        let mut shared = VecMap::<&str, Vec<String>>::new();
         for (id, (url, _)) in members().filter_map(|id| Some((id, self.shared_peer_url(id)?))) {
             shared.entry(url).or_default().push(self.display_name(id));
         }

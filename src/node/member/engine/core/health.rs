@@ -4,9 +4,10 @@
 //! turns one board into a new cluster. The old cluster sees that board as a *departed member*, and the new cluster sees
 //! the old boards as *former peers*.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, net::IpAddr};
 
+use solder_base::collections::VecMap;
 use solder_base::types::{NodeId, notes::NO_LEADER, scaled_timeout};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::autopilot::span;
@@ -34,7 +35,7 @@ const FORMER_PEERS_MAX: usize = 16;
 #[derive(Default)]
 pub(crate) struct Health {
     /// Conditions that other components have reported, by code.
-    pub(crate) reported: BTreeMap<String, Condition>,
+    pub(crate) reported: VecMap<String, Condition>,
     /// The stall detector: the applied index or the number of records received, and since when the member has been
     /// waiting for that value to advance. `None` unless the member has a leader and is behind or receiving a store.
     last_progress: Option<(u64, Instant)>,
@@ -45,7 +46,7 @@ pub(crate) struct Health {
     /// A member that has been recovered into another cluster.
     pub(super) departed_member: Option<NodeId>,
     /// Boards of the cluster that this one was recovered from: when each last connected, and whether it had a leader.
-    former_peers: BTreeMap<IpAddr, (Instant, bool)>,
+    former_peers: VecMap<IpAddr, (Instant, bool)>,
     pub(super) notices: Notices,
 }
 

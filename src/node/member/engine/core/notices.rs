@@ -7,6 +7,7 @@
 use std::mem;
 use std::time::{Duration, Instant};
 
+use solder_base::collections::CompactSort as _;
 use solder_base::logging::RateLimit;
 use solder_base::types::{EntryId, NodeId, notes::NO_LEADER};
 use solder_client::rpc::{Condition, conditions::STORAGE_ROLLED_BACK};
@@ -113,7 +114,7 @@ impl Core {
         };
         let mut names: Vec<String> =
             node.membership().voters.iter().filter(is_rolled_back).map(|id| self.display_name(*id)).collect();
-        names.sort_unstable();
+        names.compact_sort();
         names
     }
 

@@ -4,9 +4,9 @@
 //! A *store transfer* sends a copy of the store to a member that is too far behind for the log. The receiver is
 //! *catching up*. *Cluster formation* is the wait until all founding boards have joined.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use solder_base::collections::VecMap;
 use solder_base::types::{NodeId, Revision, notes::SENDING};
 use solder_client::rpc::{Condition, conditions};
 use solder_core::replica::{TransferDone, TransferJob};
@@ -25,7 +25,7 @@ const ADVICE_INTERVAL: Duration = Duration::from_secs(3600);
 /// Outgoing and incoming store transfers.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    outgoing: BTreeMap<NodeId, TransferProgress>,
+    outgoing: VecMap<NodeId, TransferProgress>,
     incoming: Option<TransferProgress>,
     /// Set while incoming records cannot be stored, with the reason.
     blocked: Option<Condition>,

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use async_io::Timer;
 use futures_lite::future::{or, zip};
+use solder_base::collections::CompactSort as _;
 use solder_base::logging::Reminder;
 use solder_base::signal::{join_all, within};
 use solder_base::types::{Command, NodeId};
@@ -245,7 +246,7 @@ impl JoiningHandle<'_> {
     fn candidates(self, network: &PeerNetwork) -> Vec<PeerUrl> {
         let mut found = network.hints.clone();
         let mut infos: Vec<_> = self.member.membership().others().collect();
-        infos.sort_by_key(|info| info.is_learner);
+        infos.compact_sort_by_key(|info| info.is_learner);
         for info in infos {
             let urls = || info.peer_urls.iter().filter_map(|url| PeerUrl::parse(url).ok());
             let port = urls().map(|url| url.port).next().unwrap_or(network.port());

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use async_io::Timer;
 use futures_lite::FutureExt as _;
+use solder_base::signal::unblock;
 use solder_base::tls::sha256;
 use solder_base::types::{Bytes, Error, MemberRow, MembershipChange, NodeId, hex};
 
@@ -224,7 +225,7 @@ impl JoiningHandle<'_> {
     /// disk, so it runs on another thread.
     async fn welcome(self, member: NodeId, name: String, request: &JoinRequest) -> JoinResponse {
         let (dir, public_key) = (self.engine.tls_dir(), request.public_key.clone());
-        let signed = smol::unblock(move || {
+        let signed = unblock(move || {
             let tls = TlsIdentity::open(&dir).map_err(AdmissionError::RetryLater)?;
             let Some((tls, ca)) = tls.and_then(|tls| tls.ca().map(|ca| (tls, ca))) else {
                 return Err(AdmissionError::RetryLater("this member cannot issue certificates yet".into()));

@@ -11,7 +11,8 @@
 use std::{net::IpAddr, time::Duration};
 
 use smol::lock::MutexGuardArc;
-use solder_base::signal::within;
+use solder_base::collections::CompactSort as _;
+use solder_base::signal::{unblock, within};
 use solder_base::types::{Bytes, Command, Error, LeaseId, hex};
 
 use super::address_changes::has_host_name;
@@ -142,7 +143,7 @@ impl JoiningHandle<'_> {
     /// Returns the hosts for the URL: this board first, then the voters, which can admit boards without a redirect.
     fn hosts(self) -> Vec<String> {
         let mut infos = self.member.membership().local_members();
-        infos.sort_by_key(|info| (info.id != self.member.id(), info.is_learner));
+        infos.compact_sort_by_key(|info| (info.id != self.member.id(), info.is_learner));
         let is_alone = infos.len() == 1;
         let mut hosts = Vec::new();
         for info in infos {
@@ -255,7 +256,7 @@ impl JoiningHandle<'_> {
         let refused = InviteError::Refused;
         let listeners = self.rebind().await?;
         let dir = self.engine.tls_dir();
-        let created = smol::unblock({
+        let created = unblock({
             let (dir, options) = (dir.clone(), &self.engine.options);
             let (hardware, on_keys_created) = (options.hardware.clone(), options.on_keys_created);
             move || {

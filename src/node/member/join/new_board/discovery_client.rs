@@ -9,6 +9,7 @@
 use std::{cell::Cell, time::Duration};
 
 use serde::Deserialize;
+use solder_base::collections::CompactSort as _;
 use solder_base::input::percent_encode;
 use solder_client::client::{Endpoint, PlainAnswer, PlainRequest, ask_plain};
 
@@ -188,7 +189,7 @@ fn parse_error(response: &PlainAnswer) -> ErrorResponse {
 /// first.
 fn sorted_registrations(token: EtcdNode) -> Vec<RegisteredBoard> {
     let mut nodes = token.nodes;
-    nodes.sort_by_key(|node| node.created_index);
+    nodes.compact_sort_by_key(|node| node.created_index);
     nodes.iter().filter_map(parse_registration).collect()
 }
 

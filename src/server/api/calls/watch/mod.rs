@@ -155,7 +155,7 @@ impl WatchSession {
         while let Some(request) = call.next_request::<WatchRequest>() {
             match request {
                 Ok(request) => {
-                    if let Err(error) = api.authorize_with(caller, || request.needs()).await {
+                    if let Err(error) = api.authorize_with(caller, &|| request.needs()).await {
                         let rejected = rejection(api, rejection_reason(caller, &error));
                         // The real revision would show an unauthenticated client when something changes.
                         // Report the revision of an empty store instead.
