@@ -46,7 +46,7 @@ pub fn http_head(data: &[u8]) {
             user_agent: head.header(data, "user-agent"),
         };
         if let Err(refusal) = OriginGuard::new(&["board".to_owned()], &[]).check(&caller, &Nameless) {
-            assert!(refusal.status() == 403 && !refusal.to_string().is_empty());
+            assert!(!refusal.to_string().is_empty());
         }
     }
     if let Ok(path) = decode_path(head.path(data)) {

@@ -1,8 +1,6 @@
 //! The typed methods of `Client`, one for each API call.
 
-use solder_base::types::Bytes;
-
-use super::{Client, KeepAlive, Leaders, Stream, Turn, Watch, error::Result};
+use super::{Client, Stream, error::Result};
 use crate::rpc::{self, Call, StreamCall};
 
 /// The result of the call whose request type is `C`.
@@ -90,25 +88,6 @@ methods! { ()
 }
 
 impl Client {
-    /// Watches for events from `start_revision`, or from now if it is zero.
-    pub fn watch(&self, request: rpc::WatchCreateRequest) -> Watch<'_> {
-        Watch::new(self, request)
-    }
-
-    pub fn keep_alive(&self, lease: i64) -> KeepAlive<'_> {
-        KeepAlive::new(self, lease)
-    }
-
-    /// Grants a dedicated lease, and returns a `Turn` with which to queue for a lock or an election.
-    pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Result<Turn<'_>> {
-        Turn::new(self, name, value, ttl_s).await
-    }
-
-    /// Observes the leaders of an election, starting with the current leader.
-    pub fn leaders(&self, name: &[u8]) -> Leaders<'_> {
-        Leaders::new(self, name)
-    }
-
     /// Makes the member with this ID generate a new key. Solder extension.
     pub async fn member_renew_key_of(&self, id: u64) -> CallResult<rpc::MemberRenewKeyOfRequest> {
         self.call(&rpc::MemberRenewKeyOfRequest { id }).await

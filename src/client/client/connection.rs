@@ -54,7 +54,7 @@ pub(super) struct Connection {
     pub(super) retry_after_s: Option<u32>,
     /// The `Solder-Trace` header of the last response, if it had one.
     pub(super) trace: Option<String>,
-    transport: Transport,
+    pub(super) transport: Transport,
     /// Overrides the endpoint's `Authorization` header.
     pub(super) authorization: Option<String>,
     /// Received bytes that have not been parsed yet.
@@ -101,11 +101,6 @@ impl Connection {
     pub(super) fn can_reuse(&mut self) -> bool {
         let is_drained = self.input.is_empty() && matches!(self.framing, Framing::Done);
         self.is_reusable && is_drained && self.transport.is_idle()
-    }
-
-    /// The certificate chain that the server presented, in DER.
-    pub(super) fn peer_certificates(&self) -> Vec<Vec<u8>> {
-        self.transport.peer_certificates()
     }
 
     /// The error for a failure of this connection. If `kind` is `Write`, it says that the outcome is unknown.

@@ -203,7 +203,7 @@ impl Client {
         let tracer = self.tracer_for(request.path);
         let limit = timeout.saturating_add(tracer.map_or(Duration::ZERO, |_| trace::GRACE));
         loop {
-            let mut connection = match self.connect_untried(&mut attempted).await {
+            let mut connection = match self.connect(&mut attempted).await {
                 Ok(connection) => connection,
                 // An error from an endpoint that accepted the connection is more useful than "unreachable".
                 Err(error) => return Err(last_error.unwrap_or(error)),
@@ -272,7 +272,7 @@ impl Client {
 
     /// Returns the certificate chain of the first reachable endpoint, in DER.
     pub async fn certificates(&self) -> Result<Vec<Vec<u8>>> {
-        Ok(self.connect().await?.peer_certificates())
+        Ok(self.connect(&mut BTreeSet::new()).await?.transport.peer_certificates())
     }
 
     /// Opens a stream at the first reachable endpoint.
@@ -286,7 +286,7 @@ impl Client {
     }
 
     async fn stream_with(&self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Result<Stream> {
-        let mut connection = self.connect().await?;
+        let mut connection = self.connect(&mut BTreeSet::new()).await?;
         let request = Request { method: "POST", path, headers, content_type: JSON, body };
         // No timeout here: etcd sends the response head with the first message, which may take a long time.
         let status =
@@ -319,13 +319,9 @@ impl Client {
     }
 
     /// The idle connection if it can still be used, or a new one to the first endpoint that accepts it.
-    async fn connect(&self) -> Result<Connection> {
-        self.connect_untried(&mut BTreeSet::new()).await
-    }
-
-    /// Like `connect`, but skips the endpoints in `attempted` and adds those it tries. A call thus tries each only
-    /// once.
-    async fn connect_untried(&self, attempted: &mut BTreeSet<usize>) -> Result<Connection> {
+    ///
+    /// Skips the endpoints in `attempted` and adds those it tries. A call thus tries each only once.
+    async fn connect(&self, attempted: &mut BTreeSet<usize>) -> Result<Connection> {
         let idle = self.state.borrow_mut().idle.take();
         let first = self.state.borrow().current;
         if let Some(connection) = idle.and_then(|mut idle| idle.can_reuse().then_some(idle)) {

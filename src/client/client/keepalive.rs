@@ -21,11 +21,13 @@ pub struct KeepAlive<'a> {
     next: Option<Instant>,
 }
 
-impl<'a> KeepAlive<'a> {
-    pub(super) fn new(client: &'a Client, lease: i64) -> KeepAlive<'a> {
-        KeepAlive { client, lease, ends: None, next: None }
+impl Client {
+    pub fn keep_alive(&self, lease: i64) -> KeepAlive<'_> {
+        KeepAlive { client: self, lease, ends: None, next: None }
     }
+}
 
+impl<'a> KeepAlive<'a> {
     /// For a lease that was just granted. `requested` is when the grant was requested.
     pub(super) fn granted(client: &'a Client, lease: i64, requested: Instant, ttl: Duration) -> Self {
         let (ends, next) = (requested.checked_add(ttl), requested.checked_add(ttl / RENEWALS_PER_TTL));

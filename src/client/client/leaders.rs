@@ -22,12 +22,15 @@ pub struct Leaders<'a> {
     last_leader: Option<(Bytes, i64)>,
 }
 
-impl<'a> Leaders<'a> {
-    pub(super) fn new(client: &'a Client, name: &[u8]) -> Leaders<'a> {
+impl Client {
+    /// Observes the leaders of an election, starting with the current leader.
+    pub fn leaders(&self, name: &[u8]) -> Leaders<'_> {
         let request = rpc::encode(&LeaderRequest { name: name.into() });
-        Leaders { client, request, stream: None, is_established: false, last_leader: None }
+        Leaders { client: self, request, stream: None, is_established: false, last_leader: None }
     }
+}
 
+impl Leaders<'_> {
     /// Returns the current leader and its value. Later calls wait for a new value or a new leader.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {

@@ -49,22 +49,20 @@ pub struct Turn<'a> {
     failed_over: Signal,
 }
 
-impl<'a> Turn<'a> {
-    /// Grants a lease of `ttl_s` seconds. The key is not created until `wait` is called.
-    pub(super) async fn new(
-        client: &'a Client,
-        name: &[u8],
-        value: Bytes,
-        ttl_s: i64,
-    ) -> Result<Turn<'a>, ClientError> {
+impl Client {
+    /// Grants a dedicated lease of `ttl_s` seconds, and returns a `Turn` with which to queue for a lock or an election.
+    /// The key is not created until `Turn::wait` is called.
+    pub async fn turn(&self, name: &[u8], value: Bytes, ttl_s: i64) -> Result<Turn<'_>, ClientError> {
         let requested = Instant::now();
-        let granted = client.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
+        let granted = self.lease_grant(&LeaseGrantRequest { ttl: ttl_s, id: 0 }).await?;
         let (lease, ttl) = (granted.id, Duration::from_secs(granted.ttl.unsigned_abs()));
         let queue = KeyRange::prefix(&[name, b"/"].concat());
         let key = [&queue.key[..], format!("{lease:x}").as_bytes()].concat().into();
-        Ok(Turn { client, lease, ttl, requested, queue, key, value, failed_over: Signal::new() })
+        Ok(Turn { client: self, lease, ttl, requested, queue, key, value, failed_over: Signal::new() })
     }
+}
 
+impl Turn<'_> {
     /// Keeps the lease alive, and must be polled continuously. Returns when the lease has expired or was revoked, or
     /// is about to expire because it could not be renewed.
     pub async fn lost(&self) -> ClientError {

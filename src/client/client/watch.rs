@@ -45,11 +45,12 @@ pub struct Watch<'a> {
     seen: Seen,
 }
 
-impl<'a> Watch<'a> {
-    pub(super) fn new(client: &'a Client, request: WatchCreateRequest) -> Watch<'a> {
+impl Client {
+    /// Watches for events from `start_revision`, or from now if it is zero.
+    pub fn watch(&self, request: WatchCreateRequest) -> Watch<'_> {
         let request = WatchCreateRequest { fragment: true, watch_id: 0, ..request };
         Watch {
-            client,
+            client: self,
             request,
             delivered: 0,
             stream: None,
@@ -61,7 +62,9 @@ impl<'a> Watch<'a> {
             seen: Seen::default(),
         }
     }
+}
 
+impl<'a> Watch<'a> {
     /// Makes the watch retry even if no endpoint is reachable at first. `on_disconnect` is called at the start of each
     /// outage.
     pub fn patient(mut self, on_disconnect: fn(&ClientError)) -> Watch<'a> {

@@ -74,13 +74,10 @@ impl Notification {
         1 << 5 | (line & 31) as u16
     }
 
-    pub(super) fn encode(&self, sequence: u16) -> [u8; 12] {
-        let mut bytes = [0; 12];
-        bytes[..2].copy_from_slice(&sequence.to_le_bytes());
-        bytes[2..4].copy_from_slice(&self.flags.to_le_bytes());
-        bytes[4..8].copy_from_slice(&self.tick.to_le_bytes());
-        bytes[8..].copy_from_slice(&self.levels.to_le_bytes());
-        bytes
+    pub(super) fn encode(&self, sequence: u16) -> Vec<u8> {
+        let head = [sequence, self.flags].map(u16::to_le_bytes);
+        let body = [self.tick, self.levels].map(u32::to_le_bytes);
+        [head.as_flattened(), body.as_flattened()].concat()
     }
 }
 

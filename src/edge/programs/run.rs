@@ -11,20 +11,15 @@ use super::Program;
 /// The number of bytes of a program's output to keep. The rest is read and discarded.
 const OUTPUT_BYTES_MAX: u64 = 4096;
 
-/// A shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and finish
-/// after the "off" that follows the crash.
-struct GroupKiller(smol::process::Child);
-
-impl GroupKiller {
-    /// Returns `None` on a system without a shell.
-    fn start() -> Option<GroupKiller> {
-        let mut shell = std::process::Command::new("/bin/sh");
-        // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
-        // all processes of a service.
-        shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
-        let mut shell = smol::process::Command::from(shell);
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok().map(GroupKiller)
-    }
+/// Starts a shell that kills its process group if this process dies. Without it, a slow "on" could outlive a crash, and
+/// finish after the "off" that follows the crash. Returns `None` on a system without a shell.
+fn start_group_killer() -> Option<smol::process::Child> {
+    let mut shell = std::process::Command::new("/bin/sh");
+    // The shell's stdin closes when this process exits. The shell ignores the signals that a supervisor sends to
+    // all processes of a service.
+    shell.args(["-c", "trap '' INT TERM HUP; read line; kill -KILL 0"]).process_group(0);
+    let mut shell = smol::process::Command::from(shell);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()
 }
 
 /// Runs a program without a shell, with `last_arg` as its final argument. Returns its output, or a message for the
@@ -45,10 +40,10 @@ pub(super) async fn run_with_env(
     let mut command = std::process::Command::new(name);
     command.args(args).args(last_arg).envs(variables.iter().cloned());
     // Use a separate process group, so that the program can be killed together with its descendants.
-    // Only a program that switches an output has `last_arg` (the level), so only that needs a `GroupKiller`. The killer
+    // Only a program that switches an output has `last_arg` (the level), so only that needs a group killer. The killer
     // then leads the group. Otherwise the ID 0 makes the program lead a new group.
-    let killer = last_arg.and_then(|_| GroupKiller::start());
-    let leader = killer.as_ref().map(|killer| killer.0.id());
+    let killer = last_arg.and_then(|_| start_group_killer());
+    let leader = killer.as_ref().map(smol::process::Child::id);
     command.process_group(leader.and_then(|id| i32::try_from(id).ok()).unwrap_or(0));
     let mut child = smol::process::Command::from(command)
         .stdin(Stdio::null())
@@ -74,7 +69,7 @@ pub(super) async fn run_with_env(
     };
     // The program has exited normally, so let any background processes that it started keep running.
     if let Some(mut killer) = killer {
-        drop(killer.0.kill());
+        drop(killer.kill());
     }
     let status = status.map_err(|error| format!("cannot wait for {name}: {error}"))?;
     if status.success() {

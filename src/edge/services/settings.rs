@@ -101,17 +101,16 @@ impl Service {
     /// Parses a service definition. `is_trusted` means that it comes from the board's config file, which is the only
     /// place that may name a check program.
     pub fn parse(pairs: &VecMap<String, String>, is_trusted: bool) -> Result<Service, DefinitionError> {
-        let pairs = Pairs(pairs);
-        if let Some(unknown) = pairs.0.keys().find(|key| !KEYS.contains(&key.as_str())) {
+        if let Some(unknown) = pairs.keys().find(|key| !KEYS.contains(&key.as_str())) {
             let message = format!("unknown key. Valid keys are {}", KEYS.join(", "));
             return Err(DefinitionError { key: unknown.clone(), message });
         }
-        let duration = |key: &str, min: Duration| pairs.get(key, |text| parse_duration(text, min));
+        let duration = |key: &str, min: Duration| get(pairs, key, |text| parse_duration(text, min));
         let interval = duration("interval", INTERVAL_MIN)?.unwrap_or(DEFAULT_INTERVAL);
         let timeout = duration("timeout", TIMEOUT_MIN)?.unwrap_or(DEFAULT_TIMEOUT);
-        let udp = pairs.get("udp", parse_bool)?.unwrap_or_default();
-        let port = pairs.get("port", port)?.unwrap_or_default();
-        let program = pairs.get("check-command", |text| {
+        let udp = get(pairs, "udp", parse_bool)?.unwrap_or_default();
+        let port = get(pairs, "port", port)?.unwrap_or_default();
+        let program = get(pairs, "check-command", |text| {
             if is_trusted {
                 Program::parse(text, timeout)
             } else {
@@ -119,7 +118,7 @@ impl Service {
                     .to_owned())
             }
         })?;
-        let check = pairs.get("check", |text| HealthCheck::parse(text, port))?;
+        let check = get(pairs, "check", |text| HealthCheck::parse(text, port))?;
         // Without either key, a service with a TCP port gets a check of that port, and any other service gets none.
         let check = match (check, program) {
             (Some(_), Some(_)) => {
@@ -134,34 +133,30 @@ impl Service {
         let parse_u16 = |text: &str| Ok(input::parse_integer(text, 0..=65_535)? as u16);
         let parse_tags = |text: &str| input::split_commas(text).map(validate_name).collect();
         let instance = Instance {
-            addresses: pairs.get("address", address)?.into_iter().collect(),
-            tags: pairs.get("tags", parse_tags)?.unwrap_or_default(),
-            weight: pairs.get("weight", parse_u16)?.unwrap_or(DEFAULT_WEIGHT),
-            meta: pairs.get("meta", meta)?.unwrap_or_default(),
+            addresses: get(pairs, "address", address)?.into_iter().collect(),
+            tags: get(pairs, "tags", parse_tags)?.unwrap_or_default(),
+            weight: get(pairs, "weight", parse_u16)?.unwrap_or(DEFAULT_WEIGHT),
+            meta: get(pairs, "meta", meta)?.unwrap_or_default(),
             port,
             udp,
             web: matches!(check, HealthCheck::Http(..)) && !udp,
             ..Instance::default()
         };
-        let failures = pairs.get("failures", |text| input::parse_integer(text, 1..=1000))?;
+        let failures = get(pairs, "failures", |text| input::parse_integer(text, 1..=1000))?;
         let failures = failures.map_or(DEFAULT_FAILURES, |count| count as u32);
-        let is_temporary = pairs.get("temporary", parse_bool)?.unwrap_or_default();
+        let is_temporary = get(pairs, "temporary", parse_bool)?.unwrap_or_default();
         Ok(Service { instance, check, interval, timeout, failures, is_temporary, is_trusted })
     }
 }
 
-/// The keys and values of a service definition.
-struct Pairs<'a>(&'a VecMap<String, String>);
-
-impl Pairs<'_> {
-    fn get<T>(
-        &self,
-        key: &str,
-        read: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<Option<T>, DefinitionError> {
-        let value = self.0.get(key).map(|text| read(text)).transpose();
-        value.map_err(|message| DefinitionError { key: key.to_owned(), message })
-    }
+/// Parses the value of `key`, if the definition has one.
+fn get<T>(
+    pairs: &VecMap<String, String>,
+    key: &str,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, DefinitionError> {
+    let value = pairs.get(key).map(|text| read(text)).transpose();
+    value.map_err(|message| DefinitionError { key: key.to_owned(), message })
 }
 
 impl HealthCheck {

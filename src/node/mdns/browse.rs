@@ -20,47 +20,41 @@ const PORTS_MAX: usize = 2;
 
 /// Queries for members from these local addresses, and returns those that respond within `RESPONSE_WINDOW`.
 pub async fn browse(from: &[IpAddr]) -> io::Result<Vec<SocketAddr>> {
-    let socket = send_query(from, &packets::member_query()).await?;
-    let mut found = Vec::new();
-    receive_responses(&socket, |packet, sender| {
-        for port in packets::service_ports(packet) {
-            let address = SocketAddr::new(sender.ip(), port);
-            if should_add(&found, address) {
-                found.push(address);
-            }
-        }
-        found.len() < RESULTS_MAX
-    })
-    .await;
-    Ok(found)
+    let members = |packet: &[u8], sender: SocketAddr| -> Vec<SocketAddr> {
+        packets::service_ports(packet).into_iter().map(|port| SocketAddr::new(sender.ip(), port)).collect()
+    };
+    ask(from, &packets::member_query(), members, should_add).await
 }
 
 /// Resolves a name such as `web.local` from these local addresses, waiting up to `RESPONSE_WINDOW`. The result is empty
 /// if the name is unknown or there is no network.
 pub async fn resolve(name: &str, from: &[IpAddr]) -> Vec<IpAddr> {
-    let Ok(socket) = send_query(from, &packets::address_query(name)).await else { return Vec::new() };
-    let mut found = Vec::new();
-    receive_responses(&socket, |packet, _| {
-        for address in packets::addresses(packet, name) {
-            if !found.contains(&address) {
-                found.push(address);
-            }
-        }
-        found.len() < RESULTS_MAX
-    })
-    .await;
-    found
+    let addresses = |packet: &[u8], _: SocketAddr| packets::addresses(packet, name);
+    let is_new = |found: &[IpAddr], address: IpAddr| !found.contains(&address);
+    ask(from, &packets::address_query(name), addresses, is_new).await.unwrap_or_default()
 }
 
-/// Passes each response to `on_packet` until it returns false or `RESPONSE_WINDOW` has elapsed.
-async fn receive_responses(socket: &Async<UdpSocket>, mut on_packet: impl FnMut(&[u8], SocketAddr) -> bool) {
+/// Sends a query, and collects the wanted results until there are `RESULTS_MAX` or `RESPONSE_WINDOW` has elapsed.
+async fn ask<T: Copy>(
+    from: &[IpAddr],
+    query: &[u8],
+    parse: impl Fn(&[u8], SocketAddr) -> Vec<T>,
+    is_wanted: fn(&[T], T) -> bool,
+) -> io::Result<Vec<T>> {
+    let socket = send_query(from, query).await?;
+    let (mut found, mut packet) = (Vec::<T>::new(), vec![0; PACKET_BYTES_MAX]);
     let listening = async {
-        let mut packet = vec![0; PACKET_BYTES_MAX];
-        while let Ok((bytes, sender)) = socket.recv_from(&mut packet).await
-            && on_packet(&packet[..bytes], sender)
-        {}
+        while found.len() < RESULTS_MAX {
+            let Ok((bytes, sender)) = socket.recv_from(&mut packet).await else { break };
+            for result in parse(&packet[..bytes], sender) {
+                if is_wanted(&found, result) {
+                    found.push(result);
+                }
+            }
+        }
     };
     within(RESPONSE_WINDOW, listening).await;
+    Ok(found)
 }
 
 /// Sends the query from each IPv4 address, or from the first IPv6 address if there is none. Members respond on both, so

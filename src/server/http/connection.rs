@@ -112,7 +112,7 @@ pub(super) async fn run<H: Handler>(mut connection: Connection, handler: Rc<H>) 
 /// Returns whether another request may follow.
 async fn serve<H: Handler>(connection: &mut Connection, head: RequestHead, handler: &H) -> bool {
     if let Err(error) = connection.check_origin(&head, handler) {
-        Box::pin(connection.reject(error.status(), &error.to_string())).await;
+        Box::pin(connection.reject(403, &error.to_string())).await;
         return false;
     }
     Backpressure(connection.shared.clone()).wait_if_exhausted().await;

@@ -265,7 +265,7 @@ impl Exchange<'_> {
             return self.write(bytes).await;
         }
         let mut out = self.connection.shared.pool.take();
-        response::write_chunk_size(&mut out, bytes.len());
+        response::write_line(&mut out, format_args!("{:x}\r\n", bytes.len()));
         self.send(out, bytes, b"\r\n").await
     }
 

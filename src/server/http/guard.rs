@@ -53,12 +53,6 @@ pub enum GuardError {
     Origin(String),
 }
 
-impl GuardError {
-    pub fn status(&self) -> u16 {
-        403
-    }
-}
-
 fn allows(list: &[String], matches: impl Fn(&str) -> bool) -> bool {
     list.iter().any(|entry| entry == "*" || matches(entry))
 }

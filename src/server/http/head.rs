@@ -253,13 +253,7 @@ fn is_host(value: &[u8]) -> bool {
 
 /// Parses a number that consists only of digits. Returns `None` on overflow.
 fn parse_decimal(digits: &[u8]) -> Option<u64> {
-    if digits.is_empty() {
-        return None;
-    }
-    digits.iter().try_fold(0u64, |number, digit| match digit {
-        b'0'..=b'9' => number.checked_mul(10)?.checked_add(u64::from(digit - b'0')),
-        _ => None,
-    })
+    str::from_utf8(digits).ok().filter(|_| digits.iter().all(u8::is_ascii_digit))?.parse().ok()
 }
 
 /// Does a list such as `Connection: keep-alive, Upgrade` contain this token?

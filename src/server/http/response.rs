@@ -68,11 +68,7 @@ pub(super) fn write_error(out: &mut Vec<u8>, status: u16, headers: &[(&str, &str
     write_line(out, format_args!("{text}\n"));
 }
 
-pub(super) fn write_chunk_size(out: &mut Vec<u8>, bytes: usize) {
-    write_line(out, format_args!("{bytes:x}\r\n"));
-}
-
-fn write_line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+pub(super) fn write_line(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("writing to memory cannot fail");
 }
 

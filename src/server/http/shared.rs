@@ -12,8 +12,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::sync::{Arc, atomic::Ordering};
-use std::task::{Poll, Waker};
-use std::{collections::BTreeMap, fmt, future::poll_fn, rc::Rc, time::Instant};
+use std::task::{Context, Poll, Waker, ready};
+use std::{collections::BTreeMap, fmt, future::poll_fn, io, rc::Rc, time::Instant};
 
 use smol::channel::{Receiver, Sender, unbounded};
 use solder_base::budget::{Budget, BudgetPermit};
@@ -179,6 +179,25 @@ impl ServerState {
         socket.set_phase(phase);
         if sweep_interval_ms(phase, &self.limits) < self.sweep_after_ms.get() {
             self.sweep_now.notify();
+        }
+    }
+
+    /// Retries `write` until the socket is no longer full. The sweeper closes a connection that stays in `Phase::Write`
+    /// without progress.
+    pub(super) fn poll_output<T>(
+        &self,
+        socket: &ClientSocket,
+        cx: &mut Context<'_>,
+        write: impl Fn() -> io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        loop {
+            match write() {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.set_phase(socket, Phase::Write);
+                    ready!(socket.poll_writable(cx))?;
+                }
+                result => return Poll::Ready(result),
+            }
         }
     }
 

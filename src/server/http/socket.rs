@@ -153,14 +153,15 @@ impl ClientSocket {
         now_ms.saturating_sub(since_ms)
     }
 
-    /// Shuts down both directions, which wakes any task that is waiting on the socket.
+    /// Shuts down both directions, which wakes any task that is waiting on the socket. A shutdown fails only if the
+    /// client has already disconnected.
     pub(super) fn abort(&self) {
-        self.shut_down(Shutdown::Both);
+        let _ = net::shutdown(&self.stream, Shutdown::Both);
     }
 
     /// Wakes a task that waits for the client, as if the client had closed its side. Responses are still sent.
     pub(super) fn shutdown_read(&self) {
-        self.shut_down(Shutdown::Read);
+        let _ = net::shutdown(&self.stream, Shutdown::Read);
     }
 
     /// Shuts down the write direction, so that the client sees the end of the response.
@@ -168,12 +169,7 @@ impl ClientSocket {
         if let Some(session) = &mut *self.tls.borrow_mut() {
             session.close(self.stream.get_ref());
         }
-        self.shut_down(Shutdown::Write);
-    }
-
-    /// Fails only if the client has already disconnected.
-    fn shut_down(&self, how: Shutdown) {
-        let _ = net::shutdown(&self.stream, how);
+        let _ = net::shutdown(&self.stream, Shutdown::Write);
     }
 
     /// Returns once there may be something to read.

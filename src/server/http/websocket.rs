@@ -121,9 +121,7 @@ impl WebSocket<'_> {
     }
 
     pub async fn send(&mut self, text: &str) -> Result<(), Closed> {
-        let connection = &self.stream.get_ref().connection;
-        let _unsent = connection.shared.track_unsent(Some(&connection.socket), text.len());
-        self.stream.send(Message::text(text)).await.map_err(|_| Closed)
+        self.send_fragment(text.into(), true, true).await
     }
 
     /// Sends a fragment of a text message (RFC 6455 section 5.4). Nothing else may be sent before its last one.
@@ -154,7 +152,10 @@ impl WebSocket<'_> {
         let code = if self.is_stopping() { CloseCode::Away } else { CloseCode::Normal };
         let frame = CloseFrame { code, reason: Default::default() };
         let sent = self.stream.close(Some(frame)).await;
-        self.stream.get_mut().start_linger();
+        // From now on, the client has only the linger timeout to respond.
+        let io = self.stream.get_mut();
+        io.idle_phase = Phase::Linger;
+        io.connection.set_phase(Phase::Linger);
         // If the client has closed first, there is nothing to wait for.
         if sent.is_ok() {
             while let Ok(Some(_)) = self.receive().await {}
@@ -182,12 +183,6 @@ impl WebSocketIo<'_> {
         self.received = 0;
         self.connection.release_body();
         self.connection.set_phase(self.idle_phase);
-    }
-
-    /// The close frame has been sent. From now on, the client has only the linger timeout to respond.
-    fn start_linger(&mut self) {
-        self.idle_phase = Phase::Linger;
-        self.connection.set_phase(Phase::Linger);
     }
 
     /// The phase to wait in. A partly received message has the same timeout as a request body.
@@ -221,31 +216,18 @@ impl AsyncRead for WebSocketIo<'_> {
 
 impl AsyncWrite for WebSocketIo<'_> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        loop {
-            match self.connection.socket.try_write(&[IoSlice::new(bytes)]) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.connection.set_phase(Phase::Write);
-                    ready!(self.connection.socket.poll_writable(cx))?;
-                }
-                written => {
-                    self.connection.shared.count_sent(*written.as_ref().unwrap_or(&0));
-                    self.connection.set_phase(self.phase());
-                    return Poll::Ready(written);
-                }
-            }
-        }
+        let Connection { socket, shared, .. } = &*self.connection;
+        let written = ready!(shared.poll_output(socket, cx, || socket.try_write(&[IoSlice::new(bytes)])));
+        shared.count_sent(*written.as_ref().unwrap_or(&0));
+        self.connection.set_phase(self.phase());
+        Poll::Ready(written)
     }
 
     /// With TLS, the end of a message stays in the session if the socket was full.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Err(error) = self.connection.socket.try_flush() {
-            if error.kind() != io::ErrorKind::WouldBlock {
-                return Poll::Ready(Err(error));
-            }
-            self.connection.set_phase(Phase::Write);
-            ready!(self.connection.socket.poll_writable(cx))?;
-        }
-        if self.connection.socket.phase() == Phase::Write {
+        let Connection { socket, shared, .. } = &*self.connection;
+        ready!(shared.poll_output(socket, cx, || socket.try_flush()))?;
+        if socket.phase() == Phase::Write {
             self.connection.set_phase(self.phase());
         }
         Poll::Ready(Ok(()))

@@ -20,16 +20,13 @@ use crate::devices::settings::{DeviceConfig, Drive, HardwareKind};
 const CONSUMER_BYTES_MAX: usize = 31;
 
 /// An open chip with the information about its lines.
-struct OpenChip {
-    chip: Chip,
-    infos: Vec<line::Info>,
-}
+type OpenChip = (Chip, Vec<line::Info>);
 
 pub(super) fn lines() -> Result<Vec<ListedLine>, String> {
     let (all, names) = open_chips()?;
     let mut lines = Vec::new();
-    for (index, chip) in all.into_iter().enumerate() {
-        lines.extend(chip.infos.into_iter().map(|info| ListedLine {
+    for (index, (_, infos)) in all.into_iter().enumerate() {
+        lines.extend(infos.into_iter().map(|info| ListedLine {
             name: line_names::name(&names, (index, info.offset)),
             address: line_names::address(&names, (index, info.offset)),
             direction: direction(info.direction == Direction::Output),
@@ -56,7 +53,7 @@ fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
         let infos: Vec<line::Info> = chip.line_info_iter().ok()?.flatten().collect();
         let lines = infos.iter().map(|info| (info.offset, info.name.clone())).collect();
         let names = [label, device(&chip.name()), chip.name()];
-        Some((OpenChip { chip, infos }, line_names::ChipNames { names, lines }))
+        Some(((chip, infos), line_names::ChipNames { names, lines }))
     };
     let all: (Vec<OpenChip>, Vec<line_names::ChipNames>) = paths.iter().filter_map(read).unzip();
     let advice = "The user that runs Solder must be in the group 'gpio'";
@@ -71,13 +68,13 @@ fn device(chip: &str) -> String {
 }
 
 /// Requests a device's line from the kernel. An output starts at `level`.
-fn request_line(name: &str, device: &DeviceConfig, level: Level) -> Result<Async<Request>, String> {
+pub(super) fn request(name: &str, device: &DeviceConfig, level: Level) -> Result<KernelLine, String> {
     let (mut all, names) = open_chips()?;
     let ((index, offset), warning) = line_names::find(&names, &device.line)?;
     if let Some(warning) = warning {
         log::warn!("device {name}: {warning}");
     }
-    let chip = all.swap_remove(index).chip;
+    let (chip, _) = all.swap_remove(index);
     let mut consumer_name = format!("solder {name}");
     while consumer_name.len() > CONSUMER_BYTES_MAX {
         consumer_name.pop();
@@ -108,15 +105,8 @@ fn request_line(name: &str, device: &DeviceConfig, level: Level) -> Result<Async
         Ok(info) if info.used => format!("{} is in use by {:?}", device.line, info.consumer),
         _ => format!("cannot use {}: {}", device.line, io_error(error)),
     })?;
-    Async::new(request).map_err(|error| format!("cannot watch {}: {error}", device.line))
-}
-
-pub(super) fn output(name: &str, device: &DeviceConfig, level: Level) -> Result<KernelOutput, String> {
-    request_line(name, device, level).map(KernelOutput)
-}
-
-pub(super) fn input(name: &str, device: &DeviceConfig) -> Result<KernelInput, String> {
-    Ok(KernelInput { request: request_line(name, device, Level::OFF)?, last_seqno: 0 })
+    let request = Async::new(request).map_err(|error| format!("cannot watch {}: {error}", device.line))?;
+    Ok(KernelLine { request, last_seqno: 0 })
 }
 
 /// Polls for the next edge event of a line. An error means that its chip was removed.
@@ -128,28 +118,26 @@ fn poll_event(request: &Async<Request>, context: &mut Context<'_>) -> Poll<io::R
     Poll::Ready(request.get_ref().new_edge_event_buffer(1).read_event().map_err(io_error))
 }
 
-pub(super) struct KernelOutput(Async<Request>);
-
-impl OutputLine for KernelOutput {
-    fn set(&mut self, level: Level) -> io::Result<()> {
-        self.0.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
-    }
-
-    /// An output has no events, so it becomes readable only when its chip is removed. Kernels before 6.6 do not wake
-    /// the process for that. On those, the removal is noticed at the next wakeup for another reason.
-    fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let event = std::task::ready!(poll_event(&self.0, context));
-        Poll::Ready(event.err().unwrap_or_else(|| io::Error::other("the output has become an input")))
-    }
-}
-
-pub(super) struct KernelInput {
+pub(super) struct KernelLine {
     request: Async<Request>,
     /// The sequence number of the line's last event. The kernel skips numbers when it loses events.
     last_seqno: u32,
 }
 
-impl InputLine for KernelInput {
+impl OutputLine for KernelLine {
+    fn set(&mut self, level: Level) -> io::Result<()> {
+        self.request.get_ref().set_lone_value(level.is_on().into()).map_err(io_error)
+    }
+
+    /// An output has no events, so it becomes readable only when its chip is removed. Kernels before 6.6 do not wake
+    /// the process for that. On those, the removal is noticed at the next wakeup for another reason.
+    fn poll_lost(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        let event = std::task::ready!(poll_event(&self.request, context));
+        Poll::Ready(event.err().unwrap_or_else(|| io::Error::other("the output has become an input")))
+    }
+}
+
+impl InputLine for KernelLine {
     fn is_on(&self) -> io::Result<bool> {
         self.request.get_ref().lone_value().map(bool::from).map_err(io_error)
     }

@@ -98,14 +98,14 @@ impl Hardware {
             }
             (HardwareKind::Led(name), _) => Box::new(Led::open(sys, name, level)?),
             (HardwareKind::Pwm(pwm), _) => Box::new(PwmChannel::open(sys, pwm, device.is_active_low, level)?),
-            (_, Hardware::Kernel) => Box::new(kernel::output(name, device, level)?),
+            (_, Hardware::Kernel) => Box::new(kernel::request(name, device, level)?),
             (_, Hardware::Simulated(simulated)) => Box::new(simulated.output(name, device, level)?),
         })
     }
 
     pub(super) fn open_input(&self, name: &str, device: &DeviceConfig) -> Result<Box<dyn InputLine>, String> {
         match self {
-            Hardware::Kernel => Ok(Box::new(kernel::input(name, device)?)),
+            Hardware::Kernel => Ok(Box::new(kernel::request(name, device, Level::OFF)?)),
             Hardware::Simulated(simulated) => Ok(Box::new(simulated.request(name, device)?)),
         }
     }

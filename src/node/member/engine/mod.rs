@@ -20,3 +20,12 @@ pub(super) mod revision_times;
 pub(super) mod timeout_advice;
 pub(super) mod token_cache;
 pub(super) mod watches;
+
+/// Runs a closure when it is dropped, so that a task cleans up even if it is cancelled.
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}

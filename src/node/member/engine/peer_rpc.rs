@@ -5,7 +5,7 @@
 //! which its response repeats, so that the response reaches the waiting task.
 
 use std::collections::{HashMap, VecDeque};
-use std::{cell::RefCell, mem, rc::Rc, time::Duration};
+use std::{mem, rc::Rc, time::Duration};
 
 use futures_lite::future::or;
 use solder_base::signal::{Signal, returning, within};
@@ -68,24 +68,12 @@ impl PeerRpcs {
     }
 }
 
-/// A guard that unregisters an outgoing request when its task stops waiting for the response.
-struct OutgoingGuard<'a> {
-    rpcs: &'a RefCell<PeerRpcs>,
-    request_id: u64,
-}
-
-impl Drop for OutgoingGuard<'_> {
-    fn drop(&mut self) {
-        self.rpcs.borrow_mut().outgoing.remove(&self.request_id);
-    }
-}
-
 impl Engine {
     /// Sends a request to another member. Returns `None` on a timeout, a leader change, or a `NotLeading` response.
     pub(crate) async fn call_peer(&self, to: NodeId, request: PeerRequest) -> Option<PeerResponse> {
         let slot = Slot::new();
         let request_id = self.rpcs.borrow_mut().register_request(slot.clone());
-        let _guard = OutgoingGuard { rpcs: &self.rpcs, request_id };
+        let _guard = super::OnDrop(|| drop(self.rpcs.borrow_mut().outgoing.remove(&request_id)));
         let from = self.identity.member;
         let message = PeerMessage::Request { from, to, number: request_id, request };
         self.submit(EngineRequest::SendToPeer(message));

@@ -24,7 +24,17 @@ impl Quota {
     /// Records a flush. Both values must change together, or the flushed bytes would be counted twice.
     pub(crate) fn on_flushed(&mut self, used_bytes: u64, pending_bytes: u64) {
         (self.used_bytes, self.pending_bytes) = (used_bytes, pending_bytes);
-        self.warn();
+        // Warn once each time the limit is crossed.
+        let over = self.used_bytes > self.warn_bytes();
+        if over && !self.warned {
+            log::warn!(
+                "the store uses {} of {} bytes of its quota. To free space, delete keys, and run `solder \
+                 compaction` and `solder defrag`. To raise the quota, set --quota-backend-bytes",
+                self.used_bytes,
+                self.quota_bytes
+            );
+        }
+        self.warned = over;
     }
 
     pub(crate) fn on_applied(&mut self, pending_bytes: u64) {
@@ -61,20 +71,6 @@ impl Quota {
 
     fn warn_bytes(&self) -> u64 {
         self.quota_bytes / 100 * WARN_PERCENT
-    }
-
-    /// Warns once each time the limit is crossed.
-    fn warn(&mut self) {
-        let over = self.used_bytes > self.warn_bytes();
-        if over && !self.warned {
-            log::warn!(
-                "the store uses {} of {} bytes of its quota. To free space, delete keys, and run `solder \
-                 compaction` and `solder defrag`. To raise the quota, set --quota-backend-bytes",
-                self.used_bytes,
-                self.quota_bytes
-            );
-        }
-        self.warned = over;
     }
 }
 

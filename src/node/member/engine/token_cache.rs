@@ -15,7 +15,7 @@ use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, LeaseId, NodeId, from_hex, hex};
 
 use super::core::Core;
-use super::handle::{AuthHandle, Member};
+use super::handle::AuthHandle;
 use super::https_ca::{HttpsCa, decode_hex};
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights};
 use crate::member::threads::token_feed::TokenRow;
@@ -221,35 +221,23 @@ impl AuthHandle<'_> {
     /// Waits until `condition` holds. It is checked again only after `TokenCache::wake`. The task keeps one waiter id
     /// for the whole wait, so repeated polls replace its waker instead of adding more.
     pub(crate) async fn wait_until(self, condition: impl Fn(&Core) -> bool) {
-        let guard = WaiterGuard { member: self.member, id: Cell::new(None) };
+        let waiter_id = Cell::new(None::<u64>);
+        let remove_waker = |id: u64| drop(self.engine.with_core(|core| core.tokens.waiters.remove(&id)));
+        let _guard = super::OnDrop(|| waiter_id.get().into_iter().for_each(remove_waker));
         poll_fn(|context| {
             self.engine.with_core(|core| {
                 if condition(core) {
                     return Poll::Ready(());
                 }
                 let cache = &mut core.tokens;
-                let id = guard.id.get().unwrap_or(cache.next_waiter_id);
+                let id = waiter_id.get().unwrap_or(cache.next_waiter_id);
                 cache.next_waiter_id = cache.next_waiter_id.max(id + 1);
-                guard.id.set(Some(id));
+                waiter_id.set(Some(id));
                 cache.waiters.insert(id, context.waker().clone());
                 Poll::Pending
             })
         })
         .await;
-    }
-}
-
-/// A task's entry in `TokenCache::waiters`. Dropping it removes the task's waker.
-struct WaiterGuard<'a> {
-    member: &'a Member,
-    id: Cell<Option<u64>>,
-}
-
-impl Drop for WaiterGuard<'_> {
-    fn drop(&mut self) {
-        if let Some(id) = self.id.get() {
-            self.member.engine.with_core(|core| core.tokens.waiters.remove(&id));
-        }
     }
 }
 

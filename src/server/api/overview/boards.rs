@@ -47,18 +47,9 @@ pub(crate) struct ClusterStatus {
 }
 
 /// A short-lived cache of `ClusterStatus`, shared by all open web UIs. It is freed when the last of them closes.
-#[derive(Default)]
-pub(super) struct StatusCache(RefCell<Option<(Instant, Weak<ClusterStatus>)>>);
+pub(super) type StatusCache = RefCell<Option<(Instant, Weak<ClusterStatus>)>>;
 
-impl StatusCache {
-    const TTL: Duration = Duration::from_secs(1);
-
-    fn get(&self) -> Option<Rc<ClusterStatus>> {
-        let cached = self.0.borrow();
-        let (at, status) = cached.as_ref()?;
-        status.upgrade().filter(|_| at.elapsed() < StatusCache::TTL)
-    }
-}
+const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// Returns this board's own status.
 pub(super) fn own_status(api: &Api) -> Value {
@@ -95,11 +86,12 @@ fn describe_disk(api: &Api, status: &Status) -> String {
 }
 
 pub(crate) async fn cluster_status(api: &Api) -> Result<Rc<ClusterStatus>, Error> {
-    if let Some(status) = api.overview.cache.get() {
+    let cached = api.overview.cache.borrow().clone().filter(|(at, _)| at.elapsed() < CACHE_TTL);
+    if let Some(status) = cached.and_then(|(_, status)| status.upgrade()) {
         return Ok(status);
     }
     let status = Rc::new(collect_status(api).await?);
-    api.overview.cache.0.replace(Some((Instant::now(), Rc::downgrade(&status))));
+    api.overview.cache.replace(Some((Instant::now(), Rc::downgrade(&status))));
     Ok(status)
 }
 

@@ -25,7 +25,7 @@ use super::codec::text::{self, send_json};
 use super::codec::{ApiError, ApiResult, Code, HandlerResult};
 use super::{Api, auth::Caller, devices, peers::BoardPoller};
 use crate::http::Exchange;
-use solder_base::signal::{Job, within};
+use solder_base::signal::within;
 use solder_base::types::{Bytes, Error, KeyRange, RangeRequest};
 use solder_edge::services::{SERVICES_PREFIX, TASK_ERRORS_PREFIX};
 use solder_node::auth::Need;
@@ -33,15 +33,8 @@ use solder_node::auth::Need;
 /// State shared by all requests: the other boards' responses, and the latest status of all boards.
 #[derive(Default)]
 pub(super) struct OverviewState {
-    peers: Rc<BoardPoller>,
+    pub(super) peers: Rc<BoardPoller>,
     cache: boards::StatusCache,
-}
-
-impl OverviewState {
-    /// Returns a job that polls the other boards, if a poll is due.
-    pub(super) fn poll_peers(&self, api: &Api) -> Option<Job<()>> {
-        self.peers.poll(&api.member)
-    }
 }
 
 /// Rejects cross-origin browser requests, regardless of `--cors`.
@@ -90,7 +83,7 @@ async fn send_overview(api: &Api, caller: &Caller, exchange: &mut Exchange<'_>) 
 /// Builds the overview. With `polls_peers`, it first polls the other boards for their own status.
 async fn collect(api: &Api, caller: &Caller, polls_peers: bool) -> HandlerResult<Value> {
     api.member.wait_replayed().await;
-    if polls_peers && let Some(poll) = api.overview.poll_peers(api) {
+    if polls_peers && let Some(poll) = api.overview.peers.poll(&api.member) {
         within(PEERS_TIMEOUT, poll).await;
     }
     let status = boards::cluster_status(api).await?;

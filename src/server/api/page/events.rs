@@ -268,7 +268,7 @@ impl EventStream<'_, '_> {
     async fn refresh_boards(&mut self) -> HandlerResult {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
         if self.peer_poll.is_none() {
-            self.peer_poll = self.api.overview.poll_peers(self.api);
+            self.peer_poll = self.api.overview.peers.poll(&self.api.member);
         }
         if self.task_failures.is_some() {
             let failures = overview::task_failures(self.api).await?;

@@ -66,12 +66,10 @@ pub(super) async fn send(file: &StaticFile, exchange: &mut Exchange<'_>) -> Resu
         ("Vary", "Accept"),
         ("ETag", &tag),
     ];
-    if is_cached {
-        exchange.reply(ResponseHead { status: status::NOT_MODIFIED, content_type: "", headers }, b"").await
-    } else {
-        let head = ResponseHead { status: status::OK, content_type: file.content_type, headers };
-        exchange.reply(head, file.bytes).await
-    }
+    // `reply` omits the body of a 304.
+    let (status, content_type) =
+        if is_cached { (status::NOT_MODIFIED, "") } else { (status::OK, file.content_type) };
+    exchange.reply(ResponseHead { status, content_type, headers }, file.bytes).await
 }
 
 #[cfg(test)]

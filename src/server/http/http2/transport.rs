@@ -58,19 +58,6 @@ impl Http2Transport {
             }
         }
     }
-
-    /// The sweeper closes a connection that stays in `Phase::Write` without progress.
-    fn poll_output<T>(&self, cx: &mut Context<'_>, write: impl Fn() -> io::Result<T>) -> Poll<io::Result<T>> {
-        loop {
-            match write() {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.session.shared.set_phase(&self.session.socket, Phase::Write);
-                    ready!(self.session.socket.poll_writable(cx))?;
-                }
-                result => return Poll::Ready(result),
-            }
-        }
-    }
 }
 
 impl AsyncRead for Http2Transport {
@@ -98,7 +85,7 @@ impl AsyncWrite for Http2Transport {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let Http2Session { socket, shared, .. } = &*self.session;
-        self.poll_output(cx, || socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes)))
+        shared.poll_output(socket, cx, || socket.try_write(parts).inspect(|bytes| shared.count_sent(*bytes)))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -107,7 +94,7 @@ impl AsyncWrite for Http2Transport {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Http2Session { socket, shared, .. } = &*self.session;
-        ready!(self.poll_output(cx, || socket.try_flush()))?;
+        ready!(shared.poll_output(socket, cx, || socket.try_flush()))?;
         if socket.phase() == Phase::Write {
             shared.set_phase(socket, Phase::Streams);
         }

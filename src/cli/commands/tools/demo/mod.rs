@@ -65,7 +65,8 @@ pub(crate) fn run(args: DemoArgs) -> Result<(), String> {
         members: Vec::new(),
         lines,
         sender,
-        use_colours: use_colours(),
+        use_colours: io::stdout().is_terminal()
+            && std::env::var_os("NO_COLOR").unwrap_or_default().is_empty(),
         is_verbose: args.verbose,
         serving: 0,
         cut_off: None,
@@ -77,10 +78,6 @@ pub(crate) fn run(args: DemoArgs) -> Result<(), String> {
     let result = async_io::block_on(cluster.run(&layout, signals));
     let stopped = async_io::block_on(cluster.stop());
     result.and(stopped).map_err(|error| format!("cannot print: {error}"))
-}
-
-fn use_colours() -> bool {
-    io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
 /// The running demo cluster. Dropping it kills any remaining member processes.

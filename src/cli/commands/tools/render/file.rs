@@ -39,17 +39,13 @@ pub(super) struct OutputFile {
     pub(super) path: PathBuf,
     commands: ReloadArgs,
     in_place: bool,
-    next_reload_at: Cell<Instant>,
+    pub(super) next_reload_at: Cell<Instant>,
 }
 
 impl OutputFile {
     pub(super) fn new(path: PathBuf, commands: ReloadArgs, in_place: bool) -> OutputFile {
         let path = std::path::absolute(&path).unwrap_or(path);
         OutputFile { path, commands, in_place, next_reload_at: Cell::new(Instant::now()) }
-    }
-
-    pub(super) fn next_reload_at(&self) -> Instant {
-        self.next_reload_at.get()
     }
 
     /// The message to print after `install` has succeeded.

@@ -185,7 +185,7 @@ impl RenderLoop<'_> {
                     Timer::after(jitter(splay)).await;
                 }
                 // Waiting before the next render lets one reload cover all changes until then.
-                Timer::at(self.target.next_reload_at()).await;
+                Timer::at(self.target.next_reload_at.get()).await;
                 false
             };
             if or(async { signals.next().await.is_some() }, next_render_due).await {

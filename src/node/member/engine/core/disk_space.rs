@@ -23,11 +23,8 @@ impl Core {
     /// Logs when the leader stops or resumes sending entries to a member with a full disk.
     pub(super) fn log_paused_members(&mut self) {
         let node = self.replica.node();
-        let paused: BTreeSet<NodeId> = if self.is_leader() {
-            node.membership().members().filter(|id| node.is_peer_paused(*id)).collect()
-        } else {
-            BTreeSet::new()
-        };
+        let is_paused = |id: &NodeId| self.is_leader() && node.is_peer_paused(*id);
+        let paused: BTreeSet<NodeId> = node.membership().members().filter(is_paused).collect();
         if paused == self.storage.paused_members {
             return;
         }
