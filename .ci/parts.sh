@@ -2,6 +2,8 @@
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
 release_binary=target/release/solder
+# The size budget. Lower it whenever the binary shrinks, until it reaches the target in docs/figures.md.
+release_bytes_max=9500000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf
 
@@ -92,7 +94,14 @@ readme_command() {
     echo "${commands[$1 - 1]}"
 }
 
-part_release() { step cargo build --locked --release; }
+part_release() {
+    local bytes
+    step cargo build --locked --release
+    bytes=$(stat --format=%s "$release_binary")
+    echo "the binary has $bytes bytes"
+    [ "$bytes" -le "$release_bytes_max" ] ||
+        die "the binary exceeds its budget of $release_bytes_max bytes. See 'Keep the binary small' in CONTRIBUTING.md."
+}
 
 part_readme() {
     local command
