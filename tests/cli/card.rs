@@ -160,6 +160,7 @@ fn invalid_input_changes_neither_the_card_nor_the_cluster() {
         (&[("config.txt", "")], "--name shed --package solder_amd64.deb", "Use the arm64 or armhf package"),
         (&[("config.txt", "")], arm64, "neither cloud-init's user-data nor cmdline.txt"),
         (&[("config.txt", ""), ("solder.toml.txt", "")], "--name shed", "Rename it"),
+        (&[("user-data", ""), ("solder-status.txt", "Solder is running")], arm64, "has already booted"),
         (&[("user-data", ""), ("vendor-data", "#cloud-config\n")], arm64, "its own vendor-data"),
         (&[("cmdline.txt", "systemd.run=/boot/mine.sh")], arm64, "already has systemd.run=/boot/mine.sh"),
     ];

@@ -95,3 +95,23 @@ fn the_number_of_invitations_is_limited() {
     assert_eq!(said.status, 0, "{said:?}");
     site.invite(0, &[]);
 }
+
+/// A remote board reaches only the forwarded ports, so it needs one for each board in case the inviting board is offline.
+#[test]
+fn an_invite_url_has_the_second_address_of_every_board() {
+    let Some(mut site) = Site::build(2) else { return };
+    let mut book = Book::new();
+    alone(&mut site, &[], &mut book);
+    let url = site.invite(0, &[]);
+    site.join(1, &url);
+    is_one_cluster(&site, &site.all(), 1, &book);
+    for (index, member) in site.members(0).iter().enumerate() {
+        let (name, own) =
+            (member["name"].as_str().expect("a name"), member["peerURLs"][0].as_str().expect("a URL"));
+        let urls = format!("{own},https://home.invalid:2390{index}");
+        let updated = site.command(0, &["member", "update", name, "--peer-urls", &urls]);
+        assert_eq!(updated.status, 0, "{updated:?}");
+    }
+    let url = site.invite(0, &[]);
+    assert!(url.contains("home.invalid:23900") && url.contains("home.invalid:23901"), "{url}");
+}

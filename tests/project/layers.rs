@@ -10,7 +10,10 @@ use std::{
 ///
 /// Files directly in the folder may import anything. Subfolders may import only what is listed here.
 const LAYERS: &[(&str, &[&[&str]])] = &[
-    ("base", &[&["types", "logging", "system", "input", "signal", "budget"], &["tls", "dbus"]]),
+    (
+        "base",
+        &[&["collections"], &["types", "logging", "system", "input", "signal", "budget"], &["tls", "dbus"]],
+    ),
     ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
     ("core", &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]]),
     ("node", &[&["auth"], &["peer", "mdns"], &["member"], &["recipes"]]),

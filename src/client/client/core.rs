@@ -389,7 +389,7 @@ fn parse_error_response(status: u16, retry_after_s: Option<u32>, body: &[u8]) ->
     let lacks_login = failure.message == AuthError::UserNameEmpty.to_string();
     let wait = retry_after_s.map(|seconds| format!("try again in {seconds} s"));
     if failure.message.is_empty() {
-        let text = String::from_utf8_lossy(&body[..body.len().min(200)]);
+        let text = String::from_utf8_lossy(&body[..body.len().min(1000)]);
         let wait = wait.map(|wait| format!(" ({wait})")).unwrap_or_default();
         // Callers match "the server answered 404", so keep this wording.
         let message = format!("the server answered {status}{wait}: {}", text.trim());

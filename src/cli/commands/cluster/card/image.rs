@@ -22,7 +22,9 @@ fn read_text(card: &Path, name: &str) -> CliResult<Option<String>> {
 }
 
 pub(super) fn check_boot_partition(card: &Path) -> CliResult {
-    let problem = if !has_any(card, &["config.txt", "cmdline.txt", "user-data", "boot.scr", "extlinux"]) {
+    let problem = if !card.is_dir() {
+        "is not a directory. Mount the card's boot partition, and pass its mount point"
+    } else if !has_any(card, &["config.txt", "cmdline.txt", "user-data", "boot.scr", "extlinux"]) {
         "is not a boot partition. Pass the directory that has config.txt, usually bootfs or system-boot"
     } else if has_any(card, &["solder.toml.txt"]) {
         "has a file solder.toml.txt. Rename it to solder.toml, or delete it"
@@ -77,6 +79,12 @@ pub(super) fn install_hooks(card: &Path) -> CliResult<Vec<(&'static str, String)
     let unsupported = |problem: &str| {
         CliError::other(format!("{problem}. Install Solder in the image yourself, and omit --package"))
     };
+    // After a failed installation, the board tries again at each boot, so it can still use a new package.
+    if read_text(card, "solder-status.txt")?.is_some_and(|text| !text.starts_with("Solder is not installed"))
+    {
+        let fix = "Omit --package, or flash the card again";
+        return Err(CliError::other(format!("the card has already booted with Solder installed. {fix}")));
+    }
     if has_any(card, &["user-data"]) {
         let old = read_text(card, "vendor-data")?.unwrap_or_default();
         if !old.trim().is_empty() && !old.lines().take(3).eq(VENDOR_DATA.lines().take(3)) {

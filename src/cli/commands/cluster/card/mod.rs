@@ -87,7 +87,8 @@ pub(super) async fn prepare(args: &CardArgs, request: &InviteRequest, session: &
     let previous = input::decode_text(&previous.unwrap_or_default()).unwrap_or_default();
     for old in invites.into_iter().filter(|old| (old.uses, old.used) == (1, 0) && previous.contains(&old.id))
     {
-        session.client.invite_revoke(&InviteRevokeRequest { id: old.id }).await?;
+        session.client.invite_revoke(&InviteRevokeRequest { id: old.id.clone() }).await?;
+        errln!("Revoked the card's previous invitation, {}", old.id);
     }
     let ttl = time_left(if invitation.ttl == 0 { -1 } else { invitation.ttl }, "an unlimited time");
     print_line(format!("The card is ready for {name}. Invitation {} is valid for {ttl}", invitation.id))?;

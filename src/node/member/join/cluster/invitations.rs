@@ -23,8 +23,9 @@ use crate::member::engine::{core::autopilot, handle::JoiningHandle};
 use crate::member::trust::{InviteError, key_renewal::identify_command};
 use crate::peer::{PeerListener, PeerUrl, Tls, TlsIdentity};
 
-/// The most hosts in one URL. One reachable host is enough, and more make the URL long.
-const HOSTS_MAX: usize = 3;
+/// The most boards in one URL, and the most addresses of each. One reachable host is enough, and more make the URL long.
+const BOARDS_MAX: usize = 3;
+const ADDRESSES_MAX: usize = 3;
 
 /// How long to wait after startup until member rows can be written.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -141,23 +142,23 @@ impl JoiningHandle<'_> {
     }
 
     /// Returns the hosts for the URL: this board first, then the voters, which can admit boards without a redirect.
+    /// A board's second address may be a forwarded port, which is all that a remote board can reach.
     fn hosts(self) -> Vec<String> {
         let mut infos = self.member.membership().local_members();
         infos.compact_sort_by_key(|info| (info.id != self.member.id(), info.is_learner));
         let is_alone = infos.len() == 1;
         let mut hosts = Vec::new();
-        for info in infos {
+        for info in infos.into_iter().take(BOARDS_MAX) {
             let urls = if info.id == self.member.id() {
                 self.current_urls(info.peer_urls, is_alone)
             } else {
-                info.peer_urls.into_iter().take(1).collect()
+                info.peer_urls
             };
             let urls = urls.iter().filter_map(|url| PeerUrl::parse(url).ok()).filter(|url| url.is_tls);
-            hosts.extend(urls.map(|url| url.to_string().trim_start_matches("https://").to_owned()));
+            let urls = urls.map(|url| url.to_string().trim_start_matches("https://").to_owned());
+            hosts.extend(urls.take(ADDRESSES_MAX));
         }
-        let mut hosts = distinct(hosts.into_iter());
-        hosts.truncate(HOSTS_MAX);
-        hosts
+        distinct(hosts.into_iter())
     }
 
     /// Returns this board's current URLs, which may be newer than those in the member table. A standalone board lists
