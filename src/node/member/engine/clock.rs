@@ -110,7 +110,8 @@ impl Member {
         // Returns `Ready(None)` when it is time to change to the other way of sleeping.
         let mut poll = |context: &mut Context<'_>, is_busy: bool| {
             polls += 1;
-            if window_start.elapsed() >= LOAD_WINDOW {
+            // A burst of requests must not wait for the end of the window.
+            if window_start.elapsed() >= LOAD_WINDOW || (!is_busy && polls > BUSY_POLLS) {
                 window_start = Instant::now();
                 if (std::mem::take(&mut polls) > BUSY_POLLS) != is_busy {
                     return Poll::Ready(None);
