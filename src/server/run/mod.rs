@@ -51,6 +51,7 @@ use solder_node::peer::{PeerListener, Peers};
 
 use self::devices::DeviceTasks;
 use self::needs_operator::ServeError;
+use self::resources::in_own_frame;
 use self::signals::StopSignal;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
@@ -93,7 +94,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let is_first_start = !member::has_data(&settings.data_dir);
     let waiting = WaitingServer::new(&sockets, settings);
     let StartupPlan { dir_lock, mut options, trust, tls, listen, founding, ignored_url } =
-        startup::prepare(settings, &waiting)?;
+        in_own_frame(|| startup::prepare(settings, &waiting))?;
     options.https.pin = settings.client_tls.as_ref().map(https::certificate_pin).transpose()?;
     let listeners = listen.iter().map(PeerListener::bind_early).collect::<Result<Vec<_>, _>>()?;
     let bound = sockets.http().map(Listener::address).chain(listeners.iter().map(PeerListener::address));
@@ -113,26 +114,34 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     // With --replace, this board has joined under a temporary name, and must still take over the old member's name.
     if member.joining().pending_replacement().is_some() {
         // Everything that this board publishes contains its name, so it serves nothing until it has the new name.
-        let replaced = returning(member.joining().run_replacement(|reason| waiting.set_reason(reason)), None);
+        let replaced =
+            || returning(member.joining().run_replacement(|reason| waiting.set_reason(reason)), None);
         let exit = async { Some(engine.as_mut().await) };
         // `Some` means that the engine exited before the replacement was complete.
-        if let Some(exit) = waiting.serve_during(executor.run(future::or(exit, replaced))) {
+        if let Some(exit) = in_own_frame(|| waiting.serve_during(executor.run(future::or(exit, replaced()))))
+        {
             return exit.map_err(ServeError::from);
         }
     }
-    let address_watch = executor.spawn_boxed(addresses::watch(member.clone(), missing));
-    let wifi_watch = executor.spawn_boxed(wifi::watch(member.clone()));
-    let warning = plain_http_warning(settings);
-    let warning = warning.map(|text| executor.spawn_boxed(warn_while_auth_disabled(member.clone(), text)));
-    let founding =
-        founding.map(|state| executor.spawn_boxed(finish_founding(member.clone(), state, tls_dir)));
-    let advertising = executor.spawn_boxed(advertise_mdns(member.clone(), settings.clone(), is_first_start));
-    let serving = sockets.serve(member.clone(), cert, settings.clone(), executor.clone(), started_at);
-    let serving = executor.spawn_boxed(serving);
+    let (advertising, tasks) = in_own_frame(|| {
+        let mut tasks = vec![executor.spawn_boxed(addresses::watch(member.clone(), missing))];
+        tasks.push(executor.spawn_boxed(wifi::watch(member.clone())));
+        let warning = plain_http_warning(settings);
+        tasks
+            .extend(warning.map(|text| executor.spawn_boxed(warn_while_auth_disabled(member.clone(), text))));
+        tasks.extend(
+            founding.map(|state| executor.spawn_boxed(finish_founding(member.clone(), state, tls_dir))),
+        );
+        let advertising =
+            executor.spawn_boxed(advertise_mdns(member.clone(), settings.clone(), is_first_start));
+        let serving = sockets.serve(member.clone(), cert, settings.clone(), executor.clone(), started_at);
+        tasks.push(executor.spawn_boxed(serving));
+        (advertising, tasks)
+    });
     let exit = member.block_on(executor.run(engine));
     // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(advertising.cancel()));
-    drop((serving, founding, address_watch, wifi_watch, warning));
+    drop(tasks);
     exit.map_err(ServeError::from)
 }
 
@@ -248,15 +257,10 @@ impl Listeners {
         let https = https::serve(member.clone(), server.clone(), slot, cert, settings.clone());
         let https: Task<()> = executor.spawn_boxed(https);
         let stopped = stop.clone().triggered();
+        let serving_metrics = http::serve(self.metrics, metrics_options, metrics, executor.clone(), stopped);
         let sockets = [
             executor.spawn_boxed(serve_clients(member.clone(), server, self.clients, stop.clone())),
-            executor.spawn_boxed(http::serve(
-                self.metrics,
-                metrics_options,
-                metrics,
-                executor.clone(),
-                stopped,
-            )),
+            executor.spawn_boxed(serving_metrics),
         ];
         let watchdog = executor.spawn_boxed(watchdog::run(member.clone()));
         let announcement = executor.spawn_boxed(report_ready(member.clone(), settings, urls, started_at));
@@ -361,4 +365,5 @@ async fn report_ready(member: Member, settings: Settings, urls: Vec<String>, sta
     }
     notify::ready(&ready);
     resources::return_free_pages();
+    resources::return_unused_stack();
 }
