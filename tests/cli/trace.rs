@@ -138,6 +138,18 @@ fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
 }
 
 #[test]
+fn a_follower_blames_its_disk_for_the_sync_of_an_earlier_entry() {
+    let (mut cluster, hold) = three("attic");
+    hold.begin();
+    cluster.put(0, "earlier", "1");
+    until("the earlier sync is held", || hold.is_reached());
+    cluster.kill("shed");
+    let trace = put_with_slow_disk(&cluster, "attic", hold);
+    assert_slowest(&trace, "syncing the WAL on attic");
+    cluster.wait_for_log("attic", "Slowest stage: syncing the WAL on attic, ");
+}
+
+#[test]
 fn gets_and_transactions_print_the_same_with_a_trace() {
     let (mut cluster, _hold) = three("attic");
     cluster.kill("shed");

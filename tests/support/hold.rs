@@ -30,6 +30,11 @@ impl Hold {
         fs::write(&self.file, "").expect("a directory");
     }
 
+    /// Whether the server has come to the point since the last `wait`.
+    pub fn is_reached(&self) -> bool {
+        self.reached.exists()
+    }
+
     /// Waits until it is there. It stays until it is killed, or the hold ends.
     pub fn wait(&self) {
         until_ok(PATIENCE, || fs::remove_file(&self.reached));

@@ -508,7 +508,7 @@ impl Core {
         match report {
             ThreadReport::Persisted { ticket, took } => {
                 if let Some(took) = took {
-                    self.requests.timings.last_sync = took;
+                    self.requests.timings.record_sync(took);
                     self.peers.advice.record_sync(took);
                     self.health.record_sync(took);
                     self.metrics.wal_syncs.observe(took);

@@ -49,10 +49,19 @@ pub(super) struct RequestTimings {
     pub(super) resumed: Option<(Instant, Stage)>,
     /// When the latest applied batch was handed to the store.
     pub(super) committed_at: Option<Instant>,
-    pub(super) last_sync: Duration,
+    /// The longest recent WAL sync: when it ended, and how long it took.
+    long_sync: Option<(Instant, Duration)>,
     /// The latest read that Raft was slow to confirm: when it began, what it waited for, and how long.
     slow_read: Option<(Instant, Stage, Duration)>,
     log_limit: RateLimit,
+}
+
+impl RequestTimings {
+    /// A request may wait for an earlier sync as well as its own, so a long sync outlasts the short ones after it.
+    pub(super) fn record_sync(&mut self, took: Duration) {
+        let longer = self.long_sync.filter(|(ended_at, long)| *long > took + ended_at.elapsed());
+        self.long_sync = longer.or(Some((Instant::now(), took)));
+    }
 }
 
 impl Core {
@@ -94,14 +103,15 @@ impl Core {
     pub(super) fn log_if_slow(&mut self, command: &'static str, proposed_at: Instant, is_applied: bool) {
         let took = proposed_at.elapsed();
         let Some(suppressed) = self.record_if_slow(took) else { return };
-        let RequestTimings { commit, resumed, committed_at, last_sync, .. } = self.requests.timings;
+        let RequestTimings { commit, resumed, committed_at, long_sync, .. } = self.requests.timings;
         let spans = committed_at.filter(|_| is_applied).map_or(vec![(self.blocking_stage(), took)], |at| {
             let (resumed_at, blocker) = resumed.unwrap_or((proposed_at, Stage::Queue));
             let blocked = resumed_at.min(at).saturating_duration_since(proposed_at);
             let to_commit = at.saturating_duration_since(proposed_at) - blocked;
             // Only the leader's message commits on a follower, but the leader may have waited for this disk.
-            let is_own_disk = !self.is_leader() && (to_commit / 2..=to_commit).contains(&last_sync);
-            let commit = if is_own_disk { Stage::Sync } else { commit };
+            let sync = long_sync.filter(|(ended_at, _)| *ended_at <= at && !self.is_leader());
+            let synced = sync.map(|(end, took)| took.min(end.saturating_duration_since(proposed_at)));
+            let commit = if synced > Some(to_commit / 2) { Stage::Sync } else { commit };
             vec![(blocker, blocked), (commit, to_commit), (Stage::Apply, at.elapsed())]
         });
         let slowest = self.describe_slowest(&spans, "a quorum");
