@@ -90,7 +90,7 @@ fn the_number_of_invitations_is_limited() {
         }
     });
     let Trouble::Refused { message, .. } = &refused else { panic!("{refused:?}") };
-    assert!(made.len() == 1000 && message.contains("solder invite --revoke"), "{} {message}", made.len());
+    assert!(made.len() == 1000 && message.contains("solder invite remove"), "{} {message}", made.len());
     let said = site.command(0, &["invite", "--revoke", &made[0]]);
     assert_eq!(said.status, 0, "{said:?}");
     site.invite(0, &[]);

@@ -119,7 +119,7 @@ fn invitations_that_have_ended() {
     // An invitation that never expires, for an image. The command warns of the risk.
     let said = site.command(0, &["invite", "--ttl=0"]);
     let forever = said.output.trim().to_owned();
-    assert!(said.errors.contains("never expires") && said.errors.contains("--revoke"), "{said:?}");
+    assert!(said.errors.contains("never expires") && said.errors.contains("invite remove"), "{said:?}");
     assert!(site.command(0, &["invite", "--list"]).output.contains(id_in(&forever)));
     [2, 3].into_iter().for_each(|place| site.join(place, &forever));
     is_one_cluster(&site, &site.all(), 3, &book);

@@ -133,7 +133,7 @@ fn print_instructions(request: &InviteRequest, response: &InviteResponse) {
     if response.ttl == 0 {
         errln!(
             "this URL does not expire. Anyone with a copy, for example from a lost SD card or an image, can \
-             join the cluster and read all its data. To revoke it, run\n  solder invite --revoke {}",
+             join the cluster and read all its data. To revoke it, run\n  solder invite remove {}",
             response.id
         );
     }

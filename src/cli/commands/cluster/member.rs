@@ -134,7 +134,7 @@ fn warn_about_card(id: u64, stolen: bool, response: &MemberEndResponse) {
         // Version 0.1 does not know `stolen`.
         (true, false) => errln!(
             "Warning: no invitations were revoked, because this board runs an older version. List them with \
-             `solder invite list`, and revoke each with `solder invite --revoke ID`"
+             `solder invite list`, and revoke each with `solder invite remove ID`"
         ),
         (true, true) => {
             if !invitations.is_empty() {

@@ -218,7 +218,7 @@ fn warn_about_credentials(file: &Path, has_ca: bool) {
     let tokens = if has_ca { InheritedTokens::from_snapshot(&contents) } else { InheritedTokens::default() };
     let kinds = [
         ("access tokens", tokens.token_names(), "solder access revoke NAME"),
-        ("invitations", tokens.invitations(), "solder invite --revoke ID"),
+        ("invitations", tokens.invitations(), "solder invite remove ID"),
         ("users", member::snapshot_users(&contents.members), "solder user delete NAME"),
     ];
     let valid = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());

@@ -67,8 +67,7 @@ impl JoiningHandle<'_> {
         self.check_signer().await?;
         if self.tokens().await?.len() >= TOKENS_MAX {
             return Err(InviteError::Refused(format!(
-                "the limit of {TOKENS_MAX} invitations is reached. Revoke some with `solder invite --revoke \
-                 ID`"
+                "the limit of {TOKENS_MAX} invitations is reached. Revoke some with `solder invite remove ID`"
             )));
         }
         let (lease, ttl_s) = self.grant_internal_lease(options.ttl_s).await?;
