@@ -2,10 +2,10 @@
 
 use std::marker::PhantomData;
 
-use serde::de::DeserializeSeed;
-use serde_json::{Deserializer, error::Category};
+use serde::de::IgnoredAny;
+use serde_json::{Deserializer, de::SliceRead, error::Category};
 
-use super::{Message, Value, message::ValueSeed};
+use super::{Message, Value};
 
 /// Why a document is not a message. The text is close to protobuf-go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,34 +50,30 @@ impl<'a, M: Message + Value> Documents<'a, M> {
     pub fn left(&self) -> usize {
         self.rest.len()
     }
-
-    fn read(&mut self) -> Result<M, ParseError> {
-        if self.rest[0] != b'{' {
-            return Err(ParseError::unexpected_token(first_token(self.rest)));
-        }
-        let mut deserializer = Deserializer::from_slice(self.rest);
-        let message = ValueSeed::<M>(PhantomData)
-            .deserialize(&mut deserializer)
-            .map_err(|error| ParseError::from_json(&error))?;
-        self.rest = &self.rest[deserializer.into_iter::<serde::de::IgnoredAny>().byte_offset()..];
-        Ok(message.unwrap_or_default())
-    }
 }
 
 impl<M: Message + Value> Iterator for Documents<'_, M> {
     type Item = Result<M, ParseError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.rest = self.rest.trim_ascii_start();
-        if self.rest.is_empty() {
-            return None;
-        }
-        let message = self.read();
-        if message.is_err() {
-            self.rest = &[];
-        }
-        Some(message)
+        let mut message = None;
+        let result = read_next(&mut self.rest, &mut |json| M::read(json).map(|read| message = read))?;
+        Some(result.map(|()| message.unwrap_or_default()))
     }
+}
+
+/// Passes the next object to `read`. It is not generic, so that it is compiled once. An error leaves `rest` empty.
+fn read_next(
+    rest: &mut &[u8],
+    read: &mut dyn FnMut(&mut Deserializer<SliceRead<'_>>) -> serde_json::Result<()>,
+) -> Option<Result<(), ParseError>> {
+    let text = std::mem::take(rest).trim_ascii_start();
+    if *text.first()? != b'{' {
+        return Some(Err(ParseError::unexpected_token(first_token(text))));
+    }
+    let mut json = Deserializer::from_slice(text);
+    let result = read(&mut json).map_err(|error| ParseError::from_json(&error));
+    Some(result.map(|()| *rest = &text[json.into_iter::<IgnoredAny>().byte_offset()..]))
 }
 
 fn first_token(bytes: &[u8]) -> &[u8] {

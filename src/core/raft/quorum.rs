@@ -16,7 +16,7 @@ pub(super) fn quorum_value<T: Ord + Copy>(
 
 /// Tells whether `predicate` is true for a majority of these voters.
 pub(super) fn has_quorum(voters: &BTreeSet<NodeId>, predicate: impl Fn(NodeId) -> bool) -> bool {
-    quorum_value(voters, predicate) == Some(true)
+    voters.iter().filter(|id| predicate(**id)).count() > voters.len() / 2
 }
 
 #[cfg(test)]
