@@ -3,11 +3,6 @@
 
 use std::{env, fs, path::Path, process::Command};
 
-/// A panic aborts a release build and prints its file and line, so unwind tables would only add over 1 MB. The compiler's
-/// option to omit them has no effect with link-time optimization.
-const DISCARD_UNWIND_TABLES: &str =
-    "SECTIONS { /DISCARD/ : { *(.eh_frame .eh_frame_hdr) } } INSERT AFTER .text";
-
 fn main() {
     println!("cargo::rerun-if-changed=src/build.rs");
     println!("cargo::rerun-if-env-changed=SOLDER_COMMIT");
@@ -26,12 +21,12 @@ fn main() {
 
 /// Linkers differ in their options, so each option is used only if it can link an empty program.
 fn shrink_binary(dir: &Path) {
-    let (script, source) = (dir.join("discard.ld"), dir.join("probe.rs"));
-    fs::write(&script, DISCARD_UNWIND_TABLES)
-        .and(fs::write(&source, "fn main() {}"))
-        .expect("OUT_DIR is writable");
+    println!("cargo::rerun-if-changed=packaging/linker");
+    let source = dir.join("probe.rs");
+    fs::write(&source, "fn main() {}").expect("OUT_DIR is writable");
     let variable = |name| env::var(name).unwrap_or_default();
-    for option in [format!("-Wl,-T,{}", script.display()), "-Wl,--icf=all".to_owned()] {
+    let script = |name| format!("-Wl,-T,{}/packaging/linker/{name}.ld", variable("CARGO_MANIFEST_DIR"));
+    for option in [script("no-unwind-tables"), script("common-code"), "-Wl,--icf=all".to_owned()] {
         let mut rustc = Command::new(variable("RUSTC"));
         rustc.arg(&source).arg("--out-dir").arg(dir).args(["--target", &variable("TARGET")]);
         rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
