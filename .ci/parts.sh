@@ -2,8 +2,8 @@
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
 release_binary=target/release/solder
-# The size budget. Lower it whenever the binary shrinks, until it reaches the target in docs/figures.md.
-release_bytes_max=9500000
+# The size budget: the target in docs/figures.md, before rounding.
+release_bytes_max=8550000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf
 

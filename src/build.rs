@@ -26,14 +26,23 @@ fn shrink_binary(dir: &Path) {
     fs::write(&source, "fn main() {}").expect("OUT_DIR is writable");
     let variable = |name| env::var(name).unwrap_or_default();
     let script = |name| format!("-Wl,-T,{}/packaging/linker/{name}.ld", variable("CARGO_MANIFEST_DIR"));
-    for option in [script("no-unwind-tables"), script("common-code"), "-Wl,--icf=all".to_owned()] {
+    let succeeds = |command: &mut Command| command.output().is_ok_and(|done| done.status.success());
+    let links = |option: &str| {
         let mut rustc = Command::new(variable("RUSTC"));
         rustc.arg(&source).arg("--out-dir").arg(dir).args(["--target", &variable("TARGET")]);
         rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
         rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-        if rustc.arg(format!("-Clink-arg={option}")).output().is_ok_and(|done| done.status.success()) {
-            println!("cargo::rustc-link-arg-bins={option}");
-        }
+        succeeds(rustc.arg(format!("-Clink-arg={option}")))
+    };
+    let mut options = vec![script("no-unwind-tables"), script("common-code"), "-Wl,--icf=all".to_owned()];
+    // Packed relocations need glibc 2.36 at run time. Only a build for this machine can test for that.
+    let packed = "-Wl,-z,pack-relative-relocs";
+    let is_native = variable("HOST") == variable("TARGET") && variable("RUSTC_LINKER").is_empty();
+    if is_native && links(packed) && succeeds(&mut Command::new(dir.join("probe"))) {
+        options.push(packed.to_owned());
+    }
+    for option in options.iter().filter(|option| links(option)) {
+        println!("cargo::rustc-link-arg-bins={option}");
     }
 }
 

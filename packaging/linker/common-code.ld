@@ -15,7 +15,6 @@ SECTIONS { .text.common : {
 .text._ZN102_$LT$solder_cli..commands..edge..gpio..automations..ListArgs$u20$as$u20$clap_builder..derive..*
 .text._ZN102_$LT$solder_cli..commands..edge..gpio..automations..WireArgs$u20$as$u20$clap_builder..derive..*
 .text._ZN103_$LT$alloc..vec..into_iter..IntoIter$LT$T$C$A$GT$$u20$as$u20$core..iter..traits..iterator..Ite*
-.text._ZN103_$LT$solder_client..rpc..read..Documents$LT$M$GT$$u20$as$u20$core..iter..traits..iterator..Ite*
 .text._ZN104_$LT$core..iter..adapters..cloned..Cloned$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..It*
 .text._ZN104_$LT$core..iter..adapters..copied..Copied$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..It*
 .text._ZN104_$LT$rustls..crypto..ring..tls12..GcmAlgorithm$u20$as$u20$rustls..crypto..cipher..Tls12AeadAlg*
@@ -104,6 +103,7 @@ SECTIONS { .text.common : {
 .text._ZN11solder_base11collections3map19VecMap$LT$K$C$V$GT$6insert17h*
 .text._ZN11solder_base11collections3map19VecMap$LT$K$C$V$GT$6remove17h*
 .text._ZN11solder_base11collections4sort14sorted_indexes17h*
+.text._ZN11solder_base11collections4sort6Gather6gather17h*
 .text._ZN11solder_base11collections4sort7permute17h*
 .text._ZN11solder_base5input3url3Url11is_loopback17h*
 .text._ZN11solder_base5input3url3Url12parse_listen17h*
@@ -680,10 +680,9 @@ SECTIONS { .text.common : {
 .text._ZN13solder_client3rpc2kv10KeyValueAt18write_before_value17h*
 .text._ZN13solder_client3rpc2kv10KeyValueAt5write17h*
 .text._ZN13solder_client3rpc2kv13member_base6417h*
-.text._ZN13solder_client3rpc2kv1_101_$LT$impl$u20$solder_client..rpc..message..Value$u20$for$u20$solder_cl*
 .text._ZN13solder_client3rpc2kv1_103_$LT$impl$u20$solder_client..rpc..message..Value$u20$for$u20$solder_cl*
-.text._ZN13solder_client3rpc2kv1_99_$LT$impl$u20$solder_client..rpc..message..Value$u20$for$u20$solder_cli*
 .text._ZN13solder_client3rpc4read9read_next17h*
+.text._ZN13solder_client3rpc4slot4Slot3set17h*
 .text._ZN13solder_client3rpc5bytes6base6417h*
 .text._ZN13solder_client3rpc5bytes6decode17h*
 .text._ZN13solder_client3rpc5write3key17h*
@@ -691,9 +690,8 @@ SECTIONS { .text.common : {
 .text._ZN13solder_client3rpc5write7integer17h*
 .text._ZN13solder_client3rpc6number68_$LT$impl$u20$solder_client..rpc..scalar..Scalar$u20$for$u20$i64$GT$8*
 .text._ZN13solder_client3rpc6number68_$LT$impl$u20$solder_client..rpc..scalar..Scalar$u20$for$u20$u64$GT$8*
-.text._ZN13solder_client3rpc6scalar66_$LT$impl$u20$solder_client..rpc..message..Value$u20$for$u20$T$GT$4re*
+.text._ZN13solder_client3rpc7message10SeenFields12check_unique17h*
 .text._ZN13solder_client3rpc7message10SeenFields7matches17h*
-.text._ZN13solder_client3rpc7message10SeenFields9mark_read17h*
 .text._ZN13solder_client6client4core6Client4page28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7*
 .text._ZN13solder_server3api10monitoring4wear10watch_wear28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13solder_server3api10monitoring4wear4Wear9card_days17h*
@@ -707,15 +705,16 @@ SECTIONS { .text.common : {
 .text._ZN13solder_server3api4auth10permission13authorization17h*
 .text._ZN13solder_server3api4auth10permission41_$LT$impl$u20$solder_server..api..Api$GT$14authorize_with28*
 .text._ZN13solder_server3api4auth10permission41_$LT$impl$u20$solder_server..api..Api$GT$15identify_caller1*
+.text._ZN13solder_server3api5calls2kv107_$LT$impl$u20$solder_server..api..calls..RawUnaryHandler$u20$for$u*
+.text._ZN13solder_server3api5calls2kv109_$LT$impl$u20$solder_server..api..calls..RawUnaryHandler$u20$for$u*
 .text._ZN13solder_server3api5calls4find17h*
 .text._ZN13solder_server3api5calls4size5check17h*
 .text._ZN13solder_server3api5calls4size9put_bytes17h*
 .text._ZN13solder_server3api5calls5serve11PendingCall12check_leader17h*
 .text._ZN13solder_server3api5calls5serve11PendingCall13check_learner17h*
+.text._ZN13solder_server3api5calls5serve11PendingCall6handle28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13solder_server3api5calls5serve11PendingCall9run_unary28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13solder_server3api5calls5serve41_$LT$impl$u20$solder_server..api..Api$GT$10serve_call28_$u7b$$u7*
-.text._ZN13solder_server3api5calls5serve5unary17h*
-.text._ZN13solder_server3api5calls5serve5unary28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13solder_server3api5calls7convert5range17h*
 .text._ZN13solder_server3api5calls8counters10type_label17h*
 .text._ZN13solder_server3api5calls8counters12CallCounters5start17h*
@@ -916,7 +915,6 @@ SECTIONS { .text.common : {
 .text._ZN3std2fs8metadata17h*
 .text._ZN3std2fs8read_dir17h*
 .text._ZN3std2io5Write9write_all17h*
-.text._ZN3std2io5Write9write_fmt17h*
 .text._ZN3std2io5error14repr_bitpacked11decode_repr17h*
 .text._ZN3std2os4unix2fs7FileExt12write_all_at17h*
 .text._ZN3std3net3udp9UdpSocket4bind17h*
@@ -955,7 +953,6 @@ SECTIONS { .text.common : {
 .text._ZN4core3str21_$LT$impl$u20$str$GT$10split_once17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$11starts_with17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$12strip_prefix17h*
-.text._ZN4core3str21_$LT$impl$u20$str$GT$12strip_suffix17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$12trim_matches17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$16trim_end_matches17h*
 .text._ZN4core3str21_$LT$impl$u20$str$GT$18trim_start_matches17h*
@@ -1005,6 +1002,7 @@ SECTIONS { .text.common : {
 .text._ZN4core6option15Option$LT$T$GT$6insert17h*
 .text._ZN4core6option15Option$LT$T$GT$6map_or17h*
 .text._ZN4core6option15Option$LT$T$GT$8as_deref17h*
+.text._ZN4core6option15Option$LT$T$GT$9unwrap_or17h*
 .text._ZN4core6option19Option$LT$$RF$T$GT$6cloned17h*
 .text._ZN4core6result19Result$LT$T$C$E$GT$17unwrap_or_default17h*
 .text._ZN4core6result19Result$LT$T$C$E$GT$2ok17h*
@@ -1051,25 +1049,24 @@ SECTIONS { .text.common : {
 .text._ZN53_$LT$F$u20$as$u20$core..str..pattern..MultiCharEq$GT$7matches17h*
 .text._ZN53_$LT$T$u20$as$u20$core..slice..cmp..SliceContains$GT$14slice_contains17h*
 .text._ZN54_$LT$u64$u20$as$u20$core..iter..traits..accum..Sum$GT$3sum17h*
-.text._ZN56_$LT$T$u20$as$u20$solder_client..rpc..message..Field$GT$10read_named17h*
+.text._ZN56_$LT$T$u20$as$u20$solder_client..rpc..message..Field$GT$10slot_named17h*
 .text._ZN56_$LT$T$u20$as$u20$solder_client..rpc..message..Field$GT$9put_named17h*
 .text._ZN57_$LT$async_io..Timer$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN57_$LT$solder_base..logging..Logger$u20$as$u20$log..Log$GT$3log17h*
 .text._ZN57_$LT$solder_base..logging..Logger$u20$as$u20$log..Log$GT$3log28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN57_$LT$solder_base..logging..Logger$u20$as$u20$log..Log$GT$5flush17h*
 .text._ZN57_$LT$solder_base..logging..Logger$u20$as$u20$log..Log$GT$7enabled17h*
+.text._ZN58_$LT$M$u20$as$u20$solder_client..rpc..slot..ObjectSlot$GT$6member17h*
+.text._ZN58_$LT$T$u20$as$u20$solder_client..rpc..slot..ScalarSlot$GT$3set17h*
 .text._ZN5alloc11collections5btree10merge_iter23MergeIterInner$LT$I$GT$5nexts17h*
 .text._ZN5alloc11collections5btree3fix178_$LT$impl$u20$alloc..collections..btree..node..NodeRef$LT$alloc..*
 .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$12remove_entry17h*
 .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$15first_key_value17h*
 .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$16extract_if_inner17h*
-.text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$27bulk_build_from_sorted_iter17h*
 .text._ZN5alloc11collections5btree3map25BTreeMap$LT$K$C$V$C$A$GT$6insert17h*
 .text._ZN5alloc11collections5btree3map25IntoIter$LT$K$C$V$C$A$GT$10dying_next17h*
 .text._ZN5alloc11collections5btree3set21BTreeSet$LT$T$C$A$GT$10difference17h*
 .text._ZN5alloc11collections5btree3set21BTreeSet$LT$T$C$A$GT$8contains17h*
-.text._ZN5alloc11collections5btree4node115NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$*
-.text._ZN5alloc11collections5btree4node117NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$*
 .text._ZN5alloc11collections5btree4node119NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$*
 .text._ZN5alloc11collections5btree4node121NodeRef$LT$alloc..collections..btree..node..marker..Owned$C$K$C$*
 .text._ZN5alloc11collections5btree4node125NodeRef$LT$alloc..collections..btree..node..marker..Mut$C$K$C$V$*
@@ -1120,7 +1117,6 @@ SECTIONS { .text.common : {
 .text._ZN5alloc4task9raw_waker11wake_by_ref17h*
 .text._ZN5alloc4task9raw_waker4wake17h*
 .text._ZN5alloc5boxed16Box$LT$T$C$A$GT$13new_uninit_in17h*
-.text._ZN5alloc5slice11stable_sort17h*
 .text._ZN5alloc5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$6repeat17h*
 .text._ZN5alloc5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$6to_vec17h*
 .text._ZN5alloc5slice64_$LT$impl$u20$alloc..borrow..ToOwned$u20$for$u20$$u5b$T$u5d$$GT$8to_owned17h*
@@ -1137,13 +1133,13 @@ SECTIONS { .text.common : {
 .text._ZN5bytes5bytes16static_is_unique17h*
 .text._ZN61_$LT$$u5b$V$u5d$$u20$as$u20$alloc..slice..Concat$LT$T$GT$$GT$6concat17h*
 .text._ZN61_$LT$F$u20$as$u20$async_task..runnable..Schedule$LT$M$GT$$GT$8schedule17h*
-.text._ZN61_$LT$log..__private_api..GlobalLogger$u20$as$u20$log..Log$GT$3log17h*
 .text._ZN63_$LT$A$u20$as$u20$core..slice..cmp..SlicePartialEq$LT$B$GT$$GT$17equal_same_length17h*
 .text._ZN63_$LT$async_signal..Signals$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN64_$LT$async_executor..Runner$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN64_$LT$async_executor..Ticker$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN64_$LT$async_io..Timer$u20$as$u20$core..future..future..Future$GT$4poll17h*
 .text._ZN65_$LT$solder_node..auth..Options$u20$as$u20$core..clone..Clone$GT$5clone17h*
+.text._ZN66_$LT$M$u20$as$u20$solder_server..api..codec..responder..Decode$GT$4json17h*
 .text._ZN66_$LT$alloc..borrow..Cow$LT$B$GT$$u20$as$u20$core..fmt..Display$GT$3fmt17h*
 .text._ZN66_$LT$async_executor..Executor$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN66_$LT$async_io..Async$LT$T$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
@@ -1158,6 +1154,7 @@ SECTIONS { .text.common : {
 .text._ZN67_$LT$std..ffi..os_str..OsStr$u20$as$u20$clap_lex..ext..OsStrExt$GT$10split_once17h*
 .text._ZN67_$LT$std..ffi..os_str..OsStr$u20$as$u20$clap_lex..ext..OsStrExt$GT$12strip_prefix17h*
 .text._ZN67_$LT$std..ffi..os_str..OsStr$u20$as$u20$clap_lex..ext..OsStrExt$GT$4find17h*
+.text._ZN68_$LT$C$u20$as$u20$solder_server..api..calls..serve..UnaryRequest$GT$5serve17h*
 .text._ZN68_$LT$core..option..Option$LT$T$GT$$u20$as$u20$core..clone..Clone$GT$5clone17h*
 .text._ZN68_$LT$solder_base..types..id..LeaseId$u20$as$u20$core..fmt..Debug$GT$3fmt17h*
 .text._ZN69_$LT$async_io..Async$LT$T$GT$$u20$as$u20$std..os..fd..owned..AsFd$GT$5as_fd17h*
@@ -1185,7 +1182,6 @@ SECTIONS { .text.common : {
 .text._ZN70_$LT$alloc..vec..Vec$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN70_$LT$clap_builder..builder..arg..Arg$u20$as$u20$core..clone..Clone$GT$5clone17h*
 .text._ZN70_$LT$clap_builder..builder..arg..Arg$u20$as$u20$core..fmt..Display$GT$3fmt17h*
-.text._ZN70_$LT$clap_builder..builder..str..Str$u20$as$u20$core..fmt..Display$GT$3fmt17h*
 .text._ZN70_$LT$core..option..Option$LT$T$GT$$u20$as$u20$core..cmp..PartialEq$GT$2eq17h*
 .text._ZN70_$LT$jiff..civil..datetime..DateTime$u20$as$u20$core..fmt..Display$GT$3fmt17h*
 .text._ZN70_$LT$serde_json..read..SliceRead$u20$as$u20$serde_json..read..Read$GT$9parse_str17h*
@@ -1208,6 +1204,7 @@ SECTIONS { .text.common : {
 .text._ZN73_$LT$toml..value..Value$u20$as$u20$core..convert..From$LT$$RF$str$GT$$GT$4from17h*
 .text._ZN74_$LT$$RF$async_signal..Signals$u20$as$u20$futures_core..stream..Stream$GT$9poll_next17h*
 .text._ZN74_$LT$solder_base..types..range..KeyRange$u20$as$u20$core..clone..Clone$GT$5clone17h*
+.text._ZN74_$LT$solder_client..rpc..slot..Slot$u20$as$u20$serde_core..de..Visitor$GT$9visit_map17h*
 .text._ZN74_$LT$solder_edge..pigpio..PigpioSettings$u20$as$u20$core..clone..Clone$GT$5clone17h*
 .text._ZN75_$LT$F$u20$as$u20$clap_builder..builder..value_parser..TypedValueParser$GT$9parse_ref17h*
 .text._ZN75_$LT$rustls..crypto..ring..Ring$u20$as$u20$rustls..crypto..SecureRandom$GT$4fill17h*
@@ -1241,7 +1238,6 @@ SECTIONS { .text.common : {
 .text._ZN7polling6Poller16modify_with_mode17h*
 .text._ZN7polling6Poller6modify17h*
 .text._ZN80_$LT$serde_json..de..MapAccess$LT$R$GT$$u20$as$u20$serde_core..de..MapAccess$GT$13next_key_seed*
-.text._ZN80_$LT$serde_json..de..MapAccess$LT$R$GT$$u20$as$u20$serde_core..de..MapAccess$GT$15next_value_se*
 .text._ZN80_$LT$solder_base..types..bytes..Bytes$u20$as$u20$serde_core..de..Deserialize$GT$11deserialize17*
 .text._ZN80_$LT$solder_base..types..command..RangeRequest$u20$as$u20$core..clone..Clone$GT$5clone17h*
 .text._ZN80_$LT$solder_server..config..settings..Settings$u20$as$u20$core..clone..Clone$GT$5clone17h*
@@ -1270,7 +1266,6 @@ SECTIONS { .text.common : {
 .text._ZN87_$LT$T$u20$as$u20$alloc..slice..$LT$impl$u20$$u5b$T$u5d$$GT$..to_vec_in..ConvertVec$GT$6to_vec1*
 .text._ZN87_$LT$clap_builder..builder..str..Str$u20$as$u20$core..cmp..PartialEq$LT$$RF$str$GT$$GT$2eq17h*
 .text._ZN87_$LT$core..future..poll_fn..PollFn$LT$F$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
-.text._ZN87_$LT$futures_lite..io..read_to_end_internal..Guard$u20$as$u20$core..ops..drop..Drop$GT$4drop17h*
 .text._ZN87_$LT$solder_base..types..bytes..Bytes$u20$as$u20$core..convert..From$LT$$RF$str$GT$$GT$4from17h*
 .text._ZN87_$LT$solder_cli..commands..keys..get..GetArgs$u20$as$u20$clap_builder..derive..Args$GT$12augmen*
 .text._ZN87_$LT$solder_cli..support..session..GlobalArgs$u20$as$u20$clap_builder..derive..Args$GT$12augmen*
@@ -1355,6 +1350,7 @@ SECTIONS { .text.common : {
 .text._ZN97_$LT$solder_cli..commands..cluster..users..PasswordArgs$u20$as$u20$clap_builder..derive..Args$G*
 .text._ZN97_$LT$solder_cli..support..session..GlobalArgs$u20$as$u20$clap_builder..derive..FromArgMatches$G*
 .text._ZN97_$LT$solder_core..store..versions..Versions$u20$as$u20$core..iter..traits..iterator..Iterator$G*
+.text._ZN98_$LT$$RF$mut$u20$serde_json..de..Deserializer$LT$R$GT$$u20$as$u20$serde_core..de..Deserializer$*
 .text._ZN98_$LT$alloc..collections..btree..map..BTreeMap$LT$K$C$V$C$A$GT$$u20$as$u20$core..cmp..PartialEq$*
 .text._ZN98_$LT$alloc..collections..vec_deque..drain..Drain$LT$T$C$A$GT$$u20$as$u20$core..ops..drop..Drop$*
 .text._ZN98_$LT$async_channel..RecvInner$LT$T$GT$$u20$as$u20$event_listener_strategy..EventListenerFuture$*
@@ -1397,6 +1393,7 @@ SECTIONS { .text.common : {
 .text._ZN11solder_base5types2id1_92_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$solder_base..type*
 .text._ZN11solder_base5types5entry1_90_$LT$impl$u20$serde_core..de..Deserialize$u20$for$u20$solder_base..t*
 .text._ZN11solder_base5types7backoff7Backoff10next_pause17h*
+.text._ZN11solder_base7logging10rate_limit9RateLimit11try_acquire17h*
 .text._ZN11solder_core4raft10disk_space47_$LT$impl$u20$solder_core..raft..node..Node$GT$19report_if_disk_f*
 .text._ZN11solder_core4raft10disk_space47_$LT$impl$u20$solder_core..raft..node..Node$GT$20on_disk_space_re*
 .text._ZN11solder_core4raft11replication47_$LT$impl$u20$solder_core..raft..node..Node$GT$10ack_append17h*
@@ -1412,6 +1409,8 @@ SECTIONS { .text.common : {
 .text._ZN11solder_core4raft4node4Node12on_forwarded17h*
 .text._ZN11solder_core4raft4node4Node4send17h*
 .text._ZN11solder_core4raft4node4Node4step17h*
+.text._ZN11solder_core4raft5relay12subscription47_$LT$impl$u20$solder_core..raft..node..Node$GT$11unsubscr*
+.text._ZN11solder_core4raft5relay12subscription47_$LT$impl$u20$solder_core..raft..node..Node$GT$16return_t*
 .text._ZN11solder_core4raft5relay4tree47_$LT$impl$u20$solder_core..raft..node..Node$GT$23recall_with_subsc*
 .text._ZN11solder_core4raft5relay4tree47_$LT$impl$u20$solder_core..raft..node..Node$GT$6recall17h*
 .text._ZN11solder_core4raft5relay6source47_$LT$impl$u20$solder_core..raft..node..Node$GT$17forward_heartbe*
@@ -1507,7 +1506,6 @@ SECTIONS { .text.common : {
 .text._ZN11solder_node6member6engine4core12connectivity57_$LT$impl$u20$solder_node..member..engine..core..*
 .text._ZN11solder_node6member6engine4core9autopilot14AutopilotState6is_due17h*
 .text._ZN11solder_node6member7startup9bootstrap3row17h*
-.text._ZN120_$LT$alloc..collections..btree..set..BTreeSet$LT$T$GT$$u20$as$u20$core..iter..traits..collect.*
 .text._ZN13solder_server3api10monitoring6health9unhealthy28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN13solder_server3run9bootstrap10start_mode28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$*
 .text._ZN13solder_server6config6reader14SettingsReader5parse17h*
@@ -1518,7 +1516,6 @@ SECTIONS { .text.common : {
 .text._ZN4core5array88_$LT$impl$u20$core..ops..index..IndexMut$LT$I$GT$$u20$for$u20$$u5b$T$u3b$$u20$N$u5d$*
 .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$11copy_within17h*
 .text._ZN4core5slice29_$LT$impl$u20$$u5b$T$u5d$$GT$4swap17h*
-.text._ZN4core5slice4sort6shared9smallsort25insertion_sort_shift_left17h*
 .text._ZN4http6status10StatusCode16canonical_reason17h*
 .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$9pop_front17h*
 .text._ZN5alloc3vec16Vec$LT$T$C$A$GT$8dedup_by17h*
@@ -1531,6 +1528,7 @@ SECTIONS { .text.common : {
 .text._ZN75_$LT$async_io..Async$LT$T$GT$$u20$as$u20$futures_io..if_std..AsyncWrite$GT$10poll_write17h*
 .text._ZN78_$LT$postcard..de..flavors..Slice$u20$as$u20$postcard..de..flavors..Flavor$GT$3pop17h*
 .text._ZN78_$LT$solder_node..peer..link..lane..Lane$u20$as$u20$core..default..Default$GT$7default17h*
+.text._ZN83_$LT$solder_base..logging..rate_limit..Suppressed$u20$as$u20$core..fmt..Display$GT$3fmt17h*
 .text._ZN85_$LT$async_io..reactor..Writable$LT$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
 .text._ZN86_$LT$async_io..reactor..Ready$LT$H$C$T$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*
 .text._ZN86_$LT$futures_lite..io..ReadFuture$LT$R$GT$$u20$as$u20$core..future..future..Future$GT$4poll17h*

@@ -128,8 +128,8 @@ pub fn main(commit: Option<&'static str>) -> ExitCode {
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            if let Some(line) = error.message {
-                errln!("{}", hide_secrets(&line));
+            if let Some(line) = &error.message {
+                errln!("{}", hide_secrets(line));
             }
             ExitCode::from(error.status as u8)
         }

@@ -7,4 +7,4 @@ mod map;
 mod sort;
 
 pub use self::map::{Entry, VecMap};
-pub use self::sort::CompactSort;
+pub use self::sort::{CompactSort, Gather};

@@ -25,6 +25,17 @@ impl<T> CompactSort<T> for [T] {
     }
 }
 
+/// Like `collect`, for B-trees. `collect` sorts the items first, and so compiles a sort for each type.
+pub trait Gather: Iterator + Sized {
+    fn gather<C: Default + Extend<Self::Item>>(self) -> C {
+        let mut collection = C::default();
+        collection.extend(self);
+        collection
+    }
+}
+
+impl<I: Iterator> Gather for I {}
+
 #[inline(never)]
 fn sorted_indexes(length: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
     let mut order: Vec<usize> = (0..length).collect();

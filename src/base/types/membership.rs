@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
+use crate::collections::Gather;
 
 /// The members of a cluster as of one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ pub enum MembershipChange {
 
 impl Membership {
     pub fn from_voters(ids: impl IntoIterator<Item = NodeId>) -> Membership {
-        Membership { voters: ids.into_iter().collect(), ..Membership::default() }
+        Membership { voters: ids.into_iter().gather(), ..Membership::default() }
     }
 
     /// True if no members are known: the board does not know its cluster yet.

@@ -20,9 +20,14 @@ pub(crate) enum Status {
 }
 
 /// A failed command: a message for standard error and an exit status. `message` is `None` if the error was already
-/// printed.
+/// printed. It is boxed, because a large error type adds code for copying it to every `?`.
+#[derive(Clone, Debug, derive_more::Deref, derive_more::DerefMut)]
+#[deref(forward)]
+#[deref_mut(forward)]
+pub(crate) struct CliError(Box<Details>);
+
 #[derive(Clone, Debug)]
-pub(crate) struct CliError {
+pub(crate) struct Details {
     pub(crate) status: Status,
     pub(crate) message: Option<String>,
     /// A request was sent, and the state of the cluster may explain why it failed. `Client::why` can diagnose that.
@@ -33,13 +38,26 @@ pub(crate) type CliResult<T = ()> = Result<T, CliError>;
 
 impl CliError {
     pub(crate) fn new(status: Status, message: impl fmt::Display) -> CliError {
-        CliError { status, message: Some(format!("Error: {message}")), needs_diagnosis: false }
+        CliError::printing(status, Some(format!("Error: {message}")))
+    }
+
+    fn printing(status: Status, message: Option<String>) -> CliError {
+        CliError(Box::new(Details { status, message, needs_diagnosis: false }))
+    }
+
+    pub(crate) fn diagnose_if(mut self, needs_diagnosis: bool) -> CliError {
+        self.needs_diagnosis = needs_diagnosis;
+        self
+    }
+
+    pub(crate) fn map_message(mut self, change: impl FnOnce(&str) -> String) -> CliError {
+        self.message = self.message.as_deref().map(change);
+        self
     }
 
     /// An error from a non-client command. It has the same `solder:` prefix as the server's errors.
     pub(crate) fn daemon(message: String) -> CliError {
-        let message = Some(with_member_names(format!("solder: {message}")));
-        CliError { status: Status::Error, message, needs_diagnosis: false }
+        CliError::printing(Status::Error, Some(with_member_names(format!("solder: {message}"))))
     }
 
     pub(crate) fn other(message: impl fmt::Display) -> CliError {
@@ -81,23 +99,24 @@ impl CliError {
                 "check that this is a client address. The peer port (2380 by default) does not accept \
                  commands"
             }
-            _ => {
-                let needs_diagnosis = needs_diagnosis(error);
-                return CliError { needs_diagnosis, ..CliError::new(status, describe(error)) };
-            }
+            _ => return CliError::new(status, describe(error)).diagnose_if(needs_diagnosis(error)),
         };
         CliError::new(status, format_args!("{error}: {advice}"))
     }
 
+    pub(crate) fn into_message(self) -> String {
+        self.0.message.unwrap_or_default()
+    }
+
     /// Returns the message without its `Error: ` prefix, for use inside another message.
     pub(crate) fn reason(self) -> String {
-        let message = self.message.unwrap_or_default();
+        let message = self.into_message();
         message.strip_prefix("Error: ").map_or(message.clone(), str::to_owned)
     }
 
     /// Appends the reason why the cluster did not respond.
     pub(crate) fn with_cause(self, reason: &str) -> CliError {
-        CliError { message: self.message.map(|message| append_reason(&message, reason)), ..self }
+        self.map_message(|message| append_reason(message, reason))
     }
 
     pub(crate) fn lacks_voters(&self) -> bool {
@@ -113,7 +132,7 @@ impl CliError {
 
     /// Exits with `status` without printing anything.
     pub(crate) fn silent(status: Status) -> CliError {
-        CliError { status, message: None, needs_diagnosis: false }
+        CliError::printing(status, None)
     }
 }
 

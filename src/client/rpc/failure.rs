@@ -1,9 +1,8 @@
 //! Messages for failed calls.
 
-use serde::de::MapAccess;
-
 use super::Value;
-use super::message::{Field, Form, Message, MessageVisitor, SeenFields};
+use super::message::{Field, Form, Message, SeenFields};
+use super::slot::{self, Slot};
 
 message! {
     /// The body of an error response. etcd's current gateway sends `code` and `message`. Its previous gateway also sent
@@ -25,14 +24,8 @@ pub struct StreamMessage<M> {
 }
 
 impl<M: Message + Value> Message for StreamMessage<M> {
-    fn read_member<'de, A: MapAccess<'de>>(
-        &mut self,
-        name: &str,
-        seen: &mut SeenFields,
-        map: &mut A,
-    ) -> Result<bool, A::Error> {
-        Ok(self.result.read_named("result", name, seen, map)?
-            || self.error.read_named("error", name, seen, map)?)
+    fn member_slot(&mut self, seen: &mut SeenFields<'_>) -> Option<Slot<'_>> {
+        self.result.slot_named("result", seen).or_else(|| self.error.slot_named("error", seen))
     }
 
     fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
@@ -43,7 +36,11 @@ impl<M: Message + Value> Message for StreamMessage<M> {
 
 impl<M: Message + Value> Value for StreamMessage<M> {
     fn read<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        deserializer.deserialize_option(MessageVisitor(std::marker::PhantomData))
+        slot::read(deserializer)
+    }
+
+    fn slot(&mut self) -> Slot<'_> {
+        Slot::Object(self)
     }
 
     fn is_absent(&self) -> bool {

@@ -1,24 +1,19 @@
 //! The traits and macros that encode and decode API messages. The `message!` macro takes a struct with numbered fields,
 //! and generates its JSON and protobuf codecs. The macros wrap their impls in `const _`, to keep their imports local.
 
-use std::{borrow::Cow, cell::Cell, fmt, marker::PhantomData};
+use std::cell::Cell;
 
-use serde::Deserializer;
-use serde::de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::{Deserializer, de::Error};
 
 use super::proto::{self, Malformed, PACKED_ITEM, Wire, Writer};
 use super::schema::Schema;
+use super::slot::{self, Slot};
 use super::write;
 
 /// An API message. Its fields are named "members" in JSON, and numbered "fields" in protobuf.
 pub trait Message: Default {
-    /// Reads the JSON value of the field `name`. Returns false, without reading, if there is no such field.
-    fn read_member<'de, A: MapAccess<'de>>(
-        &mut self,
-        name: &str,
-        seen: &mut SeenFields,
-        map: &mut A,
-    ) -> Result<bool, A::Error>;
+    /// Returns the slot of the field that `seen` looks for, if there is such a field.
+    fn member_slot(&mut self, seen: &mut SeenFields<'_>) -> Option<Slot<'_>>;
 
     /// Writes the non-zero fields as JSON, without braces.
     fn put_members<F: Form>(&self, out: &mut Vec<u8>);
@@ -92,6 +87,11 @@ pub trait Value: Sized {
     fn put_wire(&self, _number: u32, _out: &mut Writer) {}
 
     #[doc(hidden)]
+    fn slot(&mut self) -> Slot<'_> {
+        Slot::Refused("this type cannot be read as part of another value")
+    }
+
+    #[doc(hidden)]
     fn api_schema() -> Schema {
         Schema::Opaque
     }
@@ -99,13 +99,7 @@ pub trait Value: Sized {
 
 /// One field of a message, or a oneof that stands for several fields.
 pub(crate) trait Field {
-    fn read_named<'de, A: MapAccess<'de>>(
-        &mut self,
-        proto: &str,
-        name: &str,
-        seen: &mut SeenFields,
-        map: &mut A,
-    ) -> Result<bool, A::Error>;
+    fn slot_named(&mut self, proto: &str, seen: &mut SeenFields<'_>) -> Option<Slot<'_>>;
 
     /// `key` is the name with quotes and colon.
     fn put_named<F: Form>(&self, key: &str, out: &mut Vec<u8>);
@@ -118,31 +112,35 @@ pub(crate) trait Field {
     fn field_schema() -> Schema;
 }
 
-/// Tracks which fields of a JSON object have been read, to detect duplicates. Each name is compared with the fields in
-/// the same order, so a field's position in that order selects its bit.
+/// Looks for the field that a JSON member names, and detects duplicates. Each name is compared with the fields in the
+/// same order, so a field's position in that order selects its bit.
 #[derive(Default)]
-pub struct SeenFields {
-    read_bits: u64,
-    /// How many fields have been compared with the current name.
-    position: u32,
+pub struct SeenFields<'a> {
+    pub(super) name: &'a str,
+    pub(super) is_null: bool,
+    pub(super) is_duplicate: bool,
+    pub(super) read_bits: u64,
+    /// How many fields have been compared with the name.
+    pub(super) position: u32,
 }
 
-impl SeenFields {
-    /// Returns true if `name` matches the proto field name `proto`, either exactly or in lowerCamelCase.
-    pub(super) fn matches(&mut self, name: &str, proto: &str) -> bool {
+impl SeenFields<'_> {
+    /// Marks the field `proto` as read if it has the name. Returns true if it also has a value to read.
+    pub(super) fn matches(&mut self, proto: &str) -> bool {
         self.position += 1;
         assert!(self.position < u64::BITS, "a message with more fields than bits: {proto}");
-        same_name(name, proto)
+        let bit = u64::from(same_name(self.name, proto)) << self.position;
+        self.is_duplicate |= self.read_bits & bit != 0;
+        self.read_bits |= bit;
+        bit != 0 && !self.is_null
     }
 
-    /// Marks the field from the last call to `matches` as read. Fails if it was already read.
-    pub(super) fn mark_read<E: Error>(&mut self, name: &str) -> Result<(), E> {
-        let bit = 1 << self.position;
-        if self.read_bits & bit != 0 {
-            return Err(E::custom(format_args!("duplicate field {name:?}")));
+    pub(super) fn check_unique<E: Error>(&self) -> Result<(), E> {
+        if self.is_duplicate {
+            Err(E::custom(format_args!("duplicate field {:?}", self.name)))
+        } else {
+            Ok(())
         }
-        self.read_bits |= bit;
-        Ok(())
     }
 }
 
@@ -164,21 +162,8 @@ fn lower_camel_case(proto: &str) -> impl Iterator<Item = u8> {
 }
 
 impl<T: Value> Field for T {
-    fn read_named<'de, A: MapAccess<'de>>(
-        &mut self,
-        proto: &str,
-        name: &str,
-        seen: &mut SeenFields,
-        map: &mut A,
-    ) -> Result<bool, A::Error> {
-        if !seen.matches(name, proto) {
-            return Ok(false);
-        }
-        seen.mark_read(name)?;
-        if let Some(value) = map.next_value_seed(ValueSeed::<T>(PhantomData))? {
-            *self = value;
-        }
-        Ok(true)
+    fn slot_named(&mut self, proto: &str, seen: &mut SeenFields<'_>) -> Option<Slot<'_>> {
+        seen.matches(proto).then(|| self.slot())
     }
 
     fn put_named<F: Form>(&self, key: &str, out: &mut Vec<u8>) {
@@ -206,21 +191,14 @@ impl<T: Value> Field for T {
     }
 }
 
-/// Reads a `Value` where serde needs a seed.
-pub(crate) struct ValueSeed<T>(pub(crate) PhantomData<T>);
-
-impl<'de, T: Value> DeserializeSeed<'de> for ValueSeed<T> {
-    type Value = Option<T>;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<T>, D::Error> {
-        T::read(deserializer)
-    }
-}
-
 /// An optional nested message. `Some` is always written, even if the message is empty.
 impl<M: Message + Value> Value for Option<M> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
         Ok(M::read(deserializer)?.map(Some))
+    }
+
+    fn slot(&mut self) -> Slot<'_> {
+        self.get_or_insert_default().slot()
     }
 
     fn is_absent(&self) -> bool {
@@ -262,14 +240,18 @@ pub fn with_item_limit<T>(items_max: usize, decode: impl FnOnce() -> T) -> Optio
     ITEMS_LEFT.replace(Some(usize::MAX)).map(|_| decoded)
 }
 
-fn count_item() -> Option<usize> {
+pub(super) fn count_item() -> Option<usize> {
     ITEMS_LEFT.set(ITEMS_LEFT.get().and_then(|left| left.checked_sub(usize::from(left < usize::MAX))));
     ITEMS_LEFT.get()
 }
 
 impl<T: Value + Default> Value for Vec<T> {
     fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-        deserializer.deserialize_option(ListVisitor(PhantomData))
+        slot::read(deserializer)
+    }
+
+    fn slot(&mut self) -> Slot<'_> {
+        Slot::List(self)
     }
 
     fn is_absent(&self) -> bool {
@@ -319,68 +301,6 @@ impl<T: Value + Default> Value for Vec<T> {
     }
 }
 
-struct ListVisitor<T>(PhantomData<T>);
-
-impl<'de, T: Value> Visitor<'de> for ListVisitor<T> {
-    type Value = Option<Vec<T>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list")
-    }
-
-    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
-        deserializer.deserialize_seq(self)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let mut items = Vec::new();
-        while let Some(item) = list.next_element_seed(ValueSeed::<T>(PhantomData))? {
-            count_item().ok_or_else(|| A::Error::custom("too many items"))?;
-            items.push(item.ok_or_else(|| A::Error::custom("unexpected token null"))?);
-        }
-        Ok(Some(items))
-    }
-}
-
-/// Reads an object, or null. It avoids `deserialize_any`, which would compile a whole JSON parser for each message.
-pub(crate) struct MessageVisitor<M>(pub(crate) PhantomData<M>);
-
-impl<'de, M: Message> Visitor<'de> for MessageVisitor<M> {
-    type Value = Option<M>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object")
-    }
-
-    fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
-        Ok(None)
-    }
-
-    fn visit_some<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
-        deserializer.deserialize_map(self)
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut message, mut seen) = (M::default(), SeenFields::default());
-        while let Some(FieldName(name)) = map.next_key()? {
-            seen.position = 0;
-            if !message.read_member(&name, &mut seen, &mut map)? {
-                map.next_value::<IgnoredAny>()?;
-            }
-        }
-        Ok(Some(message))
-    }
-}
-
-/// A field's name, copied only if it has escapes.
-#[derive(serde::Deserialize)]
-#[serde(transparent)]
-struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
-
 /// The text of an attribute that is a line of a doc comment. Empty for any other attribute.
 macro_rules! doc_line {
     (doc = $text:literal) => {
@@ -412,12 +332,17 @@ macro_rules! message_value {
     ($Name:ty, $schema:expr) => {
         const _: () = {
             use serde::Deserializer;
-            use $crate::rpc::message::{Form, Message, MessageVisitor, Value};
+            use $crate::rpc::message::{Form, Message, Value};
             use $crate::rpc::proto::{self, Malformed, Wire, Writer};
+            use $crate::rpc::slot::{self, Slot};
 
             impl Value for $Name {
                 fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
-                    deserializer.deserialize_option(MessageVisitor(std::marker::PhantomData))
+                    slot::read(deserializer)
+                }
+
+                fn slot(&mut self) -> Slot<'_> {
+                    Slot::Object(self)
                 }
 
                 fn is_absent(&self) -> bool {
@@ -431,10 +356,8 @@ macro_rules! message_value {
                 }
 
                 fn merge(&mut self, wire: Wire<'_>) -> Result<(), Malformed> {
-                    match wire {
-                        Wire::Bytes(message) => proto::merge(self, message),
-                        Wire::Number(_) => Err(Malformed::WrongType),
-                    }
+                    let Wire::Bytes(fields) = wire else { return Err(Malformed::WrongType) };
+                    proto::merge(fields, &mut |number, wire| self.merge_field(number, wire))
                 }
 
                 fn put_wire(&self, number: u32, out: &mut Writer) {
@@ -474,19 +397,16 @@ macro_rules! message {
 
         #[allow(unused_imports, reason = "a message may have no fields")]
         const _: () = {
-            use serde::de::MapAccess;
             use $crate::rpc::message::{Field, Form, Message, SeenFields};
-            use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::{proto::{Malformed, Wire, Writer}, slot::Slot};
 
             #[allow(unused_variables)]
             impl Message for $Name {
-                fn read_member<'de, A: MapAccess<'de>>(
-                    &mut self,
-                    name: &str,
-                    seen: &mut SeenFields,
-                    map: &mut A,
-                ) -> Result<bool, A::Error> {
-                    Ok(false $(|| self.$field.read_named(proto_name!($field $($proto)?), name, seen, map)?)*)
+                fn member_slot(&mut self, seen: &mut SeenFields<'_>) -> Option<Slot<'_>> {
+                    $(if let Some(slot) = self.$field.slot_named(proto_name!($field $($proto)?), seen) {
+                        return Some(slot);
+                    })*
+                    None
                 }
 
                 fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
@@ -525,32 +445,20 @@ macro_rules! oneof {
         }
 
         const _: () = {
-            use serde::de::{Error, MapAccess};
-            use $crate::rpc::message::{Form, Message, SeenFields, ValueSeed, Value};
-            use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::message::{Form, Message, SeenFields, Value};
+            use $crate::rpc::{proto::{Malformed, Wire, Writer}, slot::Slot};
 
             impl Message for $Name {
-                fn read_member<'de, A: MapAccess<'de>>(
-                    &mut self,
-                    name: &str,
-                    seen: &mut SeenFields,
-                    map: &mut A,
-                ) -> Result<bool, A::Error> {
-                    $(
-                        if seen.matches(name, $proto) {
-                            seen.mark_read(name)?;
-                            let value = map.next_value_seed(ValueSeed::<$Type>(std::marker::PhantomData))?;
-                            if let Some(value) = value {
-                                if *self != $Name::None {
-                                    let text = format!("error parsing {name:?}, its oneof is already set");
-                                    return Err(A::Error::custom(text));
-                                }
-                                *self = $Name::$Variant(value);
-                            }
-                            return Ok(true);
-                        }
-                    )*
-                    Ok(false)
+                fn member_slot(&mut self, seen: &mut SeenFields<'_>) -> Option<Slot<'_>> {
+                    let is_set = !matches!(self, $Name::None);
+                    match () {
+                        $(() if seen.matches($proto) => *self = $Name::$Variant(Default::default()),)*
+                        () => return None,
+                    }
+                    Some(match self {
+                        $($Name::$Variant(value) if !is_set => Value::slot(value),)*
+                        _ => Slot::Refused("its oneof is already set"),
+                    })
                 }
 
                 fn put_members<F: Form>(&self, out: &mut Vec<u8>) {
@@ -594,19 +502,12 @@ macro_rules! oneof {
     };
     (@part $Name:ident, $schema:expr) => {
         const _: () = {
-            use serde::de::MapAccess;
             use $crate::rpc::message::{Field, Form, Message, SeenFields};
-            use $crate::rpc::proto::{Malformed, Wire, Writer};
+            use $crate::rpc::{proto::{Malformed, Wire, Writer}, slot::Slot};
 
             impl Field for $Name {
-                fn read_named<'de, A: MapAccess<'de>>(
-                    &mut self,
-                    _: &str,
-                    name: &str,
-                    seen: &mut SeenFields,
-                    map: &mut A,
-                ) -> Result<bool, A::Error> {
-                    Message::read_member(self, name, seen, map)
+                fn slot_named(&mut self, _: &str, seen: &mut SeenFields<'_>) -> Option<Slot<'_>> {
+                    Message::member_slot(self, seen)
                 }
 
                 fn put_named<F: Form>(&self, _: &str, out: &mut Vec<u8>) {

@@ -46,6 +46,7 @@ mod read;
 mod scalar;
 #[doc(hidden)]
 pub mod schema;
+mod slot;
 #[cfg(test)]
 mod tests;
 mod watch;
@@ -68,6 +69,6 @@ pub use maintenance::*;
 #[doc(hidden)]
 pub use message::with_item_limit;
 pub use message::{Form, Message, Value};
-pub use read::{Documents, ParseError, decode};
+pub use read::{Documents, ParseError, decode, decode_into};
 pub use watch::*;
 pub use write::{encode, encode_as, encode_into, integer, key, member, text};

@@ -53,12 +53,19 @@ pub enum Malformed {
 
 pub fn decode<M: Message>(bytes: &[u8]) -> Result<M, Malformed> {
     let mut message = M::default();
-    merge(&mut message, Nested { bytes, depth: 0 })?;
-    Ok(message)
+    decode_into(&mut message, bytes).map(|()| message)
 }
 
-/// Decodes fields into `message`, merging them with the fields that it already has.
-pub(super) fn merge<M: Message>(message: &mut M, from: Nested<'_>) -> Result<(), Malformed> {
+/// Like `decode`, but fills an empty message.
+#[doc(hidden)]
+pub fn decode_into(message: &mut impl Message, bytes: &[u8]) -> Result<(), Malformed> {
+    merge(Nested { bytes, depth: 0 }, &mut |number, wire| message.merge_field(number, wire))
+}
+
+type MergeField<'a> = &'a mut dyn FnMut(u32, Wire<'_>) -> Result<bool, Malformed>;
+
+/// Passes each field to `merge_field`. It is not generic, so that it is compiled once.
+pub(super) fn merge(from: Nested<'_>, merge_field: MergeField<'_>) -> Result<(), Malformed> {
     if from.depth == DEPTH_MAX {
         return Err(Malformed::TooDeep);
     }
@@ -83,7 +90,7 @@ pub(super) fn merge<M: Message>(message: &mut M, from: Nested<'_>) -> Result<(),
             }
             _ => return Err(Malformed::WrongType),
         };
-        message.merge_field(number, wire)?;
+        merge_field(number, wire)?;
     }
     Ok(())
 }

@@ -2,10 +2,10 @@
 
 use std::marker::PhantomData;
 
-use serde::de::IgnoredAny;
-use serde_json::{Deserializer, de::SliceRead, error::Category};
+use serde::de::{Deserializer as _, IgnoredAny};
+use serde_json::{Deserializer, error::Category};
 
-use super::{Message, Value};
+use super::{Message, Value, slot::Slot};
 
 /// Why a document is not a message. The text is close to protobuf-go's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,14 @@ impl ParseError {
 
 /// Decodes a JSON body. An empty body is an empty message. Anything after the first object is ignored.
 pub fn decode<M: Message + Value>(body: &[u8]) -> Result<M, ParseError> {
-    Documents::new(body).next().unwrap_or_else(|| Ok(M::default()))
+    let mut message = M::default();
+    decode_into(&mut message, body).map(|()| message)
+}
+
+/// Like `decode`, but fills an empty message.
+#[doc(hidden)]
+pub fn decode_into(message: &mut impl Value, mut body: &[u8]) -> Result<(), ParseError> {
+    read_next(&mut body, message.slot()).unwrap_or(Ok(()))
 }
 
 /// Iterates over concatenated JSON messages, which whitespace may separate. Stops after the first error.
@@ -56,23 +63,20 @@ impl<M: Message + Value> Iterator for Documents<'_, M> {
     type Item = Result<M, ParseError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut message = None;
-        let result = read_next(&mut self.rest, &mut |json| M::read(json).map(|read| message = read))?;
-        Some(result.map(|()| message.unwrap_or_default()))
+        let mut message = M::default();
+        let result = read_next(&mut self.rest, message.slot())?;
+        Some(result.map(|()| message))
     }
 }
 
-/// Passes the next object to `read`. It is not generic, so that it is compiled once. An error leaves `rest` empty.
-fn read_next(
-    rest: &mut &[u8],
-    read: &mut dyn FnMut(&mut Deserializer<SliceRead<'_>>) -> serde_json::Result<()>,
-) -> Option<Result<(), ParseError>> {
+/// Reads the next object. It is not generic, so that it is compiled once. An error leaves `rest` empty.
+fn read_next(rest: &mut &[u8], slot: Slot<'_>) -> Option<Result<(), ParseError>> {
     let text = std::mem::take(rest).trim_ascii_start();
     if *text.first()? != b'{' {
         return Some(Err(ParseError::unexpected_token(first_token(text))));
     }
     let mut json = Deserializer::from_slice(text);
-    let result = read(&mut json).map_err(|error| ParseError::from_json(&error));
+    let result = json.deserialize_map(slot).map_err(|error| ParseError::from_json(&error));
     Some(result.map(|()| *rest = &text[json.into_iter::<IgnoredAny>().byte_offset()..]))
 }
 

@@ -251,7 +251,7 @@ fn refusals_say_what_and_where() {
         ("\"x\" ", "proto: syntax error (line 1:1): unexpected token \"x\""),
         (r#"{"key":"#, "unexpected EOF"),
         (r#"{"limit":"abc"}"#, "proto: (line 1:14): invalid value for int64 field: \"abc\""),
-        (r#"{"key":"YQ==","key":"YQ=="}"#, "proto: (line 1:19): duplicate field \"key\""),
+        (r#"{"key":"YQ==","key":"YQ=="}"#, "proto: (line 1:20): duplicate field \"key\""),
     ];
     for (body, wanted) in cases {
         assert_eq!(range(body).map_err(|error| error.to_string()), Err(wanted.to_owned()), "{body}");

@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::types::Revision;
 use solder_core::store::RevRecord;
 
@@ -101,7 +101,7 @@ impl BoardEntry {
         let from_v0_1 = self.list.iter().flat_map(BoardList::v0_1_devices).map(|(name, _)| name);
         let entry = self.devices.keys().map(String::as_str);
         let from_v0_1 = from_v0_1.filter(|name| name.len() < super::ListedLine::DEVICE_BYTES_MAX);
-        let names: BTreeSet<&str> = entry.chain(listed).chain(from_v0_1).collect();
+        let names: BTreeSet<&str> = entry.chain(listed).chain(from_v0_1).gather();
         names.into_iter().map(|name| DeviceName::new(board, name)).collect()
     }
 

@@ -11,6 +11,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use solder_base::collections::CompactSort as _;
 use solder_base::types::{Command, LeaseId, LeaseRemaining, Term};
 
 use super::{LeaseChange, Options, REVOKE_INTERVAL, queue::DeadlineQueue};
@@ -301,7 +302,7 @@ impl Lessor {
     /// All leases, in order of expiry.
     pub fn ids(&self) -> Vec<LeaseId> {
         let mut all: Vec<_> = self.leases.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
-        all.sort_unstable();
+        all.compact_sort();
         all.into_iter().map(|(_, id)| id).collect()
     }
 }

@@ -332,10 +332,7 @@ impl Node {
             RoleState::Leader(leader) if term == own_term => {
                 let members = &self.members;
                 let is_new = leader.proposals.insert(id, |origin| members.latest().contains(origin));
-                match is_new {
-                    true => self.handle(from, id, request),
-                    false => return,
-                }
+                if is_new { self.handle(from, id, request) } else { return }
             }
             _ => return self.reject(from, id, RejectReason::NotLeader, is_read),
         };

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use solder_base::collections::Gather;
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, NodeId, PRIVATE_PREFIX, RangeAt, RangeRequest};
 
 use super::{Block, BlockReader, Head, SnapshotError, open_read_only};
@@ -33,7 +34,7 @@ pub struct InternalKey {
 
 impl InternalKeys {
     pub fn new(rows: Vec<InternalKey>, mut leases: Vec<(LeaseId, Lease)>) -> InternalKeys {
-        let used: BTreeSet<LeaseId> = rows.iter().map(|row| row.lease).collect();
+        let used: BTreeSet<LeaseId> = rows.iter().map(|row| row.lease).gather();
         leases.retain(|(id, _)| used.contains(id));
         InternalKeys { rows, leases }
     }

@@ -19,6 +19,8 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
+use solder_base::collections::Gather;
+
 use super::format;
 
 /// The initial number of keys per segment, which is also how many keys must be scanned at each end of a range. The
@@ -41,7 +43,7 @@ pub(super) struct CountCache {
 
 impl Default for CountCache {
     fn default() -> CountCache {
-        let segments = BTreeMap::from([(Box::default(), None)]);
+        let segments = [(Box::default(), None)].into_iter().gather();
         CountCache { segments, bytes: 0, stride: STRIDE }
     }
 }

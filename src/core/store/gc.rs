@@ -14,9 +14,8 @@
 //! `revs` holds one record per change, in order of revision. `keys` lists each key's versions under the encoded key,
 //! its *prefix*. A *transfer* copies the records to another board in slices.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
+use solder_base::collections::VecMap;
 use solder_base::types::{Bug, Bugs, KeyRev, Revision};
 
 use super::versions::{self, Versions};
@@ -74,8 +73,8 @@ pub struct TransferId(pub u64);
 #[derive(Debug, Default)]
 pub(super) struct Pins {
     pub(super) last: u64,
-    pub(super) revisions: BTreeMap<PinId, Revision>,
-    pub(super) transfers: BTreeMap<TransferId, KeyRev>,
+    pub(super) revisions: VecMap<PinId, Revision>,
+    pub(super) transfers: VecMap<TransferId, KeyRev>,
 }
 
 /// One slice of GC.

@@ -1,12 +1,12 @@
 //! An exclusive file lock, which only one process can hold at a time.
 
-use std::{fs::File, io, ops::Deref};
+use std::{fs::File, io};
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 /// Holds an exclusive `flock` on a file until it is dropped.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub struct FileLock(File);
 
 impl FileLock {
@@ -17,14 +17,6 @@ impl FileLock {
             Err(Errno::WOULDBLOCK) => Ok(Err(file)),
             Err(error) => Err(error.into()),
         }
-    }
-}
-
-impl Deref for FileLock {
-    type Target = File;
-
-    fn deref(&self) -> &File {
-        &self.0
     }
 }
 

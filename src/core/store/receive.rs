@@ -20,6 +20,7 @@
 //! last message, with everything else: the applied entry, the members, leases and alarms.
 
 use serde::{Deserialize, Serialize};
+use solder_base::collections::Gather;
 use solder_base::types::{EntryId, KeyRev, LeaseId};
 
 use super::gc::GcProgress;
@@ -205,7 +206,7 @@ fn state_of(tail: &TransferTail) -> StoreState {
         compacted: tail.compacted,
         hash: tail.state_hash,
         membership: tail.membership.clone(),
-        alarms: tail.alarms.iter().copied().collect(),
+        alarms: tail.alarms.iter().copied().gather(),
         leases: tail.leases.len() as u32,
     }
 }

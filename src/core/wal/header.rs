@@ -26,6 +26,7 @@
 //! The random seed ensures that neither stale data from an earlier use of the file nor bytes that a client puts into a
 //! value can pass as a valid batch.
 
+use solder_base::collections::Gather;
 use solder_base::types::{ClusterId, EntryId, HardState, Membership, NodeId, Term};
 
 use super::format::{BLOCK, VERSION, VERSION_MIN, crc, u16_at, u32_at, u64_at};
@@ -109,8 +110,8 @@ impl SegmentHeader {
         let vote = NodeId(u64_at(block, 72));
         let (voters, learners) = (u16_at(block, 88).into(), u16_at(block, 90).into());
         let mut ids = block[IDS_OFFSET..].chunks_exact(8).take(IDS_MAX).map(|id| NodeId(u64_at(id, 0)));
-        let voters = ids.by_ref().take(voters).collect();
-        let learners = ids.take(learners).collect();
+        let voters = ids.by_ref().take(voters).gather();
+        let learners = ids.take(learners).gather();
         SegmentHeader {
             version: u32_at(block, 8),
             sequence: u64_at(block, 16),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{or, race, yield_now};
 use smol::channel::Sender;
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::logging;
 use solder_base::signal::{Job, finished, first_finished, sleep_until, unblock};
 use solder_base::types::{Bugs, scaled_timeout};
@@ -28,12 +28,11 @@ use super::handle::{
     AgentInbox, AgentRequest, CommandError, CommandReply, CommandSender, LevelMask, LocalCommand,
 };
 use super::hardware::{EdgeChange, sensor_names};
-use super::lines::OpenLines;
-use super::pigpio_pwm::PulseConfig;
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
 use super::state_files::StateFiles;
 use super::sync::{self, KeySnapshot};
 use super::{history, key_migration};
+use super::{lines::OpenLines, pigpio_pwm::PulseConfig};
 use crate::programs::ProgramRunner;
 
 /// The state keys of a device expire this long after its board goes offline.
@@ -136,7 +135,7 @@ impl DeviceAgent {
             started: Instant::now(),
             clock: ClockMonitor::new(&settings),
             controller: Controller::new(config, &plan.rows, local, &durable),
-            configured: settings.devices.keys().cloned().collect(),
+            configured: settings.devices.keys().cloned().gather(),
             devices: settings.devices,
             lines,
             programs: ProgramRunner(settings.command_socket),

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_control::device::{BoardList, DEVICES, DeviceName, KeyPart};
 
 /// The device names of each board that has a list. `None`: the list does not name its devices.
@@ -15,7 +15,7 @@ pub type DevicesByBoard = VecMap<String, Option<BTreeSet<String>>>;
 
 /// The names of the devices in a list, for `DevicesByBoard`.
 pub fn names(list: &BoardList) -> Option<BTreeSet<String>> {
-    list.devices.as_ref().map(|devices| devices.keys().cloned().collect())
+    list.devices.as_ref().map(|devices| devices.keys().cloned().gather())
 }
 
 /// Returns a message with a suggested fix for each wire that has a missing end. Each wire is given as

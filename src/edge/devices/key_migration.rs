@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::{cell::Cell, rc::Rc};
 
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::types::{Error, KeyRange, Revision};
 use solder_control::device::{DEVICES, DeviceName, KeyPart};
 use solder_core::store::RevRecord;
@@ -52,7 +52,7 @@ async fn read(cluster: &Cluster) -> Result<(Vec<RevRecord>, Revision), Error> {
 }
 
 fn other_member_names(cluster: &Cluster) -> BTreeSet<String> {
-    cluster.named_members().into_iter().filter(|(id, _)| *id != cluster.id()).map(|(_, name)| name).collect()
+    cluster.named_members().into_iter().filter(|(id, _)| *id != cluster.id()).map(|(_, name)| name).gather()
 }
 
 impl KeyMigration {

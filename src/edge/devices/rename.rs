@@ -22,7 +22,7 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::collections::{CompactSort as _, VecMap};
+use solder_base::collections::{CompactSort as _, Gather, VecMap};
 use solder_base::types::{
     Bytes, Compare, CompareResult, CompareValue, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest,
 };
@@ -124,7 +124,7 @@ impl<'a> NameMapping<'a> {
             other => other == member,
         };
         let boards = lists.keys().copied().chain(identity.former_name).chain([identity.board]);
-        let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).collect();
+        let boards: BTreeSet<&str> = boards.filter(|board| is_ours(board)).gather();
         let names = VecMap::from([(identity.board, VecMap::new())]);
         let mut mapping = NameMapping { identity, names, lists: VecMap::new() };
         for board in boards {
@@ -173,7 +173,7 @@ impl<'a> NameMapping<'a> {
         // Follow each chain of renames, such as a -> b -> c. It is unambiguous if its first name is no longer in use
         // and its last name was not in use before. Otherwise the whole chain is dropped. A swap has no first name, so
         // it always stays.
-        let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).collect();
+        let targets: BTreeSet<String> = next.values().map(|(new, _)| new.clone()).gather();
         let chain_starts: Vec<_> = next.keys().filter(|name| !targets.contains(*name)).cloned().collect();
         for first in chain_starts {
             let mut chain = vec![first.clone()];
@@ -223,7 +223,8 @@ impl<'a> NameMapping<'a> {
     fn apply<'r>(&self, rows: &'r [RevRecord]) -> MovedRows<'r> {
         // A device may have commands under several of its names. The newest one is inserted last.
         let commands = rows.iter().filter_map(|row| Some((row.rev.main, DeviceName::from_key(&row.key)?)));
-        let commands = BTreeSet::from_iter(commands.filter(|(_, (_, part))| *part == KeyPart::Set));
+        let mut commands = Vec::from_iter(commands.filter(|(_, (_, part))| *part == KeyPart::Set));
+        commands.compact_sort();
         let commanded =
             commands.into_iter().map(|(at, (device, _))| (self.current_name(&device, at), device)).collect();
         let mut after = MovedRows::new();
@@ -291,7 +292,7 @@ impl<'a> NameMapping<'a> {
         // Sorted by key, `reason` is written before `set`, as in reports.
         let mut puts = VecMap::from([(BoardList::key(own_board), list)]);
         let mut deleted =
-            BTreeSet::from_iter(rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)));
+            rows.iter().map(|row| &row.key).filter(|key| !after.contains_key(*key)).gather::<BTreeSet<_>>();
         for (key, row) in after.iter().filter(|(key, row)| **key != row.key) {
             let Some((device, part)) = DeviceName::from_key(key) else { continue };
             match part {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::or;
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::signal::{Signal, returning, within};
 use solder_base::types::{Error, KeyRange, LeaseId};
 use solder_control::device::{ChangeSet, DEVICES, DeviceRegistry, Report};
@@ -217,8 +217,8 @@ impl View {
 
 fn all_changed(registry: &DeviceRegistry) -> ChangeSet {
     ChangeSet {
-        devices: registry.devices().map(|(name, _)| name).collect(),
-        boards: registry.boards().map(|(name, _)| name.to_owned()).collect(),
+        devices: registry.devices().map(|(name, _)| name).gather(),
+        boards: registry.boards().map(|(name, _)| name.to_owned()).gather(),
     }
 }
 

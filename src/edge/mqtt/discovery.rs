@@ -8,7 +8,7 @@
 //! A *component* describes one entity in the config. Its *platform* is its type, such as `switch` or `sensor`.
 
 use serde_json::{Map, Value, json};
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_control::device::{DeviceKind, DeviceName, DeviceState, Label};
 
 use super::classes;
@@ -107,7 +107,7 @@ pub(super) fn components(
         };
         spec.entities(&device).into_iter().map(component).collect::<Vec<_>>()
     };
-    devices.iter().flat_map(device_components).collect()
+    devices.iter().flat_map(device_components).gather()
 }
 
 /// Builds one component: the fields that all platforms share, overridden by the platform-specific fields.

@@ -20,7 +20,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use serde_json::{Map, Value, json};
-use solder_base::collections::{CompactSort as _, VecMap};
+use solder_base::collections::{CompactSort as _, Gather, VecMap};
 use solder_control::device::{
     BoardList, ChangeSet, DeviceKind, DeviceName, DeviceRegistry, DeviceState, Health, ListedDevice, UNKNOWN,
 };
@@ -113,9 +113,9 @@ impl Reconciler {
         self.is_complete = is_complete;
         let known = self.boards.iter().flat_map(|(board, devices)| devices_of(board, devices.keys()));
         let listed = registry.boards().flat_map(|(board, list)| devices_of(board, listed(list).keys()));
-        let devices = known.chain(listed).chain(registry.devices().map(|(name, _)| name)).collect();
+        let devices = known.chain(listed).chain(registry.devices().map(|(name, _)| name)).gather();
         let boards =
-            registry.boards().map(|(board, _)| board.to_owned()).chain(self.boards.keys().cloned()).collect();
+            registry.boards().map(|(board, _)| board.to_owned()).chain(self.boards.keys().cloned()).gather();
         // Clearing the entity specs makes `update` compare every config with the retained config.
         self.boards.clear();
         let mut messages = self.update(registry, &ChangeSet { devices, boards });
@@ -133,7 +133,7 @@ impl Reconciler {
     pub(super) fn update(&mut self, registry: &DeviceRegistry, changed: &ChangeSet) -> Vec<Message> {
         let known = changed.boards.iter().filter_map(|board| Some((board, self.boards.get(board)?)));
         let known = known.flat_map(|(board, devices)| devices_of(board, devices.keys()));
-        let names: BTreeSet<DeviceName> = known.chain(changed.devices.iter().cloned()).collect();
+        let names: BTreeSet<DeviceName> = known.chain(changed.devices.iter().cloned()).gather();
         let unlisted_boards = offline_v0_1(registry);
         let mut removed = Vec::new();
         // Each affected board, and whether a spec was added, changed or removed, so that its config may differ.
@@ -276,7 +276,7 @@ impl Reconciler {
             (discovery::topic(&self.ids, board), self.boards.get(board).and_then(discovery::area));
         if !removed.is_empty() {
             let stubs = removed.iter().map(|(key, platform)| (key.clone(), json!({ "platform": platform })));
-            let with_stubs = components.clone().into_iter().chain(stubs).collect();
+            let with_stubs = components.clone().into_iter().chain(stubs).gather();
             self.put(topic.clone(), &discovery::config(&self.ids, board, area.as_deref(), &with_stubs));
         }
         self.put(topic, &discovery::config(&self.ids, board, area.as_deref(), components));
@@ -319,7 +319,7 @@ impl Reconciler {
             Topic::Device(name, TopicPart::Availability) => Some(&name.board),
             _ => None,
         });
-        let ours: BTreeSet<&String> = ours.collect();
+        let ours: BTreeSet<&String> = ours.gather();
         let may_remove = |board: &String| {
             !unlisted_boards.contains(&**board) && (ours.contains(board) || self.boards.contains_key(board))
         };
@@ -378,7 +378,7 @@ fn offline_v0_1(registry: &DeviceRegistry) -> BTreeSet<&str> {
     let is_offline_v0_1 = |board: &str, list: Option<&BoardList>| {
         list.is_some_and(|list| list.devices.is_none()) && !registry.is_online(board)
     };
-    registry.boards().filter(|(board, list)| is_offline_v0_1(board, *list)).map(|(board, _)| board).collect()
+    registry.boards().filter(|(board, list)| is_offline_v0_1(board, *list)).map(|(board, _)| board).gather()
 }
 
 /// Returns a device's state, or `None` if it was removed.
@@ -398,7 +398,7 @@ fn state(registry: &DeviceRegistry, name: &DeviceName) -> Option<DeviceState> {
 fn attributes(state: &DeviceState) -> String {
     let texts = [("reason", &state.reason), ("since", &state.since), ("by", &state.by)];
     let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
-    let mut fields: Map<String, Value> = texts.map(|(name, text)| (name.to_owned(), json!(text))).collect();
+    let mut fields: Map<String, Value> = texts.map(|(name, text)| (name.to_owned(), json!(text))).gather();
     fields.extend(state.wanted.as_ref().map(|wanted| ("wanted".to_owned(), json!(wanted))));
     Value::Object(fields).to_string()
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::signal::{join_all, sleep_until};
 use solder_base::{system::is_own_address, types::KeyRange};
 use solder_node::mdns::{self, SharedNames};
@@ -71,7 +71,7 @@ async fn filter_conflicts(cluster: &Cluster, healthy: &HealthyNames, published: 
 }
 
 fn mdns_names(services: &BTreeSet<String>) -> BTreeSet<String> {
-    services.iter().map(|name| format!("{name}.local")).collect()
+    services.iter().map(|name| format!("{name}.local")).gather()
 }
 
 /// Looks up the owners of these names, several at a time, because each lookup waits for answers that may never come.

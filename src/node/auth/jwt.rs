@@ -1,18 +1,15 @@
 //! JSON Web Tokens with etcd's claims: `{"username":"alice","revision":7,"exp":1793500000}`. Any member that has the
-//! key can verify a token, so tokens are not stored. `jsonwebtoken` handles the format, and `ring` the signatures.
+//! key can verify a token, so tokens are not stored.
+//!
+//! A token is `HEADER.CLAIMS.SIGNATURE`, each part in base64url (RFC 7515). The settings choose the signature algorithm,
+//! never the token, and nothing in a token is parsed before `ring` has verified its signature.
 
-use std::{sync::Once, time::Duration};
+use std::time::{Duration, SystemTime};
 
-use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
-use jsonwebtoken::dangerous::insecure_decode_claims;
-use jsonwebtoken::errors::Error;
-use jsonwebtoken::{
-    Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation, decode, encode,
-};
-use ring::signature::{EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
-use ring::{hmac, rand::SystemRandom, signature as ring_signature};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
+use ring::signature::{self as sig, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
+use ring::{hmac, rand::SystemRandom};
 use serde::{Deserialize, Serialize};
-use signature::{Signer, Verifier};
 
 /// The configuration for signing and verifying tokens.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
@@ -31,10 +28,17 @@ pub struct JwtKeys {
 
 /// Issues and verifies tokens.
 pub struct Jwt {
-    method: Algorithm,
-    encoding_key: Option<EncodingKey>,
-    decoding_key: DecodingKey,
-    ttl: Duration,
+    keys: JwtKeys,
+    method: Method,
+    /// The public key, or the shared secret.
+    verifying_key: Vec<u8>,
+}
+
+#[derive(Clone, Copy)]
+enum Method {
+    Hmac(hmac::Algorithm),
+    Ecdsa(&'static sig::EcdsaSigningAlgorithm, &'static sig::EcdsaVerificationAlgorithm),
+    Rsa(&'static dyn sig::RsaEncoding, &'static sig::RsaParameters),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -49,33 +53,21 @@ struct Claims {
 impl Jwt {
     /// The error is one line that says what is wrong with the keys.
     pub fn new(keys: &JwtKeys) -> Result<Jwt, String> {
-        static INSTALLED: Once = Once::new();
-        INSTALLED.call_once(|| RING.install_default().expect("nothing else in this process uses the crate"));
-        let method = parse_method(&keys.method)?;
+        let method = Method::parse(&keys.method)?;
         let private = keys.private.as_deref();
-        let (encoding_key, decoding_key) = match method.family() {
-            AlgorithmFamily::Hmac => {
-                let secret =
-                    private.ok_or("priv-key is missing. Set it to the file that contains the secret")?;
-                let text = |error: Error| error.to_string();
-                let encoding_key = EncodingKey::from_secret(secret).map_err(text)?;
-                (Some(encoding_key), DecodingKey::from_secret(secret).map_err(text)?)
+        let verifying_key = if let Method::Hmac(_) = method {
+            let secret = private.ok_or("priv-key is missing. Set it to the file that contains the secret")?;
+            if secret.is_empty() {
+                return Err("priv-key is empty. Write the secret to that file".into());
             }
-            family => {
-                let derived = private.map(|private| derive_public_key(method, private)).transpose()?;
-                let public = keys.public.clone().or(derived);
-                let public =
-                    public.ok_or("pub-key is missing. Set it to the file that contains the public key")?;
-                match family {
-                    AlgorithmFamily::Rsa => {
-                        (private.map(EncodingKey::from_rsa_der), DecodingKey::from_rsa_der(&public))
-                    }
-                    _ => (private.map(EncodingKey::from_ec_der), DecodingKey::from_ec_der(&public)),
-                }
-            }
+            secret.to_vec()
+        } else {
+            let derived = private.map(|private| method.public_key(private)).transpose()?;
+            let public = keys.public.clone().or(derived);
+            public.ok_or("pub-key is missing. Set it to the file that contains the public key")?
         };
-        let jwt = Jwt { method, encoding_key, decoding_key, ttl: keys.ttl };
-        if jwt.encoding_key.is_some() {
+        let jwt = Jwt { keys: keys.clone(), method, verifying_key };
+        if private.is_some() {
             let far_future = Duration::from_secs(u64::from(u32::MAX));
             let token = jwt
                 .issue("", 0, far_future)
@@ -87,34 +79,86 @@ impl Jwt {
 
     /// Issues a token. `now` is the Unix time. With an RSA key, this is slow on a small board.
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
-        let key = self.encoding_key.as_ref();
+        let key = self.keys.private.as_ref();
         let key = key.ok_or("this board has no priv-key to sign tokens. Log in to another member")?;
-        let claims = Claims { username: user.to_owned(), revision, exp: (now + self.ttl).as_secs() };
-        encode(&Header::new(self.method), &claims, key).map_err(|error| error.to_string())
+        let claims = Claims { username: user.to_owned(), revision, exp: (now + self.keys.ttl).as_secs() };
+        let claims = serde_json::to_vec(&claims).map_err(|error| error.to_string())?;
+        let header = format!(r#"{{"typ":"JWT","alg":"{}"}}"#, self.keys.method);
+        let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
+        let signature = self.method.sign(key, message.as_bytes())?;
+        Ok(format!("{message}.{}", BASE64.encode(signature)))
     }
 
     /// Verifies a token and returns its user and auth revision. Returns `None` if it is invalid or has expired.
     pub fn verify(&self, token: &str) -> Option<(String, u64)> {
-        let validation = Validation { leeway: 0, ..Validation::new(self.method) };
-        let claims = decode::<Claims>(token, &self.decoding_key, &validation).ok()?.claims;
-        Some((claims.username, claims.revision))
+        let (message, signature) = token.rsplit_once('.')?;
+        self.method.verify(&self.verifying_key, message.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
+        Jwt::decode_verified(token, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
     }
 
     /// Like `verify`, but skips the signature check, which takes a small board milliseconds.
     /// Use it only for a token that `verify` has already verified.
     pub fn decode_verified(token: &str, now: Duration) -> Option<(String, u64)> {
-        let claims: Claims = insecure_decode_claims(token).ok()?;
+        let (_header, claims) = token.rsplit_once('.')?.0.split_once('.')?;
+        let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
         (claims.exp > now.as_secs()).then_some((claims.username, claims.revision))
     }
 }
 
 const METHOD_ADVICE: &str = "Use ES256, ES384, or RS, PS or HS followed by 256, 384 or 512";
 
-fn parse_method(name: &str) -> Result<Algorithm, String> {
-    match name.parse() {
-        Ok(method) if method != Algorithm::EdDSA => Ok(method),
-        _ if name.is_empty() => Err(format!("sign-method is missing. {METHOD_ADVICE}")),
-        _ => Err(format!("unknown sign-method {name:?}. {METHOD_ADVICE}")),
+impl Method {
+    fn parse(name: &str) -> Result<Method, String> {
+        Ok(match name {
+            "HS256" => Method::Hmac(hmac::HMAC_SHA256),
+            "HS384" => Method::Hmac(hmac::HMAC_SHA384),
+            "HS512" => Method::Hmac(hmac::HMAC_SHA512),
+            "ES256" => Method::Ecdsa(&sig::ECDSA_P256_SHA256_FIXED_SIGNING, &sig::ECDSA_P256_SHA256_FIXED),
+            "ES384" => Method::Ecdsa(&sig::ECDSA_P384_SHA384_FIXED_SIGNING, &sig::ECDSA_P384_SHA384_FIXED),
+            "RS256" => Method::Rsa(&sig::RSA_PKCS1_SHA256, &sig::RSA_PKCS1_2048_8192_SHA256),
+            "RS384" => Method::Rsa(&sig::RSA_PKCS1_SHA384, &sig::RSA_PKCS1_2048_8192_SHA384),
+            "RS512" => Method::Rsa(&sig::RSA_PKCS1_SHA512, &sig::RSA_PKCS1_2048_8192_SHA512),
+            "PS256" => Method::Rsa(&sig::RSA_PSS_SHA256, &sig::RSA_PSS_2048_8192_SHA256),
+            "PS384" => Method::Rsa(&sig::RSA_PSS_SHA384, &sig::RSA_PSS_2048_8192_SHA384),
+            "PS512" => Method::Rsa(&sig::RSA_PSS_SHA512, &sig::RSA_PSS_2048_8192_SHA512),
+            "" => return Err(format!("sign-method is missing. {METHOD_ADVICE}")),
+            _ => return Err(format!("unknown sign-method {name:?}. {METHOD_ADVICE}")),
+        })
+    }
+
+    fn public_key(self, private: &[u8]) -> Result<Vec<u8>, String> {
+        Ok(match self {
+            Method::Ecdsa(algorithm, _) => ecdsa_key_pair(algorithm, private)?.public_key().as_ref().to_vec(),
+            _ => rsa_key_pair(private)?.public_key().as_ref().to_vec(),
+        })
+    }
+
+    fn sign(self, key: &[u8], message: &[u8]) -> Result<Vec<u8>, String> {
+        let random = SystemRandom::new();
+        match self {
+            Method::Hmac(algorithm) => {
+                Ok(hmac::sign(&hmac::Key::new(algorithm, key), message).as_ref().to_vec())
+            }
+            Method::Ecdsa(algorithm, _) => {
+                let signature = ecdsa_key_pair(algorithm, key)?.sign(&random, message);
+                Ok(signature.map_err(|_| "cannot generate random numbers")?.as_ref().to_vec())
+            }
+            Method::Rsa(padding, _) => {
+                let key = rsa_key_pair(key)?;
+                let mut signature = vec![0; key.public().modulus_len()];
+                key.sign(padding, &random, message, &mut signature)
+                    .map_err(|_| "the RSA key is too small")?;
+                Ok(signature)
+            }
+        }
+    }
+
+    fn verify(self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), ring::error::Unspecified> {
+        match self {
+            Method::Hmac(algorithm) => hmac::verify(&hmac::Key::new(algorithm, key), message, signature),
+            Method::Ecdsa(_, algorithm) => UnparsedPublicKey::new(algorithm, key).verify(message, signature),
+            Method::Rsa(_, parameters) => UnparsedPublicKey::new(parameters, key).verify(message, signature),
+        }
     }
 }
 
@@ -124,112 +168,13 @@ fn rsa_key_pair(private: &[u8]) -> Result<RsaKeyPair, String> {
         .map_err(|error| format!("priv-key is not a usable RSA key: {error}"))
 }
 
-fn ecdsa_key_pair(method: Algorithm, private: &[u8]) -> Result<EcdsaKeyPair, String> {
-    let algorithm = match method {
-        Algorithm::ES256 => &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING,
-        _ => &ring_signature::ECDSA_P384_SHA384_FIXED_SIGNING,
-    };
-    EcdsaKeyPair::from_pkcs8(algorithm, private, &SystemRandom::new()).map_err(|error| {
+fn ecdsa_key_pair(method: &'static sig::EcdsaSigningAlgorithm, key: &[u8]) -> Result<EcdsaKeyPair, String> {
+    EcdsaKeyPair::from_pkcs8(method, key, &SystemRandom::new()).map_err(|error| {
         format!(
-            "priv-key is not an {method:?} key in PKCS #8 format: {error}. Convert it with `openssl \
-            pkcs8 -topk8 -nocrypt`"
+            "priv-key is not a PKCS #8 key for this sign-method: {error}. Convert it with `openssl pkcs8 \
+            -topk8 -nocrypt`"
         )
     })
-}
-
-fn derive_public_key(method: Algorithm, private: &[u8]) -> Result<Vec<u8>, String> {
-    Ok(match method.family() {
-        AlgorithmFamily::Rsa => rsa_key_pair(private)?.public_key().as_ref().to_vec(),
-        _ => ecdsa_key_pair(method, private)?.public_key().as_ref().to_vec(),
-    })
-}
-
-static RING: CryptoProvider = CryptoProvider {
-    signer_factory: |method, key| Ok(Box::new(RingSigner(*method, key.clone()))),
-    verifier_factory: |method, key| Ok(Box::new(RingVerifier(*method, key.try_get_as_bytes()?.to_vec()))),
-    key_utils: KeyUtils::new_unimplemented(),
-};
-
-struct RingSigner(Algorithm, EncodingKey);
-
-impl RingSigner {
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, String> {
-        let (method, key) = (self.0, self.1.as_bytes());
-        let random = SystemRandom::new();
-        let padding: &dyn ring_signature::RsaEncoding = match method {
-            Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512 => {
-                let key = hmac::Key::new(hmac_algorithm(method), key);
-                return Ok(hmac::sign(&key, message).as_ref().to_vec());
-            }
-            Algorithm::ES256 | Algorithm::ES384 => {
-                let signed = ecdsa_key_pair(method, key)?.sign(&random, message);
-                return signed
-                    .map(|signed| signed.as_ref().to_vec())
-                    .map_err(|_| "cannot generate random numbers".into());
-            }
-            Algorithm::RS256 => &ring_signature::RSA_PKCS1_SHA256,
-            Algorithm::RS384 => &ring_signature::RSA_PKCS1_SHA384,
-            Algorithm::RS512 => &ring_signature::RSA_PKCS1_SHA512,
-            Algorithm::PS256 => &ring_signature::RSA_PSS_SHA256,
-            Algorithm::PS384 => &ring_signature::RSA_PSS_SHA384,
-            Algorithm::PS512 => &ring_signature::RSA_PSS_SHA512,
-            method => return Err(format!("{method:?} is not supported")),
-        };
-        let key = rsa_key_pair(key)?;
-        let mut signed = vec![0; key.public().modulus_len()];
-        key.sign(padding, &random, message, &mut signed).map_err(|_| "the RSA key is too small")?;
-        Ok(signed)
-    }
-}
-
-fn hmac_algorithm(method: Algorithm) -> hmac::Algorithm {
-    match method {
-        Algorithm::HS384 => hmac::HMAC_SHA384,
-        Algorithm::HS512 => hmac::HMAC_SHA512,
-        _ => hmac::HMAC_SHA256,
-    }
-}
-
-impl Signer<Vec<u8>> for RingSigner {
-    fn try_sign(&self, message: &[u8]) -> Result<Vec<u8>, signature::Error> {
-        self.sign(message).map_err(signature::Error::from_source)
-    }
-}
-
-impl JwtSigner for RingSigner {
-    fn algorithm(&self) -> Algorithm {
-        self.0
-    }
-}
-
-struct RingVerifier(Algorithm, Vec<u8>);
-
-impl Verifier<Vec<u8>> for RingVerifier {
-    fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), signature::Error> {
-        let algorithm: &'static dyn ring_signature::VerificationAlgorithm = match self.0 {
-            method @ (Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) => {
-                let key = hmac::Key::new(hmac_algorithm(method), &self.1);
-                return hmac::verify(&key, message, signed).map_err(|_| signature::Error::new());
-            }
-            Algorithm::ES256 => &ring_signature::ECDSA_P256_SHA256_FIXED,
-            Algorithm::ES384 => &ring_signature::ECDSA_P384_SHA384_FIXED,
-            Algorithm::RS256 => &ring_signature::RSA_PKCS1_2048_8192_SHA256,
-            Algorithm::RS384 => &ring_signature::RSA_PKCS1_2048_8192_SHA384,
-            Algorithm::RS512 => &ring_signature::RSA_PKCS1_2048_8192_SHA512,
-            Algorithm::PS256 => &ring_signature::RSA_PSS_2048_8192_SHA256,
-            Algorithm::PS384 => &ring_signature::RSA_PSS_2048_8192_SHA384,
-            Algorithm::PS512 => &ring_signature::RSA_PSS_2048_8192_SHA512,
-            _ => return Err(signature::Error::new()),
-        };
-        let key = UnparsedPublicKey::new(algorithm, &self.1);
-        key.verify(message, signed).map_err(|_| signature::Error::new())
-    }
-}
-
-impl JwtVerifier for RingVerifier {
-    fn algorithm(&self) -> Algorithm {
-        self.0
-    }
 }
 
 #[cfg(test)]
@@ -245,12 +190,12 @@ mod tests {
 
     #[test]
     fn the_public_key_verifies_a_token() {
-        let algorithm = &ring_signature::ECDSA_P256_SHA256_FIXED_SIGNING;
+        let algorithm = &sig::ECDSA_P256_SHA256_FIXED_SIGNING;
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new());
         let private = pkcs8.expect("a key").as_ref().to_vec();
         let issuer = Jwt::new(&keys("ES256", Some(&private), None)).expect("a good key");
         let token = issuer.issue("alice", 7, NOW).expect("a token");
-        let public = derive_public_key(Algorithm::ES256, &private).expect("it follows");
+        let public = issuer.method.public_key(&private).expect("it follows");
         let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a good key");
         assert_eq!(verifier.verify(&token), Some(("alice".into(), 7)));
         assert!(verifier.issue("alice", 7, NOW).is_err(), "it has no private key");
@@ -273,11 +218,31 @@ mod tests {
         assert_eq!(more.verify(&jwt.issue("a", 1, NOW).expect("a token")), None, "another method");
     }
 
+    /// PyJWT issued this token.
+    #[test]
+    fn only_an_unchanged_token_is_accepted() {
+        let jwt = Jwt::new(&keys("HS256", Some(b"secret"), None)).expect("a secret");
+        let header = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
+        let claims = "eyJleHAiOjQwMDAwMDAwMDAsInJldmlzaW9uIjo3LCJ1c2VybmFtZSI6ImFsaWNlIn0";
+        let token = format!("{header}.{claims}.zZkOhntXpsSD-EGqARdfTSr7WQpwgeesIEGap1woZJM");
+        assert_eq!(jwt.verify(&token), Some(("alice".into(), 7)));
+        for at in 0..token.len() {
+            let (before, after) = (&token[..at], &token[at + 1..]);
+            assert_eq!(jwt.verify(before), None, "cut at {at}");
+            for other in ["", ".", "A", "N"].map(|other| format!("{before}{other}{after}")) {
+                assert!(other == token || jwt.verify(&other).is_none(), "{other}");
+            }
+        }
+        let unsigned = format!("{}.{claims}.", BASE64.encode(r#"{"alg":"none"}"#));
+        assert_eq!(jwt.verify(&unsigned), None);
+    }
+
     #[test]
     fn invalid_keys_are_rejected() {
         let error = |keys: JwtKeys| Jwt::new(&keys).err().unwrap_or_default();
         assert!(error(keys("none", None, None)).contains("sign-method"));
         assert!(error(keys("HS256", None, None)).contains("priv-key"));
+        assert!(error(keys("HS256", Some(b""), None)).contains("empty"));
         assert!(error(keys("RS256", None, None)).contains("pub-key"));
         assert!(error(keys("RS256", Some(b"x"), None)).contains("RSA"));
         assert!(error(keys("ES256", Some(b"x"), Some(vec![4]))).contains("PKCS #8"));

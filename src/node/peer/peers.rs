@@ -12,9 +12,9 @@ use std::{cell::RefCell, collections::BTreeSet, future::Future, rc::Rc, task::Wa
 
 use async_io::Timer;
 use smol::{LocalExecutor, Task};
-use solder_base::signal::SpawnBoxed as _;
 use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, EntryId, NodeId, ProcessStart, Term};
+use solder_base::{collections::Gather, signal::SpawnBoxed as _};
 use solder_core::replica::PeerMessage;
 
 use super::exchange::{ca_key, certificate};
@@ -186,7 +186,7 @@ impl Peers {
     /// members keep their connections, even if their address has changed.
     pub fn set_members(&self, peer_table: PeerTable) {
         let PeerTable { members, removed, member_list, accepts_guests, has_leader } = peer_table;
-        let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
+        let listed: BTreeSet<NodeId> = members.iter().map(|member| member.id).gather();
         *self.shared.removed.borrow_mut() = removed;
         *self.shared.member_list.borrow_mut() = member_list;
         self.shared.accepts_guests.set(accepts_guests);

@@ -51,7 +51,7 @@ mod rest;
 mod routes;
 mod trace;
 
-use std::{cell::RefCell, net::IpAddr, ops::Deref, rc::Rc, time::Duration};
+use std::{cell::RefCell, net::IpAddr, rc::Rc, time::Duration};
 
 pub use self::calls::{CallInfo, calls};
 pub use self::monitoring::{MetricsHandler, WaitingHandler, WearOptions, WriteSample, watch_wear};
@@ -135,12 +135,14 @@ impl Options {
 
 /// The handler for client requests. One instance serves all requests, unless authentication is enabled. Then each
 /// request gets its own instance, see `for_client`.
+#[derive(derive_more::Deref)]
 pub struct Api {
     /// The handle to the local cluster member. Writes through it are rejected if the client has lost its permission by
     /// the time they are applied.
     member: Member,
     /// The client's address.
     client_ip: IpAddr,
+    #[deref(forward)]
     shared: Rc<ApiState>,
 }
 
@@ -160,14 +162,6 @@ pub struct ApiState {
     #[cfg(feature = "page")]
     page: page::WebUiState,
     wear: monitoring::WearMeter,
-}
-
-impl Deref for Api {
-    type Target = ApiState;
-
-    fn deref(&self) -> &ApiState {
-        &self.shared
-    }
 }
 
 impl Handler for Api {
@@ -203,7 +197,7 @@ impl Api {
                 Box::pin(trace::serve(self, endpoint, caller, exchange)).await
             }
             Route::Call(endpoint) => self.serve_call(endpoint, caller, exchange).await,
-            Route::UnknownCall => send_error(exchange, &ApiError::NOT_FOUND).await,
+            Route::UnknownCall => send_error(exchange, &ApiError::not_found()).await,
             Route::Key(key) => Box::pin(rest::keys::handle(self, caller, &key, exchange)).await,
             Route::Probe(probe) => Box::pin(monitoring::health::handle(self, probe, exchange)).await,
             Route::Discovery(path) => Box::pin(discovery::handle(self, caller, path, exchange)).await,
@@ -327,7 +321,7 @@ impl Api {
             _ => None,
         };
         let explanation = error.explanation.clone().or_else(no_leader).or_else(other_cause);
-        ApiError { explanation, ..error }
+        error.with_explanation(explanation)
     }
 
     /// Counts the keys in a range.

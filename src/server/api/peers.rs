@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use std::{net::IpAddr, sync::Arc};
 
 use serde_json::Value;
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::signal::{Job, join_all};
 use solder_base::{input::Url, tls::Trust, types::NodeId};
 use solder_client::client::{Endpoint, PlainRequest, Security, ask_plain};
@@ -88,7 +88,7 @@ impl BoardPoller {
     /// Stores the results of a poll. A small board may just be busy, so only a second timeout in a row is reported.
     fn store(&self, mut results: PollResults) {
         let is_timeout = |response: &PollResult| response.as_ref().is_err_and(|unknown| unknown.is_timeout);
-        let timed_out = results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).collect();
+        let timed_out = results.iter().filter(|(_, result)| is_timeout(result)).map(|(id, _)| *id).gather();
         let before = self.timed_out.replace(timed_out);
         // A board that has timed out for the first time keeps its previous result.
         for id in self.timed_out.borrow().difference(&before) {

@@ -7,7 +7,6 @@
 //! Reading a key through `SettingsReader` also records its value and source in the report. `record_derived` replaces
 //! that entry with a computed value.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{net::SocketAddr, time::Duration};
 
@@ -20,12 +19,11 @@ use solder_edge::programs::{Program, alert};
 use solder_node::member::{AutoCompaction, AutopilotOptions, PeerNetwork};
 use solder_node::{member::join::JoinUrl, peer::TlsFiles};
 
-use super::file::TableKind;
-use super::keys::Handling;
 use super::quota::{QUOTA_DEFAULT_BYTES, default_quota_bytes, map_bytes_max};
 use super::raw::{RawSettings, ValueSource};
 use super::reader::{SettingsReader, SettingsReport, parse_bool, url_strings};
 use super::{ClientTls, HostInfo, ResourceLimits, Settings, compat};
+use super::{file::TableKind, keys::Handling};
 
 /// etcd's default.
 pub(super) const DEFAULT_NAME: &str = "default";
@@ -393,7 +391,7 @@ fn members(reader: &mut SettingsReader<'_>, name: &str) -> Result<(Vec<String>, 
         );
         return Err(reader.error("initial-cluster", message));
     };
-    let is_same = urls.iter().collect::<BTreeSet<_>>() == listed.iter().collect();
+    let is_same = urls.iter().all(|url| listed.contains(url)) && listed.iter().all(|url| urls.contains(url));
     if !is_same && reader.is_explicit(KEY) {
         let message = "this member's URLs do not match --initial-advertise-peer-urls";
         return Err(reader.error("initial-cluster", message));

@@ -17,8 +17,8 @@ use std::{collections::BTreeMap, fmt, future::poll_fn, io, rc::Rc, time::Instant
 
 use smol::channel::{Receiver, Sender, unbounded};
 use solder_base::budget::{Budget, BudgetPermit};
-use solder_base::logging::RateLimit;
 use solder_base::signal::{Signal, within};
+use solder_base::{collections::VecMap, logging::RateLimit};
 
 use super::limits::{BODY_BYTES_EXEMPT, BODY_MEMORY_TIMEOUT, Limits, Options, Traffic, UNSENT_BYTES_EXEMPT};
 use super::socket::{ClientSocket, Phase};
@@ -45,7 +45,7 @@ pub(super) struct ServerState {
     #[cfg(feature = "grpc")]
     pub http2: super::http2::Http2Budgets,
     /// One rate limiter per warning topic.
-    warnings: RefCell<BTreeMap<&'static str, RateLimit>>,
+    warnings: RefCell<VecMap<&'static str, RateLimit>>,
     /// A channel that is closed when the server stops, which wakes every task that waits on it.
     running: (Sender<()>, Receiver<()>),
     /// The sweeper's current sleep time. `u64::MAX` means that it sleeps until it is woken.

@@ -181,7 +181,7 @@ pub(crate) async fn move_leader(args: MoveLeaderArgs, session: &Session) -> CliR
     }
     let failure = CliError::usage(format!("no leader endpoint given at [{endpoints}]{hint}"));
     // In etcdctl mode, send no further requests to diagnose the failure.
-    Err(CliError { needs_diagnosis: !as_etcdctl, ..failure })
+    Err(failure.diagnose_if(!as_etcdctl))
 }
 
 /// Returns a suffix for an error message that names the leader and its client URLs. Empty if the leader is unknown.

@@ -4,11 +4,10 @@
 //! `SERVICES_PREFIX`. `add`, `rm`, `pass` and `run` send plain HTTP requests to the local board, which runs the health
 //! checks and writes that key. `list`, `resolve` and `watch` can use any board.
 
-use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::Command as Process;
 use std::time::{Duration, Instant};
+use std::{ffi::OsString, net::SocketAddr};
 
 use async_io::Timer;
 use clap::{Args, Subcommand};
@@ -405,7 +404,7 @@ async fn run_command(description: ServiceArgs, command: &[OsString], session: &S
                     Err(failure) if failure.message != last_error => {
                         let reason = failure.message.as_deref().unwrap_or_default();
                         errln!("{reason}. The command keeps running");
-                        last_error = failure.message;
+                        last_error = failure.message.clone();
                     }
                     Err(_) => {}
                 }

@@ -7,10 +7,9 @@
 //! - `info`: the board's report. `saved`: the state that survives a restart.
 //! - `wire/<input>` and `schedule`: automations. A wire key lets that input or sensor switch this output.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use solder_base::collections::{CompactSort as _, VecMap};
+use solder_base::collections::{CompactSort as _, Gather, VecMap};
 use solder_base::types::{Bytes, Revision};
 use solder_core::store::RevRecord;
 
@@ -119,7 +118,7 @@ pub fn remote_inputs_of(board: &str, rows: &[RevRecord]) -> BTreeSet<DeviceName>
         let automation = Automation::parse(&part, &String::from_utf8_lossy(&row.value)).ok()?;
         Some(Vec::from_iter(automation.inputs(&part).filter(|input| input.board != board).cloned()))
     };
-    rows.iter().filter_map(inputs).flatten().collect()
+    rows.iter().filter_map(inputs).flatten().gather()
 }
 
 impl Controller {

@@ -47,24 +47,21 @@ mod switching;
 mod timer;
 mod wire;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use self::automation::{AutomationInputs, Reading};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
-use self::output::Output;
-use self::publish::ReportPublisher;
 use self::saved::Persistence;
 pub use self::saved::{SavedOutputs, SavedState};
-use self::switching::PendingReply;
-use self::timer::Deadlines;
 use self::wire::Observation;
 pub use self::{automation::WallClock, input::CounterSpec, sensor::SensorSpec};
+use self::{output::Output, publish::ReportPublisher};
+use self::{switching::PendingReply, timer::Deadlines};
 use super::{Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report};
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::types::{Bugs, LeaseId, TxnRequest};
 use solder_core::store::RevRecord;
 
@@ -386,7 +383,7 @@ impl Controller {
 
     fn remote_inputs(&self) -> BTreeSet<DeviceName> {
         let inputs = self.outputs().flat_map(Output::inputs);
-        inputs.filter(|input| input.board != self.config.board).cloned().collect()
+        inputs.filter(|input| input.board != self.config.board).cloned().gather()
     }
 
     /// The confirmed level of an input or output.

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use std::{future::poll_fn, mem, path::PathBuf, rc::Rc, sync::Arc};
 
 use async_io::Timer;
+use solder_base::collections::Gather;
 use solder_base::types::{Bytes, Command, MembershipChange, NodeId, Revision, scaled_timeout};
 use solder_base::{budget::Budget, signal::within};
 use solder_core::replica::{Event, PeerMessage};
@@ -293,7 +294,7 @@ impl Engine {
 
     /// The members that have an active connection with this member.
     pub(crate) fn reachable_peers(&self) -> Vec<NodeId> {
-        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).collect()
+        self.peer_metrics().iter().filter(|peer| peer.is_active).map(|peer| peer.id).gather()
     }
 
     pub(crate) fn peer_metrics(&self) -> Vec<PeerMetrics> {

@@ -19,83 +19,39 @@ pub struct Member {
     pub(crate) auth_revision: Cell<Option<u64>>,
 }
 
-impl Member {
-    pub fn auth(&self) -> AuthHandle<'_> {
-        AuthHandle { member: self, engine: &self.engine }
-    }
+/// Declares a handle for each group of requests, and the method of `Member` that returns it.
+macro_rules! handles {
+    ($($(#[$doc:meta])* $method:ident: $Handle:ident,)*) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Copy)]
+        pub struct $Handle<'a> {
+            pub(crate) member: &'a Member,
+            pub(crate) engine: &'a Rc<Engine>,
+        }
 
-    pub fn certificates(&self) -> CertificateHandle<'_> {
-        CertificateHandle { member: self, engine: &self.engine }
-    }
-
-    pub fn health(&self) -> HealthHandle<'_> {
-        HealthHandle { member: self, engine: &self.engine }
-    }
-
-    pub fn joining(&self) -> JoiningHandle<'_> {
-        JoiningHandle { member: self, engine: &self.engine }
-    }
-
-    pub fn leases(&self) -> LeaseHandle<'_> {
-        LeaseHandle { member: self, engine: &self.engine }
-    }
-
-    pub fn maintenance(&self) -> MaintenanceHandle<'_> {
-        MaintenanceHandle { member: self, engine: &self.engine }
-    }
-
-    pub fn membership(&self) -> MembershipHandle<'_> {
-        MembershipHandle { member: self, engine: &self.engine }
-    }
+        impl Member {
+            pub fn $method(&self) -> $Handle<'_> {
+                $Handle { member: self, engine: &self.engine }
+            }
+        }
+    )*};
 }
 
-/// Users, logins and access tokens.
-#[derive(Clone, Copy)]
-pub struct AuthHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
-}
-
-/// This member's keys and certificates, and the cluster's CA.
-#[derive(Clone, Copy)]
-pub struct CertificateHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
-}
-
-/// Metrics, and the conditions (problems) of this member and its cluster.
-#[derive(Clone, Copy)]
-pub struct HealthHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
-}
-
-/// Invitations, and how boards found a cluster, join it, move and replace each other.
-#[derive(Clone, Copy)]
-pub struct JoiningHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
-}
-
-/// Lease requests.
-#[derive(Clone, Copy)]
-pub struct LeaseHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
-}
-
-/// Snapshots, defragmentation, alarms, hashes, status and leadership transfer.
-#[derive(Clone, Copy)]
-pub struct MaintenanceHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
-}
-
-/// The list of members, changes to it, and the cluster settings.
-#[derive(Clone, Copy)]
-pub struct MembershipHandle<'a> {
-    pub(crate) member: &'a Member,
-    pub(crate) engine: &'a Rc<Engine>,
+handles! {
+    /// Users, logins and access tokens.
+    auth: AuthHandle,
+    /// This member's keys and certificates, and the cluster's CA.
+    certificates: CertificateHandle,
+    /// Metrics, and the conditions (problems) of this member and its cluster.
+    health: HealthHandle,
+    /// Invitations, and how boards found a cluster, join it, move and replace each other.
+    joining: JoiningHandle,
+    /// Lease requests.
+    leases: LeaseHandle,
+    /// Snapshots, defragmentation, alarms, hashes, status and leadership transfer.
+    maintenance: MaintenanceHandle,
+    /// The list of members, changes to it, and the cluster settings.
+    membership: MembershipHandle,
 }
 
 /// The header that every response carries.

@@ -1,7 +1,7 @@
 //! Drives the watch hub from the event loop, and wakes the tasks that are waiting for watch messages.
 
 use std::task::{Context, Poll, Waker};
-use std::{cell::OnceCell, ops::Deref, rc::Rc, time::Duration};
+use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use solder_base::budget::BudgetPermit;
 use solder_base::types::{Bytes, KeyRev, Revision};
@@ -29,7 +29,8 @@ impl WatchEvent {
 }
 
 /// A change that all of its watchers share.
-#[derive(Clone, derive_more::From)]
+#[derive(Clone, derive_more::Deref, derive_more::From)]
+#[deref(forward)]
 #[from(WatchEvent)]
 pub struct SharedEvent(Rc<WatchEvent>);
 
@@ -47,14 +48,6 @@ impl SharedEvent {
     /// Attaches a memory reservation to the event. It is released once the event has been sent to its last watcher.
     pub(crate) fn attach_reservation(&self, share: &Rc<BudgetPermit>) {
         let _ = self.share.set(share.clone());
-    }
-}
-
-impl Deref for SharedEvent {
-    type Target = WatchEvent;
-
-    fn deref(&self) -> &WatchEvent {
-        &self.0
     }
 }
 

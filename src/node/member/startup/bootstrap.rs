@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use solder_base::collections::Gather;
 use solder_base::types::{MemberRow, NodeId};
 
 use super::open::initial_identity;
@@ -90,7 +91,7 @@ pub fn find_own_member(
             members.len()
         )));
     }
-    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).collect();
+    let configured: BTreeSet<_> = members.values().map(|urls| normalize_urls(urls)).gather();
     let unmatched = rows.iter().find(|(_, row)| !configured.contains(&normalize_urls(&row.peer_urls)));
     if let Some((id, row)) = unmatched {
         return Err(invalid(format!(
@@ -124,7 +125,7 @@ fn row(entry: &ListedMember) -> Result<MemberRow, String> {
 /// Normalizes URLs, so that they can be compared regardless of order and spelling.
 pub(super) fn normalize_urls(urls: &[String]) -> BTreeSet<String> {
     let normalize = |url: &String| PeerUrl::parse(url).map_or_else(|_| url.clone(), |url| url.to_string());
-    urls.iter().map(normalize).collect()
+    urls.iter().map(normalize).gather()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use memchr::memmem;
+use solder_base::collections::Gather;
 use solder_base::types::{Bytes, KeyRange, KeyRev, LeaseId, Outcome, RangeAt, RangeRequest};
 use solder_core::lease::LeaseChange;
 use solder_core::store::{RangeCursor, ReadError, SliceLimits, Store, StoreError};
@@ -47,7 +48,7 @@ impl TokenFeed {
 
     pub(super) fn read(&mut self, store: &Store) -> Result<Vec<TokenRow>, StoreError> {
         let rows = read(store)?;
-        self.leases = rows.iter().map(|row| row.lease).filter(|lease| !lease.is_none()).collect();
+        self.leases = rows.iter().map(|row| row.lease).filter(|lease| !lease.is_none()).gather();
         Ok(rows)
     }
 }

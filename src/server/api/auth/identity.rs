@@ -109,7 +109,7 @@ impl Api {
             Ok(auth_revision) => Ok(Login { user, auth_revision }),
             // Keep the message of a failed login, but use status 401, which makes browsers prompt again.
             Err(error) if error == AuthError::WrongPassword.into() => {
-                Err(ApiError { code: Code::Unauthenticated, ..error })
+                Err(error.with_code(Code::Unauthenticated))
             }
             Err(error) => Err(error),
         }
@@ -162,7 +162,7 @@ fn needs_login(route: &Route, exchange: &Exchange<'_>) -> bool {
 /// Converts the error for a missing credential to status 401, which makes browsers prompt for a password.
 fn as_401(error: &ApiError) -> ApiError {
     if error.message == AuthError::UserNameEmpty.to_string() {
-        ApiError { explanation: error.explanation.clone(), ..AuthError::InvalidToken.into() }
+        ApiError::from(AuthError::InvalidToken).with_explanation(error.explanation.clone())
     } else {
         error.clone()
     }

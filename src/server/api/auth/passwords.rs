@@ -72,7 +72,7 @@ impl PasswordChecker {
         };
         match self.worker()?.try_send(Box::new(job)) {
             Ok(()) => result.recv().await.map_err(|_| stopped()),
-            Err(TrySendError::Full(_)) => Err(ApiError::TOO_MANY_LOGINS),
+            Err(TrySendError::Full(_)) => Err(ApiError::too_many_logins()),
             Err(TrySendError::Closed(_)) => Err(stopped()),
         }
     }
@@ -177,9 +177,7 @@ fn now() -> ApiResult<Duration> {
 
 fn too_many_attempts(client_ip: IpAddr, wait: Duration) -> ApiError {
     let seconds = wait.as_secs() + 1;
-    ApiError {
-        explanation: Some(format!("too many wrong passwords from {client_ip}: try again in {seconds} s")),
-        retry_after_s: Some(seconds),
-        ..ApiError::new(Code::ResourceExhausted, "etcdserver: too many requests")
-    }
+    ApiError::new(Code::ResourceExhausted, "etcdserver: too many requests")
+        .because(format!("too many wrong passwords from {client_ip}: try again in {seconds} s"))
+        .with_retry_after(seconds)
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
+use solder_base::collections::Gather;
 use solder_base::types::{Command, DeleteRangeRequest, KeyRange, NodeId, limits};
 use solder_client::rpc;
 use solder_node::{auth::Rights, member::AccessTokenInfo};
@@ -106,7 +107,7 @@ async fn unreachable_boards(api: &Api) -> Vec<String> {
         Timer::after(POLL_INTERVAL).await;
         roles = api.member.membership().roles().await.unwrap_or_default();
     }
-    let mut missing: BTreeSet<NodeId> = api.member.health().unreachable_members(&roles).into_iter().collect();
+    let mut missing: BTreeSet<NodeId> = api.member.health().unreachable_members(&roles).into_iter().gather();
     let stale =
         api.member.health().cluster_conditions().await.into_iter().filter(rpc::Condition::makes_stale);
     let stale = stale.filter_map(|item| u64::from_str_radix(&item.member, 16).ok()).map(NodeId);

@@ -102,22 +102,18 @@ impl UnaryHandler for rpc::MemberPromoteRequest {
 /// Renews the key of this member.
 impl UnaryHandler for rpc::MemberRenewKeyRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-        renewal_response(api, api.member.certificates().renew_key().await)
+        renewed(api, api.member.certificates().renew_key().await)
     }
 }
 
 impl UnaryHandler for rpc::MemberRenewKeyOfRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-        renewal_response(api, api.member.certificates().renew_member_key(NodeId(self.id)).await)
+        renewed(api, api.member.certificates().renew_member_key(NodeId(self.id)).await)
     }
 }
 
-fn renewal_response(
-    api: &Api,
-    key: Result<Bytes, InviteError>,
-) -> HandlerResult<rpc::MemberRenewKeyResponse> {
-    let key = key.map_err(ApiError::from)?;
-    Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key) })
+fn renewed(api: &Api, key: Result<Bytes, InviteError>) -> HandlerResult<rpc::MemberRenewKeyResponse> {
+    Ok(rpc::MemberRenewKeyResponse { header: header(api), key: hex(key.map_err(ApiError::from)?) })
 }
 
 impl UnaryHandler for rpc::ClusterSettingsRequest {
@@ -144,7 +140,7 @@ impl UnaryHandler for rpc::ClusterSetRequest {
             size: requested(self.size),
         };
         if change == ClusterSettingsChange::default() {
-            return Err(ApiError::NO_SETTINGS.into());
+            return Err(ApiError::no_settings().into());
         }
         let changed =
             api.member.membership().change_cluster_settings(change).await.map_err(ApiError::from_write)?;
@@ -225,7 +221,7 @@ fn parse_peer_urls(requested: &[String]) -> ApiResult<Vec<String>> {
     if !urls.is_empty() && urls.iter().all(|url| is_peer_url(url)) {
         Ok(urls)
     } else {
-        Err(ApiError::BAD_MEMBER_URLS)
+        Err(ApiError::bad_member_urls())
     }
 }
 
@@ -246,9 +242,9 @@ mod tests {
         let bad = ["nonsense", "", "http://h", "http://h:1/path", "http://h:1/", "ftp://h:1", "http://:1"];
         for bad in bad.into_iter().chain(["unix://a:1", "http://h:65536"]) {
             let urls = ["http://h:1".to_owned(), bad.to_owned()];
-            assert_eq!(parse_peer_urls(&urls), Err(ApiError::BAD_MEMBER_URLS), "{bad}");
+            assert_eq!(parse_peer_urls(&urls), Err(ApiError::bad_member_urls()), "{bad}");
         }
-        assert_eq!(parse_peer_urls(&[]), Err(ApiError::BAD_MEMBER_URLS));
+        assert_eq!(parse_peer_urls(&[]), Err(ApiError::bad_member_urls()));
         let two = ["http://b:1".to_owned(), "http://a:1".to_owned()];
         assert_eq!(parse_peer_urls(&two), Ok(vec![two[1].clone(), two[0].clone()]));
     }

@@ -69,7 +69,7 @@ impl UnaryHandler for rpc::ProclaimRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ProclaimResponse> {
-        let leader = self.leader.ok_or(ApiError::MISSING_LEADER)?;
+        let leader = self.leader.ok_or(ApiError::missing_leader())?;
         check_size(api, &leader.key, &self.value)?;
         let (created, lease) = (Revision(leader.rev), LeaseId(leader.lease));
         let revision = proclaim(api, &leader.key, created, lease, self.value).await?;
@@ -86,7 +86,7 @@ async fn proclaim(
     value: Bytes,
 ) -> ApiResult<Revision> {
     let changed = recipes::proclaim(&api.member, key, created, lease, value).await;
-    changed.map_err(ApiError::from_write)?.ok_or(ApiError::NOT_LEADER)
+    changed.map_err(ApiError::from_write)?.ok_or(ApiError::not_leader())
 }
 
 fn check_size(api: &Api, key: &Bytes, value: &Bytes) -> Result<(), Error> {
@@ -100,7 +100,7 @@ impl UnaryHandler for rpc::ResignRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ResignResponse> {
-        let leader = self.leader.ok_or(ApiError::MISSING_LEADER)?;
+        let leader = self.leader.ok_or(ApiError::missing_leader())?;
         let resigned = recipes::resign(&api.member, &leader.key, Revision(leader.rev)).await;
         Ok(rpc::ResignResponse { header: Some(api.header_at(resigned.map_err(ApiError::from_write)?)) })
     }
@@ -114,7 +114,7 @@ impl UnaryHandler for rpc::LeaderRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::LeaderResponse> {
         let is_local = false;
         let (leader, revision) = recipes::leader(&api.member, &self.name, is_local).await?;
-        Ok(leader_response(api, leader.ok_or(ApiError::NO_LEADER)?, revision))
+        Ok(leader_response(api, leader.ok_or(ApiError::no_leader())?, revision))
     }
 }
 

@@ -17,7 +17,7 @@ impl RawUnaryHandler for rpc::LockRequest {
         responder.hold_share(None);
         // Boxed, so that this future's memory is freed before the wait.
         let entry = Box::pin(api.enqueue(&self.name, self.lease, Bytes::new())).await?;
-        let revision = entry.wait(ApiError::SESSION_EXPIRED, responder).await?;
+        let revision = entry.wait(ApiError::session_expired(), responder).await?;
         let (header, key) = (Some(api.header_at(revision)), entry.position.key.clone());
         responder.write_message(&rpc::LockResponse { header, key });
         Ok(())

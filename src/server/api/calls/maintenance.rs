@@ -173,14 +173,14 @@ impl UnaryHandler for rpc::MoveLeaderRequest {
 impl UnaryHandler for rpc::DowngradeRequest {
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::DowngradeResponse> {
         if self.action == DowngradeAction::Cancel {
-            return Err(ApiError::DOWNGRADE_NONE.into());
+            return Err(ApiError::downgrade_none().into());
         }
         let parts: Option<Vec<u32>> = self.version.split('.').map(|part| part.parse().ok()).collect();
         match (parts.as_deref(), self.action) {
             (Some([3, 4, _]), DowngradeAction::Validate) => {
                 Ok(rpc::DowngradeResponse { header: Some(api.header()), version: CLUSTER_VERSION.to_owned() })
             }
-            (Some([3, 4, _]), _) => Err(ApiError::UNIMPLEMENTED.into()),
+            (Some([3, 4, _]), _) => Err(ApiError::unimplemented().into()),
             (Some([_, _, _]), _) => Err(bad_request("etcdserver: invalid downgrade target version").into()),
             _ => Err(bad_request("etcdserver: wrong downgrade target version format").into()),
         }
@@ -201,8 +201,8 @@ impl StreamHandler for rpc::FullSnapshotRequest {
         } else {
             match api.member.maintenance().verify_ca_proof(&request.authority) {
                 Some(true) => SnapshotScope::Full,
-                Some(false) => return Err(ApiError::WRONG_CA.into()),
-                None => return Err(ApiError::NO_CA_KEY.into()),
+                Some(false) => return Err(ApiError::wrong_ca().into()),
+                None => return Err(ApiError::no_ca_key().into()),
             }
         };
         let chunk = |remaining_bytes, blob| rpc::SnapshotResponse { header: None, remaining_bytes, blob };

@@ -100,14 +100,15 @@ enum HandlerFn {
     Stream(StreamFn),
 }
 
-type UnaryFn = for<'a> fn(&'a Api, &'a Caller, Vec<u8>, &'a mut Responder<'_, '_>) -> HandlerFuture<'a>;
+/// Returns an empty request.
+type UnaryFn = fn() -> Box<dyn serve::UnaryRequest>;
 type StreamFn = for<'a> fn(&'a Api, &'a Caller, &'a mut StreamingCall<'_, '_>) -> HandlerFuture<'a>;
 
 /// Boxed, so that each call allocates only as much as its future needs and small calls use little memory.
 type HandlerFuture<'a> = Pin<Box<dyn Future<Output = HandlerResult> + 'a>>;
 
-const fn unary<C: RawUnaryHandler>() -> Endpoint {
-    endpoint(C::TARGET, HandlerFn::Unary(serve::unary::<C>), || C::default().needs())
+const fn unary<C: RawUnaryHandler + 'static>() -> Endpoint {
+    endpoint(C::TARGET, HandlerFn::Unary(|| Box::<C>::default()), || C::default().needs())
 }
 
 const fn stream<C: StreamHandler>() -> Endpoint {

@@ -100,7 +100,7 @@ impl QueueEntry<'_> {
             None => {
                 let Some(_waiting) = self.api.waiters.0.try_acquire() else {
                     Box::pin(self.leave()).await;
-                    return Err(ApiError::TOO_MANY_WAITERS.into());
+                    return Err(ApiError::too_many_waiters().into());
                 };
                 self.race(responder).await
             }
@@ -110,7 +110,7 @@ impl QueueEntry<'_> {
             WaitOutcome::First(Err(AcquireError::KeyDeleted)) => Err(deleted_error.into()),
             WaitOutcome::First(Err(AcquireError::Error(error))) => Err(error.into()),
             // Keep the entry, so that the client can retry on another member with the same lease and keep its position.
-            WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::STOPPED.into()),
+            WaitOutcome::Interrupted(Interruption::Shutdown) => Err(ApiError::stopped().into()),
             WaitOutcome::Expired(error) => {
                 // Leaving the queue is a write, which needs a leader.
                 if self.api.member.health().has_leader() {

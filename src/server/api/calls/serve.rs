@@ -3,47 +3,38 @@
 
 use futures_lite::future;
 use solder_base::types::Error;
-use solder_client::rpc::{Call, service};
+use solder_client::rpc::service;
 
 use super::counters::CallGuard;
 use super::{
     Api, ApiError, ApiResult, Caller, Closed, Code, Endpoint, HandlerError, HandlerFn, HandlerFuture,
-    RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
+    HandlerResult, Needs, RawUnaryHandler, Responder, StreamFn, StreamingCall, UnaryFn,
 };
 #[cfg(feature = "grpc")]
 use crate::api::codec::GrpcCall;
-use crate::api::codec::{Deadline, send_error};
+use crate::api::codec::{Deadline, Decode, send_error};
 use crate::http::{BodyError, Exchange};
 
-/// Decodes and authorizes a unary request, and runs its handler.
-pub(super) fn unary<'a, C: RawUnaryHandler>(
-    api: &'a Api,
-    caller: &'a Caller,
-    body: Vec<u8>,
-    responder: &'a mut Responder<'_, '_>,
-) -> HandlerFuture<'a> {
-    Box::pin(async move {
-        let request: C = responder.decode_request(&body)?;
-        // Free the body now, because the call may wait for a long time.
-        drop(body);
-        let served = async {
-            api.authorize_with(caller, &|| request.needs()).await?;
-            request.serve(api, caller, responder).await
-        };
-        served.await.map_err(map_etcd_codes::<C>)
-    })
+/// A unary request of any type, so that the steps before its handler are compiled once.
+pub(super) trait UnaryRequest: Decode {
+    fn needs(&self) -> Needs;
+
+    fn serve<'a>(self: Box<Self>, call: &PendingCall<'a>, to: &'a mut Responder<'_, '_>)
+    -> HandlerFuture<'a>;
 }
 
-/// Maps the error codes of the lock and election services, which differ from the other services in etcd.
-fn map_etcd_codes<C: Call>(error: HandlerError) -> HandlerError {
-    match C::TARGET.service {
-        service::LOCK | service::ELECTION => error.map(ApiError::for_lock_service),
-        _ => error,
+impl<C: RawUnaryHandler + 'static> UnaryRequest for C {
+    fn needs(&self) -> Needs {
+        RawUnaryHandler::needs(self)
+    }
+
+    fn serve<'a>(self: Box<C>, call: &PendingCall<'a>, to: &'a mut Responder<'_, '_>) -> HandlerFuture<'a> {
+        Box::pin(RawUnaryHandler::serve(*self, call.api, call.caller, to))
     }
 }
 
 /// A request whose headers have been read.
-struct PendingCall<'a> {
+pub(super) struct PendingCall<'a> {
     api: &'a Api,
     endpoint: &'static Endpoint,
     caller: &'a Caller,
@@ -61,7 +52,7 @@ impl Api {
     ) -> Result<(), Closed> {
         let is_socket = exchange.wants_websocket();
         if !is_socket && exchange.method() != "POST" {
-            return send_error(exchange, &ApiError::METHOD_NOT_ALLOWED).await;
+            return send_error(exchange, &ApiError::method_not_allowed()).await;
         }
         let deadline = match Deadline::from_headers(&exchange.requester()) {
             Ok(deadline) => deadline,
@@ -96,7 +87,7 @@ impl Api {
         }
         // Boxed, so that a long-lived watch does not reserve memory for the unary future.
         match endpoint.handler {
-            HandlerFn::Unary(serve) => Box::pin(request.serve_grpc(serve, grpc)).await,
+            HandlerFn::Unary(empty) => Box::pin(request.serve_grpc(empty, grpc)).await,
             HandlerFn::Stream(serve) => {
                 grpc.stream.drop_headers();
                 Box::pin(request.run_stream(serve, StreamingCall::grpc(grpc))).await
@@ -116,8 +107,8 @@ impl Api {
                 // Report the size without base64, which encodes 3 bytes as 4, as etcd would count it.
                 Ok(Err(ApiError::too_large(bytes / 4 * 3, self.options.message_bytes_max())))
             }
-            Err(BodyError::Malformed) => Ok(Err(ApiError::MALFORMED_BODY)),
-            Err(BodyError::Busy) => Ok(Err(ApiError::BUSY)),
+            Err(BodyError::Malformed) => Ok(Err(ApiError::malformed_body())),
+            Err(BodyError::Busy) => Ok(Err(ApiError::busy())),
         }
     }
 }
@@ -129,8 +120,8 @@ impl PendingCall<'_> {
             Err(error) => Err(error),
         };
         match (self.endpoint.handler, body) {
-            (HandlerFn::Unary(serve), Ok(body)) => {
-                self.run_unary(serve, body, Responder::http(exchange)).await
+            (HandlerFn::Unary(empty), Ok(body)) => {
+                self.run_unary(empty, body, Responder::http(exchange)).await
             }
             (HandlerFn::Stream(serve), Ok(body)) => {
                 // Release the body's memory share: the requests are decoded soon, but the stream may last forever.
@@ -156,17 +147,17 @@ impl PendingCall<'_> {
         }
         let Some(body) = socket.receive().await? else { return socket.close().await };
         match self.endpoint.handler {
-            HandlerFn::Unary(serve) => self.run_unary(serve, body, Responder::socket(&mut socket)).await,
+            HandlerFn::Unary(empty) => self.run_unary(empty, body, Responder::socket(&mut socket)).await,
             HandlerFn::Stream(serve) => self.run_stream(serve, StreamingCall::socket(socket, body)).await,
         }
     }
 
     #[cfg(feature = "grpc")]
-    async fn serve_grpc(self, serve: UnaryFn, grpc: &mut GrpcCall<'_>) -> Result<(), Closed> {
+    async fn serve_grpc(self, empty: UnaryFn, grpc: &mut GrpcCall<'_>) -> Result<(), Closed> {
         match grpc.receive().await {
-            Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&ApiError::STOPPED, grpc),
+            Ok(None) if grpc.stream.is_stopping() => self.reject_grpc(&ApiError::stopped(), grpc),
             // Treat a missing message as an empty request.
-            Ok(body) => self.run_unary(serve, body.unwrap_or_default(), Responder::grpc(grpc)).await,
+            Ok(body) => self.run_unary(empty, body.unwrap_or_default(), Responder::grpc(grpc)).await,
             Err(HandlerError::Api(error)) => self.reject_grpc(&error, grpc),
             Err(HandlerError::Closed) => Err(Closed),
         }
@@ -194,9 +185,31 @@ impl PendingCall<'_> {
         if is_rejected { Err(Error::IsLearner) } else { Ok(()) }
     }
 
+    /// Decodes and authorizes a unary request, and runs its handler.
+    async fn handle(
+        &self,
+        empty: UnaryFn,
+        body: Vec<u8>,
+        responder: &mut Responder<'_, '_>,
+    ) -> HandlerResult {
+        let mut request = empty();
+        responder.decode_request(&mut *request, &body)?;
+        // Free the body now, because the call may wait for a long time.
+        drop(body);
+        let served = async {
+            self.api.authorize_with(self.caller, &|| request.needs()).await?;
+            request.serve(self, responder).await
+        };
+        // In etcd, the lock and election services have different error codes than the others.
+        served.await.map_err(|error| match self.endpoint.target.service {
+            service::LOCK | service::ELECTION => error.map(ApiError::for_lock_service),
+            _ => error,
+        })
+    }
+
     async fn run_unary(
         self,
-        serve: UnaryFn,
+        empty: UnaryFn,
         body: Vec<u8>,
         mut responder: Responder<'_, '_>,
     ) -> Result<(), Closed> {
@@ -204,7 +217,7 @@ impl PendingCall<'_> {
         let result = match self.check_learner() {
             Err(error) => Err(error.into()),
             Ok(()) => {
-                let serving = serve(self.api, self.caller, body, &mut responder);
+                let serving = self.handle(empty, body, &mut responder);
                 // A queued call (a lock or a campaign) handles its own timeout, because it has to leave its queue.
                 if self.deadline.has_timeout() && !self.endpoint.is_queued {
                     // Boxed, because few requests have a timeout.

@@ -67,8 +67,14 @@ impl Code {
 }
 
 /// An API error: the reason why a request was rejected or failed.
+/// It is boxed, because a large error type adds code for copying it to every `?`.
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Deref, derive_more::DerefMut)]
+#[deref(forward)]
+#[deref_mut(forward)]
+pub(crate) struct ApiError(Box<Details>);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ApiError {
+pub(crate) struct Details {
     pub(crate) code: Code,
     /// etcd's message, if etcd has one for this error. Clients match on it.
     pub(crate) message: Cow<'static, str>,
@@ -80,82 +86,74 @@ pub(crate) struct ApiError {
     pub(crate) cause: Option<Error>,
 }
 
-impl ApiError {
-    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
-        ApiError { code, message: message.into(), explanation: None, retry_after_s: None, cause: None }
-    }
+/// Declares a constructor for each error that always has the same message.
+macro_rules! fixed_errors {
+    ($($name:ident: $Code:ident => $message:literal,)*) => {
+        impl ApiError {
+            $(pub(crate) fn $name() -> ApiError { ApiError::new(Code::$Code, $message) })*
+        }
+    };
+}
 
-    const fn from_static(code: Code, message: &'static str) -> ApiError {
-        Self { code, message: Cow::Borrowed(message), explanation: None, retry_after_s: None, cause: None }
-    }
-
-    pub(crate) const METHOD_NOT_ALLOWED: Self = Self::from_static(Code::Unimplemented, "Method Not Allowed");
-    pub(crate) const NOT_FOUND: Self = Self::from_static(Code::NotFound, "Not Found");
-    pub(crate) const UNIMPLEMENTED: Self =
-        Self::from_static(Code::Unimplemented, "not implemented by this version of solder");
-    pub(crate) const WRONG_CA: Self = Self::from_static(
-        Code::PermissionDenied,
+fixed_errors! {
+    method_not_allowed: Unimplemented => "Method Not Allowed",
+    not_found: NotFound => "Not Found",
+    unimplemented: Unimplemented => "not implemented by this version of solder",
+    wrong_ca: PermissionDenied =>
         "nothing was saved, because the key in that data directory does not belong to a member of the \
          cluster being saved. Give a member's data directory with --with-authority=DIR",
-    );
-    pub(crate) const NO_CA_KEY: Self = Self::from_static(
-        Code::FailedPrecondition,
+    no_ca_key: FailedPrecondition =>
         "this member has no CA key, so it cannot save the cluster's invitations. Choose a voter with \
          --endpoints",
-    );
-    pub(crate) const BAD_MEMBER_URLS: Self =
-        Self::from_static(Code::InvalidArgument, "etcdserver: given member URLs are invalid");
-    pub(crate) const NO_SETTINGS: Self = Self::from_static(
-        Code::InvalidArgument,
+    bad_member_urls: InvalidArgument => "etcdserver: given member URLs are invalid",
+    no_settings: InvalidArgument =>
         "no setting to change. Give heartbeatInterval, electionTimeout (in milliseconds), voters, \
          replaceAfter (in seconds), maxLearners or size",
-    );
-    pub(crate) const DOWNGRADE_NONE: Self =
-        Self::from_static(Code::FailedPrecondition, "etcdserver: no inflight downgrade job");
-    pub(crate) const MALFORMED_BODY: Self =
-        Self::from_static(Code::InvalidArgument, "the chunked request body is malformed");
-    pub(crate) const BUSY: Self =
-        Self::from_static(Code::Unavailable, "too many requests have large bodies: try again later");
-    pub(crate) const BAD_ESCAPE: Self = Self::from_static(
-        Code::InvalidArgument,
-        "the path contains a % that is not followed by two hex digits",
-    );
-    pub(crate) const BAD_REVISION: Self =
-        Self::from_static(Code::InvalidArgument, "rev must be a revision number");
-    pub(crate) const BAD_ETAG: Self = Self::from_static(
-        Code::InvalidArgument,
+    downgrade_none: FailedPrecondition => "etcdserver: no inflight downgrade job",
+    malformed_body: InvalidArgument => "the chunked request body is malformed",
+    busy: Unavailable => "too many requests have large bodies: try again later",
+    bad_escape: InvalidArgument => "the path contains a % that is not followed by two hex digits",
+    bad_revision: InvalidArgument => "rev must be a revision number",
+    bad_etag: InvalidArgument =>
         "If-Match accepts only `*` or entity tags such as \"7\", and If-None-Match only `*`. Do not send \
          both headers",
-    );
-
-    pub(crate) const SESSION_EXPIRED: Self = Self::from_static(Code::Unknown, "mutex: session is expired");
-    pub(crate) const NOT_LEADER: Self = Self::from_static(Code::Unknown, "election: not leader");
-    pub(crate) const NO_LEADER: Self = Self::from_static(Code::Unknown, "election: no leader");
-    pub(crate) const MISSING_LEADER: Self =
-        Self::from_static(Code::Unknown, "\"leader\" field must be provided");
-    pub(crate) const TOO_MANY_WAITERS: Self = Self::from_static(
-        Code::Unavailable,
+    session_expired: Unknown => "mutex: session is expired",
+    not_leader: Unknown => "election: not leader",
+    no_leader: Unknown => "election: no leader",
+    missing_leader: Unknown => "\"leader\" field must be provided",
+    too_many_waiters: Unavailable =>
         "too many lock and election calls are waiting on this board. Try another board",
-    );
-    pub(crate) const STOPPED: Self = Self::from_static(Code::Unavailable, "etcdserver: server stopped");
-
-    pub(crate) const BAD_CLUSTER_SIZE: Self =
-        Self::from_static(Code::InvalidArgument, "size must be a whole number from 1 to 9");
-    pub(crate) const REMOTE_TOKEN_DENIED: Self = Self::from_static(
-        Code::PermissionDenied,
+    stopped: Unavailable => "etcdserver: server stopped",
+    bad_cluster_size: InvalidArgument => "size must be a whole number from 1 to 9",
+    remote_token_denied: PermissionDenied =>
         "only local clients can create discovery tokens. Use a loopback address, or start the board with \
          --discovery-public",
-    );
-    pub(crate) const CROSS_SITE_TOKEN: Self = Self::from_static(
-        Code::PermissionDenied,
-        "web pages from other sites cannot create discovery tokens",
-    );
-    pub(crate) const TOO_MANY_LOGINS: Self = Self::from_static(
-        Code::ResourceExhausted,
+    cross_site_token: PermissionDenied => "web pages from other sites cannot create discovery tokens",
+    too_many_logins: ResourceExhausted =>
         "etcdserver: too many requests: this board checks one password at a time: try again later",
-    );
-    pub(crate) const TOKENS_BUSY: Self =
-        Self::from_static(Code::Unavailable, "too many discovery tokens are being created. Try again later");
+    tokens_busy: Unavailable => "too many discovery tokens are being created. Try again later",
+}
+
+impl ApiError {
+    pub(crate) fn new(code: Code, message: impl Into<Cow<'static, str>>) -> ApiError {
+        let message = message.into();
+        ApiError(Box::new(Details { code, message, explanation: None, retry_after_s: None, cause: None }))
+    }
+
+    pub(crate) fn with_code(mut self, code: Code) -> ApiError {
+        self.code = code;
+        self
+    }
+
+    pub(crate) fn with_explanation(mut self, explanation: Option<String>) -> ApiError {
+        self.explanation = explanation;
+        self
+    }
+
+    pub(crate) fn with_retry_after(mut self, seconds: u64) -> ApiError {
+        self.retry_after_s = Some(seconds);
+        self
+    }
 
     /// The limit on tokens is reached.
     pub(crate) fn too_many_tokens(limit: u64) -> ApiError {
@@ -171,7 +169,7 @@ impl ApiError {
         let (limit, minutes) = (limits::DISCOVERY_BURST_MAX, seconds.div_ceil(60));
         let message =
             format!("this address has created {limit} discovery tokens. Try again in {minutes} minutes");
-        ApiError { retry_after_s: Some(seconds), ..ApiError::new(Code::ResourceExhausted, message) }
+        ApiError::new(Code::ResourceExhausted, message).with_retry_after(seconds)
     }
 
     /// A request that is larger than etcd's gRPC server would accept, counted without base64.
@@ -193,20 +191,20 @@ impl ApiError {
 
     /// Converts to code `Unknown` and replaces the message's `etcdserver` prefix. etcd does not map these errors to
     /// gRPC codes in locks, elections and some operator calls.
-    pub(crate) fn unmapped(self, prefix: &str) -> ApiError {
+    pub(crate) fn unmapped(mut self, prefix: &str) -> ApiError {
         let rest = self.message.strip_prefix("etcdserver: ").unwrap_or(&self.message);
-        let message = format!("{prefix}: {rest}").into();
-        ApiError { message, code: Code::Unknown, explanation: None, ..self }
+        self.message = format!("{prefix}: {rest}").into();
+        self.with_code(Code::Unknown).without_explanation()
     }
 
     /// Adds an explanation for people: the cause and the fix.
     pub(crate) fn because(self, reason: impl Into<String>) -> ApiError {
-        ApiError { explanation: Some(reason.into()), ..self }
+        self.with_explanation(Some(reason.into()))
     }
 
     /// Removes the explanation. In etcd, the errors of streams have no extra fields.
     pub(crate) fn without_explanation(self) -> ApiError {
-        ApiError { explanation: None, ..self }
+        self.with_explanation(None)
     }
 
     /// A local failure with a Solder-specific message.
@@ -218,7 +216,7 @@ impl ApiError {
     /// the two timeouts differently.
     pub(crate) fn from_write(error: Error) -> ApiError {
         match error {
-            Error::Timeout => ApiError::from_static(Code::DeadlineExceeded, "context deadline exceeded"),
+            Error::Timeout => ApiError::new(Code::DeadlineExceeded, "context deadline exceeded"),
             error => error.into(),
         }
     }
@@ -226,7 +224,7 @@ impl ApiError {
     /// The candidate's key was deleted, or its lease expired or was revoked, before it became the leader. etcd would
     /// report that the candidate has won.
     pub(crate) fn candidate_deleted() -> ApiError {
-        ApiError::NOT_LEADER
+        ApiError::not_leader()
             .because("the candidate's key was deleted, because its lease ended or the candidate resigned")
     }
 
@@ -235,7 +233,7 @@ impl ApiError {
     pub(crate) fn for_lock_service(self) -> ApiError {
         match self.code {
             Code::Unavailable | Code::DeadlineExceeded => self,
-            _ => ApiError { code: Code::Unknown, ..self },
+            _ => self.with_code(Code::Unknown),
         }
     }
 
@@ -283,7 +281,9 @@ impl ApiError {
 
 impl From<Error> for ApiError {
     fn from(error: Error) -> ApiError {
-        ApiError { cause: Some(error.clone()), ..ApiError::new(error_code(&error), error.to_string()) }
+        let mut converted = ApiError::new(error_code(&error), error.to_string());
+        converted.cause = Some(error);
+        converted
     }
 }
 
@@ -400,9 +400,9 @@ impl HandlerError {
     /// Converts a failure to read the response of a write that was already applied. The code becomes `Unknown`, because
     /// the usual codes would make clients repeat the write.
     pub(crate) fn after_write(self) -> HandlerError {
-        let HandlerError::Api(ApiError { message, .. }) = self else { return self };
-        ApiError::unknown(format!("the write was applied, but its response could not be read: {message}"))
-            .into()
+        let HandlerError::Api(error) = self else { return self };
+        let message = format!("the write was applied, but its response could not be read: {}", error.message);
+        ApiError::unknown(message).into()
     }
 
     /// Maps the API error, if there is one.
@@ -425,8 +425,8 @@ impl From<BodyError> for HandlerError {
         match error {
             BodyError::Closed => HandlerError::Closed,
             BodyError::TooLarge { .. } => Error::RequestTooLarge.into(),
-            BodyError::Malformed => ApiError::MALFORMED_BODY.into(),
-            BodyError::Busy => ApiError::BUSY.into(),
+            BodyError::Malformed => ApiError::malformed_body().into(),
+            BodyError::Busy => ApiError::busy().into(),
         }
     }
 }
@@ -464,7 +464,7 @@ mod tests {
             (Error::Timeout.into(), 14, 503, "etcdserver: request timed out"),
             (ApiError::from_write(Error::Timeout), 4, 504, "context deadline exceeded"),
             (ApiError::from_write(Error::NoSpace), 8, 429, "etcdserver: mvcc: database space exceeded"),
-            (ApiError::METHOD_NOT_ALLOWED, 12, 501, "Method Not Allowed"),
+            (ApiError::method_not_allowed(), 12, 501, "Method Not Allowed"),
             (
                 ApiError::too_large(2200017, 2097152),
                 8,
@@ -487,7 +487,7 @@ mod tests {
         let line = format!(r#"{{"error":{{"code":3,"message":"{text}"}}}}"#);
         assert_eq!(String::from_utf8(error.stream_line()), Ok(line));
         // The explanation follows the fields that clients match on.
-        let error = ApiError { explanation: Some("1 of 3 \"voters\"".into()), ..error };
+        let error = error.because("1 of 3 \"voters\"");
         let body =
             format!(r#"{{"error":"{text}","code":3,"message":"{text}","explanation":"1 of 3 \"voters\""}}"#);
         assert_eq!(String::from_utf8(error.body()), Ok(body));

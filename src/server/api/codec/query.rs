@@ -36,7 +36,7 @@ pub(crate) fn parse_lenient(query: Option<&str>) -> Query {
 /// Parses a query, and rejects parameters that cannot be decoded or are not in `allowed`. If the typo `?tll=10s` were
 /// ignored, the value would never expire.
 pub(crate) fn parse_strict(query: Option<&str>, allowed: &[&str]) -> ApiResult<Query> {
-    let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::BAD_ESCAPE)?;
+    let pairs = decode_query(query.unwrap_or_default()).map_err(|_| ApiError::bad_escape())?;
     match pairs.iter().find(|(key, _)| !allowed.contains(&&**key)) {
         Some((key, _)) => Err(ApiError::unknown_parameter(key, allowed)),
         None => Ok(Query(pairs)),

@@ -85,11 +85,11 @@ impl<'w, 'x> Responder<'w, 'x> {
     }
 
     /// Decodes the request as JSON or protobuf, depending on the transport.
-    pub(crate) fn decode_request<M: Message + Value>(&self, body: &[u8]) -> ApiResult<M> {
+    pub(crate) fn decode_request(&self, request: &mut dyn Decode, body: &[u8]) -> ApiResult {
         match &self.transport {
-            UnaryTransport::Http(_) | UnaryTransport::Socket(_) => decode_bounded(|| rpc::decode(body)),
+            UnaryTransport::Http(_) | UnaryTransport::Socket(_) => decode_bounded(|| request.json(body)),
             #[cfg(feature = "grpc")]
-            UnaryTransport::Grpc(_) => decode_bounded(|| rpc::proto::decode(body)),
+            UnaryTransport::Grpc(_) => decode_bounded(|| request.protobuf(body)),
         }
     }
 
@@ -215,6 +215,25 @@ impl<'w, 'x> Responder<'w, 'x> {
 /// Decodes a request, and stops as soon as it has too many list items. A two-byte item can take 100 bytes in memory.
 pub(super) fn decode_bounded<M, E: Into<ApiError>>(decode: impl FnOnce() -> Result<M, E>) -> ApiResult<M> {
     rpc::with_item_limit(ITEMS_MAX, decode).ok_or(Error::TooManyOps)?.map_err(Into::into)
+}
+
+/// Fills an empty request of any type.
+pub(crate) trait Decode {
+    fn json(&mut self, body: &[u8]) -> Result<(), rpc::ParseError>;
+
+    #[cfg(feature = "grpc")]
+    fn protobuf(&mut self, body: &[u8]) -> Result<(), rpc::proto::Malformed>;
+}
+
+impl<M: Message + Value> Decode for M {
+    fn json(&mut self, body: &[u8]) -> Result<(), rpc::ParseError> {
+        rpc::decode_into(self, body)
+    }
+
+    #[cfg(feature = "grpc")]
+    fn protobuf(&mut self, body: &[u8]) -> Result<(), rpc::proto::Malformed> {
+        rpc::proto::decode_into(self, body)
+    }
 }
 
 /// Sends the JSON error response of a unary call.

@@ -245,7 +245,7 @@ impl<'w, 'x> StreamingCall<'w, 'x> {
             // etcd clients switch to another member only if the stream ends with this error.
             #[cfg(feature = "grpc")]
             StreamTransport::Grpc(grpc, _) if grpc.stream.is_stopping() => {
-                grpc.finish(Err(&ApiError::STOPPED))
+                grpc.finish(Err(&ApiError::stopped()))
             }
             #[cfg(feature = "grpc")]
             StreamTransport::Grpc(grpc, _) => grpc.finish(Ok(())),

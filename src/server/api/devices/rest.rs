@@ -15,8 +15,7 @@
 //! Clients that cannot send a body can use `?command=on` instead.
 
 use serde_json::json;
-use solder_base::input;
-use solder_base::signal::unblock;
+use solder_base::{input, signal::unblock};
 use solder_control::device::{DeviceName, Overview};
 use solder_edge::devices::{Command, IfOffline, resolve_device, sensor_names};
 
@@ -123,7 +122,7 @@ async fn cancel(api: &Api, caller: &Caller, name: &str, exchange: &mut Exchange<
 }
 
 fn resolve_name(name: &str, overview: &Overview) -> ApiResult<DeviceName> {
-    let name = crate::http::decode_path(name).map_err(|_| ApiError::BAD_ESCAPE)?;
+    let name = crate::http::decode_path(name).map_err(|_| ApiError::bad_escape())?;
     resolve_device(&String::from_utf8_lossy(&name), overview)
         .map_err(|error| ApiError::new(Code::NotFound, error))
 }

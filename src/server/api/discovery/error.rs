@@ -68,7 +68,7 @@ impl V2Error {
 /// Errors from the store or from Raft are temporary. They get a 5xx status, because etcd retries only after those.
 impl From<ApiError> for DiscoveryError {
     fn from(error: ApiError) -> DiscoveryError {
-        V2ErrorKind::INTERNAL.with_cause(error.message).into()
+        V2ErrorKind::INTERNAL.with_cause(error.message.clone()).into()
     }
 }
 

@@ -159,7 +159,7 @@ async fn read_form(exchange: &mut Exchange<'_>) -> DiscoveryResult<Vec<(String, 
     let body = match exchange.body(FORM_BYTES_MAX).await {
         Ok(body) => body,
         Err(BodyError::Closed) => return Err(Closed.into()),
-        Err(BodyError::Busy) => return Err(ApiError::BUSY.into()),
+        Err(BodyError::Busy) => return Err(ApiError::busy().into()),
         Err(error) => return Err(V2ErrorKind::INVALID_FORM.with_cause(error.to_string()).into()),
     };
     let pairs = std::str::from_utf8(&body).ok().and_then(|text| decode_query(text).ok());

@@ -35,18 +35,18 @@ pub(super) async fn handle(api: &Api, exchange: &mut Exchange<'_>) -> Result<(),
 async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<String> {
     let options = &api.options.discovery;
     if !options.public && !exchange.is_local() {
-        return Err(ApiError::REMOTE_TOKEN_DENIED.into());
+        return Err(ApiError::remote_token_denied().into());
     }
     // The protocol creates tokens with GET, which any website can send without a CORS preflight.
     // So reject cross-site requests.
     if !matches!(exchange.header("sec-fetch-site"), None | Some(b"none" | b"same-origin")) {
-        return Err(ApiError::CROSS_SITE_TOKEN.into());
+        return Err(ApiError::cross_site_token().into());
     }
     if api.member.rejects_clients() {
         return Err(ApiError::from(Error::IsLearner).into());
     }
     let size = requested_size(exchange).await?;
-    let _permit = api.token_limiter.try_permit().ok_or(ApiError::TOKENS_BUSY)?;
+    let _permit = api.token_limiter.try_permit().ok_or(ApiError::tokens_busy())?;
     if api.count_keys(Token::all_markers(), false).await? >= options.tokens_max {
         return Err(ApiError::too_many_tokens(options.tokens_max).into());
     }
@@ -70,12 +70,12 @@ async fn create_token(api: &Api, exchange: &mut Exchange<'_>) -> HandlerResult<S
 /// The size from the query, or from the form in the body.
 async fn requested_size(exchange: &mut Exchange<'_>) -> HandlerResult<u8> {
     let body = exchange.body(FORM_BYTES_MAX).await?;
-    let form = std::str::from_utf8(&body).map_err(|_| ApiError::BAD_ESCAPE)?;
+    let form = std::str::from_utf8(&body).map_err(|_| ApiError::bad_escape())?;
     let pairs = format!("{}&{form}", exchange.query().unwrap_or_default());
     let query = query::parse_strict(Some(&pairs), &["size"])?;
     match query.first("size") {
         None | Some("") => Ok(SIZE_DEFAULT),
-        Some(text) => parse_size(text).ok_or(ApiError::BAD_CLUSTER_SIZE.into()),
+        Some(text) => parse_size(text).ok_or(ApiError::bad_cluster_size().into()),
     }
 }
 

@@ -3,9 +3,9 @@
 //!
 //! Write every metric as a row of `metrics!`, because `docs/reference/metrics.md` is generated from those rows.
 
-use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::{collections::BTreeSet, fmt::Display};
 
+use solder_base::collections::Gather;
 use solder_base::types::{KeyRange, NodeId};
 use solder_node::member::{MemberMetrics, PeerMetrics, Status};
 
@@ -101,7 +101,7 @@ impl MetricsWriter {
         });
         metrics! { self,
             gauge "solder_current" = u8::from(api.member.health().is_current()), "Whether this member receives and applies the cluster's changes.";
-            gauges "solder_condition" = labels.collect::<BTreeSet<_>>(), "1 for each condition that this member reports.";
+            gauges "solder_condition" = labels.gather::<BTreeSet<_>>(), "1 for each condition that this member reports.";
         }
     }
 

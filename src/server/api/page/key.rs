@@ -84,7 +84,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
     let key = key_param(&query, "key")?;
     api.require(caller, Need::Read(KeyRange::single(key.clone()))).await?;
     let before = query.first("before").and_then(|text| text.parse::<i64>().ok()).filter(|before| *before > 0);
-    let mut before = before.ok_or(ApiError::BAD_REVISION)?;
+    let mut before = before.ok_or(ApiError::bad_revision())?;
     let mut versions = Vec::new();
     let end = loop {
         if versions.len() == VERSIONS_MAX {
@@ -111,7 +111,7 @@ pub(super) async fn history(api: &Api, caller: &Caller, exchange: &mut Exchange<
 fn parse_key_revision(request: &Value) -> ApiResult<(Bytes, Revision)> {
     let key = decode_hex_key(request["key"].as_str().unwrap_or_default())?;
     let revision =
-        request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(ApiError::BAD_REVISION)?;
+        request["revision"].as_i64().filter(|revision| *revision >= 0).ok_or(ApiError::bad_revision())?;
     Ok((key, Revision(revision)))
 }
 

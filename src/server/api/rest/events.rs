@@ -47,7 +47,7 @@ pub(crate) async fn watch(
         return Err(Error::KeyTooLong { bytes: range.key.len() }.into());
     }
     if start.0 < 1 {
-        return Err(ApiError::BAD_REVISION.into());
+        return Err(ApiError::bad_revision().into());
     }
     if api.member.health().is_corrupt() {
         return Err(Error::Corrupt.into());
@@ -92,7 +92,7 @@ pub(crate) async fn watch(
 fn resume_revision(exchange: &Exchange<'_>) -> ApiResult<Option<Revision>> {
     let Some(id) = exchange.header("last-event-id").filter(|id| !id.is_empty()) else { return Ok(None) };
     let id = std::str::from_utf8(id).ok().and_then(|text| text.trim().parse::<i64>().ok());
-    let start = id.and_then(|id| id.checked_add(1)).ok_or(ApiError::BAD_REVISION)?;
+    let start = id.and_then(|id| id.checked_add(1)).ok_or(ApiError::bad_revision())?;
     Ok(Some(Revision(start)))
 }
 

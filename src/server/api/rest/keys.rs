@@ -91,7 +91,7 @@ pub(crate) async fn handle(
 }
 
 fn decode_key(path: &str) -> ApiResult<Bytes> {
-    decode_path(path).map(Bytes::from).map_err(|_| ApiError::BAD_ESCAPE)
+    decode_path(path).map(Bytes::from).map_err(|_| ApiError::bad_escape())
 }
 
 fn key_range(key: Bytes, is_prefix: bool) -> KeyRange {
@@ -104,7 +104,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
     let range = key_range(decode_key(path)?, is_prefix);
     api.require(caller, Need::Read(range.clone())).await?;
     if query.flag("watch")? {
-        let start = query.first("rev").map(str::parse).transpose().map_err(|_| ApiError::BAD_REVISION)?;
+        let start = query.first("rev").map(str::parse).transpose().map_err(|_| ApiError::bad_revision())?;
         return events::watch(api, range, start.map(Revision), exchange).await;
     }
     if query.first("rev").is_some() {
@@ -325,7 +325,7 @@ fn parse_precondition(if_match: Option<&[u8]>, if_none_match: Option<&[u8]>) -> 
                 _ => Precondition::OneOf(strong),
             })
         }
-        _ => Err(ApiError::BAD_ETAG),
+        _ => Err(ApiError::bad_etag()),
     }
 }
 
@@ -334,7 +334,7 @@ fn parse_etag(tag: &[u8]) -> ApiResult<Option<Revision>> {
     let (is_weak, tag) = tag.strip_prefix(b"W/").map_or((false, tag), |tag| (true, tag));
     let digits = tag.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\""));
     let revision = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    let revision = revision.filter(|&revision| revision >= 0).ok_or(ApiError::BAD_ETAG)?;
+    let revision = revision.filter(|&revision| revision >= 0).ok_or(ApiError::bad_etag())?;
     Ok((!is_weak).then_some(Revision(revision)))
 }
 
@@ -394,10 +394,10 @@ mod tests {
         assert_eq!(parse_precondition(Some(b"\"7\", W/\"8\",\"9\""), None), Ok(several));
         assert_eq!(parse_precondition(Some(b"W/\"7\""), None), Ok(Precondition::OneOf(Vec::new())));
         for bad in [too_large, b"7", b"\"x\"", b"W/7", b"\"7\", 8", b"\"7\" \"8\"", b"\"-1\"", b"\xff"] {
-            assert_eq!(parse_precondition(Some(bad), None), Err(ApiError::BAD_ETAG), "{bad:?}");
+            assert_eq!(parse_precondition(Some(bad), None), Err(ApiError::bad_etag()), "{bad:?}");
         }
-        assert_eq!(parse_precondition(None, Some(b"\"7\"")), Err(ApiError::BAD_ETAG));
-        assert_eq!(parse_precondition(Some(b"*"), Some(b"*")), Err(ApiError::BAD_ETAG));
+        assert_eq!(parse_precondition(None, Some(b"\"7\"")), Err(ApiError::bad_etag()));
+        assert_eq!(parse_precondition(Some(b"*"), Some(b"*")), Err(ApiError::bad_etag()));
     }
 
     #[test]

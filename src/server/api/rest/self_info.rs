@@ -66,7 +66,7 @@ async fn get(api: &Api, caller: &Caller, path: &str, exchange: &mut Exchange<'_>
         }
     }
     let info = board_info(api, &board).await?;
-    let path = decode_path(path.trim_matches('/')).map_err(|_| ApiError::BAD_ESCAPE)?;
+    let path = decode_path(path.trim_matches('/')).map_err(|_| ApiError::bad_escape())?;
     let path = String::from_utf8_lossy(&path).into_owned();
     let found = match path.strip_prefix("settings/") {
         // Names of settings may have slashes.

@@ -80,7 +80,7 @@ mod tests {
             (r#"lease("k") = "7f""#, Equal, Lease(0x7f)),
         ];
         for (line, result, operand) in cases {
-            let found = parse(line.as_bytes()).map_err(|error| error.message).expect(line);
+            let found = parse(line.as_bytes()).expect(line);
             assert_eq!((found.key, found.result, found.operand), (b"k".into(), result, operand), "{line}");
         }
     }

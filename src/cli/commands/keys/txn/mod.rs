@@ -48,7 +48,7 @@ fn is_file(input: io::Stdin) -> bool {
 
 /// Parses a transaction without contacting a server. The error explains why the text is invalid.
 pub fn parse(text: &[u8]) -> Result<TxnRequest, String> {
-    read(Script::new(Box::new(text), false, false)).map_err(|failure| failure.message.unwrap_or_default())
+    read(Script::new(Box::new(text), false, false)).map_err(CliError::into_message)
 }
 
 fn read(mut script: Script<'_>) -> CliResult<TxnRequest> {
@@ -66,7 +66,7 @@ mod tests {
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
         read(Script::new(Box::new(text.as_bytes()), false, false)).map_err(|failure| {
-            (failure.status, failure.message.expect("a reason").replacen("Error: ", "", 1))
+            (failure.status, failure.into_message().replacen("Error: ", "", 1))
         })
     }
 

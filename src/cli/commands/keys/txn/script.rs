@@ -81,5 +81,5 @@ impl<'a> Script<'a> {
 
 /// Error messages repeat the statement, which may have several lines.
 fn escape_newlines(error: CliError) -> CliError {
-    CliError { message: error.message.map(|line| line.replace('\n', "\\n")), ..error }
+    error.map_message(|line| line.replace('\n', "\\n"))
 }

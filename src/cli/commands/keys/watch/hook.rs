@@ -2,12 +2,12 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
-use std::{collections::BTreeMap, os::unix::ffi::OsStrExt as _};
 
-use solder_base::signal::unblock;
-use solder_base::{signal::sleep_until, types::Bytes};
+use solder_base::signal::{sleep_until, unblock};
+use solder_base::{collections::VecMap, types::Bytes};
 use solder_client::rpc::{Event, WatchResponse};
 
 use crate::support::backoff::{Backoff, RERUN, jitter};
@@ -23,7 +23,7 @@ pub(super) struct Hook {
     /// The last event, while its random delay lasts.
     pending: Option<Invocation>,
     /// The scheduled retries, one for each key whose newest event made the command fail.
-    retries: BTreeMap<Bytes, Invocation>,
+    retries: VecMap<Bytes, Invocation>,
 }
 
 /// The environment variables of the command.
@@ -60,7 +60,7 @@ impl Invocation {
 
 impl Hook {
     pub(super) fn new(command: Vec<OsString>, splay: Option<Duration>, on_failure: OnFailure) -> Hook {
-        Hook { command, splay, on_failure, pending: None, retries: BTreeMap::new() }
+        Hook { command, splay, on_failure, pending: None, retries: VecMap::new() }
     }
 
     /// Runs the command for each event, or schedules it.

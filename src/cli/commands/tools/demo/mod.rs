@@ -59,7 +59,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) fn run(args: DemoArgs) -> Result<(), String> {
     let layout = DemoLayout::create(args.dir, usize::from(args.size))?;
     // Installed before any process is started.
-    let signals = child::stop_signals().map_err(|failure| failure.message.unwrap_or_default())?;
+    let signals = child::stop_signals().map_err(crate::CliError::into_message)?;
     let (sender, lines) = bounded(LINES_MAX);
     let mut cluster = DemoCluster {
         members: Vec::new(),

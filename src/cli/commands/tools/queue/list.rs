@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use solder_base::collections::CompactSort as _;
+use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::types::{Bytes, KeyRange};
 
 use super::keys::{Attempts, QUEUES, Queue, UNMOVABLE, WORKER_LOST};
@@ -15,7 +15,7 @@ const PREVIEW_CHARS: usize = 60;
 pub(super) async fn queues(session: &Session) -> CliResult {
     let all = store::keys_at(KeyRange::prefix(QUEUES.as_bytes()), 0);
     let mut keys = store::RangeCursor::new(&session.client, all);
-    let mut counts = BTreeMap::<String, [u64; 4]>::new();
+    let mut counts = VecMap::<String, [u64; 4]>::new();
     while let Some(kv) = keys.next().await? {
         if let [_, name, kind, _] = String::from_utf8_lossy(&kv.key).splitn(4, '/').collect::<Vec<_>>()[..]
             && let Some(column) =
@@ -33,7 +33,7 @@ pub(super) async fn queues(session: &Session) -> CliResult {
 
 pub(super) async fn jobs(queue: &Queue<'_>, session: &Session) -> CliResult {
     let (mut revision, mut rows) = (0, Vec::new());
-    let (mut workers, mut attempts) = (BTreeMap::<Bytes, String>::new(), BTreeMap::new());
+    let (mut workers, mut attempts) = (VecMap::<Bytes, String>::new(), BTreeMap::new());
     for kind in ["taken", "tries", "jobs", "failed"] {
         let mut keys = store::RangeCursor::new(queue.client, store::range_at(queue.range(kind), revision));
         while let Some(kv) = keys.next().await? {

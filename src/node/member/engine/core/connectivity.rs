@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use solder_base::collections::VecMap;
+use solder_base::collections::{Gather, VecMap};
 use solder_base::types::NodeId;
 use solder_client::rpc::{Condition, conditions};
 use solder_core::replica::{PeerMessage, PeerResponse, UNSOLICITED};
@@ -98,7 +98,7 @@ impl Core {
     /// Starts a test of these peers, or extends the running test if it has the same peers. Setting `table_dirty` sends
     /// the `peer` module a new member table, which makes it connect to them.
     fn test_peers(&mut self, peers: impl IntoIterator<Item = NodeId>, leader_requested: bool) {
-        let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).collect();
+        let peers: BTreeSet<NodeId> = peers.into_iter().take(BROKEN_LINKS_MAX).gather();
         let now = Instant::now();
         let test = &mut self.peers.connection_test;
         (test.until, test.leader_requested) = (Some(now + TEST_DURATION), leader_requested);
@@ -277,7 +277,7 @@ impl Core {
     pub(super) fn disconnected_from(&self, id: NodeId) -> Vec<NodeId> {
         let reporters = self.peers.link_reports.by_member.keys().copied();
         let by_others = reporters.filter(|by| self.broken_links(*by).any(|(peer, _)| *peer == id));
-        let broken: BTreeSet<_> = self.broken_links(id).map(|(peer, _)| *peer).chain(by_others).collect();
+        let broken: BTreeSet<_> = self.broken_links(id).map(|(peer, _)| *peer).chain(by_others).gather();
         broken.into_iter().collect()
     }
 
@@ -342,7 +342,7 @@ impl Core {
     fn warn_broken_links(&mut self) {
         let pairs =
             |by: NodeId| self.lasting_broken_links(by).map(move |(peer, _)| (by.min(*peer), by.max(*peer)));
-        let broken: BTreeSet<_> = self.peers.link_reports.by_member.keys().copied().flat_map(pairs).collect();
+        let broken: BTreeSet<_> = self.peers.link_reports.by_member.keys().copied().flat_map(pairs).gather();
         if !broken.is_subset(&self.peers.link_reports.warned) {
             self.link_conditions().iter().for_each(|note| log::warn!("{note}"));
             self.peers.link_reports.warned.extend(broken);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use solder_base::collections::Gather;
 use solder_base::types::{AlarmKind, NodeId};
 use solder_client::rpc::{Condition, conditions::DISK_FULL};
 use solder_core::replica::Event;
@@ -24,7 +25,7 @@ impl Core {
     pub(super) fn log_paused_members(&mut self) {
         let node = self.replica.node();
         let is_paused = |id: &NodeId| self.is_leader() && node.is_peer_paused(*id);
-        let paused: BTreeSet<NodeId> = node.membership().members().filter(is_paused).collect();
+        let paused: BTreeSet<NodeId> = node.membership().members().filter(is_paused).gather();
         if paused == self.storage.paused_members {
             return;
         }
