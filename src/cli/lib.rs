@@ -161,7 +161,8 @@ fn command(as_etcdctl: bool) -> clap::Command {
         let command = hide_global_flags(Cli::command()).mut_subcommands(verbs::add_aliases);
         #[cfg(feature = "gpio")]
         let command = command.mut_subcommand("gpio", |gpio| gpio.visible_alias("device"));
-        help::grouped(help::with_examples(command, "solder"), help::GET_STARTED)
+        let examples = Vec::from_iter(help::EXAMPLES.lines());
+        help::grouped(help::with_examples("solder", command, &examples), help::GET_STARTED)
     }
 }
 

@@ -28,7 +28,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
 ];
 
 /// Example command lines, one per line. Each appears in the help of the command that it starts with.
-const EXAMPLES: &str = include_str!("examples.txt");
+pub(crate) const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Completion candidates for flags that clap treats as plain strings. The real parsers ignore case, and some accept
 /// more values than these.
@@ -73,24 +73,24 @@ pub(crate) fn grouped(command: Command, introduction: &str) -> Command {
 
 /// Appends the examples to the help of each command. `path` is the full name of `command`, such as `solder member`.
 /// A group shows the first example of each of its commands.
-pub(crate) fn with_examples(command: Command, path: &str) -> Command {
-    let command = command.mut_subcommands(|inner| {
-        let path = format!("{path} {}", inner.get_name());
-        with_examples(inner, &path)
-    });
+pub(crate) fn with_examples(path: &str, command: Command, lines: &[&str]) -> Command {
+    // Every run of the program comes here, so each command searches only the lines of its parent.
+    let lines = Vec::from_iter(examples_of(path, lines));
+    let full_name = |inner: &Command| format!("{path} {}", inner.get_name());
+    let command = command.mut_subcommands(|inner| with_examples(&full_name(&inner), inner, &lines));
     let examples = if command.is_subcommand_required_set() {
-        let first = |inner: &Command| examples_of(&format!("{path} {}", inner.get_name())).next();
+        let first = |inner: &Command| examples_of(&full_name(inner), &lines).next();
         Vec::from_iter(command.get_subcommands().filter_map(first)).join("\n  ")
     } else {
-        Vec::from_iter(examples_of(path)).join("\n  ")
+        lines.join("\n  ")
     };
     let notes = command.get_after_help().map(|notes| format!("{notes}\n\n")).unwrap_or_default();
     command.after_help(format!("{notes}Examples:\n  {examples}"))
 }
 
-fn examples_of(path: &str) -> impl Iterator<Item = &'static str> {
-    EXAMPLES.lines().filter(move |line| {
-        let args = line.trim_start_matches("sudo ").strip_prefix(path);
+fn examples_of<'a>(path: &str, lines: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    lines.iter().copied().filter(move |line| {
+        let args = line.strip_prefix("sudo ").unwrap_or(line).strip_prefix(path);
         args.is_some_and(|args| args.is_empty() || args.starts_with(' '))
     })
 }

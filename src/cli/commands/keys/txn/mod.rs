@@ -65,9 +65,8 @@ mod tests {
     use solder_client::rpc::{Compare, CompareOperand, CompareResult, CompareTarget, PutRequest, RequestOp};
 
     fn parsed(text: &str) -> Result<TxnRequest, (Status, String)> {
-        read(Script::new(Box::new(text.as_bytes()), false, false)).map_err(|failure| {
-            (failure.status, failure.into_message().replacen("Error: ", "", 1))
-        })
+        read(Script::new(Box::new(text.as_bytes()), false, false))
+            .map_err(|failure| (failure.status, failure.into_message().replacen("Error: ", "", 1)))
     }
 
     #[test]
