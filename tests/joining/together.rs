@@ -11,6 +11,7 @@ use super::{
     seeds,
     site::Site,
 };
+use crate::support::rounds::rounds;
 use crate::support::{cluster::name, net::Net, skip::print_uncaptured};
 
 /// A put that succeeds is answered within this time. A board that waits for others does not answer in time.
@@ -228,7 +229,7 @@ fn by_chance(test: &str, sizes: &[usize]) {
     if !Net::is_available() {
         return;
     }
-    for seed in seeds(test, 3) {
+    for seed in seeds(test, rounds(1, 3)) {
         thread::scope(|scope| {
             for boards in sizes {
                 scope.spawn(move || begin_together(*boards, seed));

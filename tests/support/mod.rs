@@ -24,6 +24,7 @@ pub mod net;
 pub mod openapi;
 pub mod openapi_check;
 mod openapi_rest;
+pub mod rounds;
 pub mod runner;
 pub mod seeds;
 pub mod server;

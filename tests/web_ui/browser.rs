@@ -2,8 +2,9 @@
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
+    sync::{Mutex, MutexGuard, PoisonError, TryLockError},
     time::Duration,
 };
 
@@ -16,15 +17,24 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
-pub(crate) struct Browser {
-    child: Child,
+/// Starting Chromium costs more than most tests, so they take turns with a few processes.
+static POOL: [Mutex<Option<Chromium>>; 4] = [const { Mutex::new(None) }; 4];
+
+/// It exits when its input is closed, at the latest when the tests end.
+struct Chromium {
+    _child: Child,
     input: ChildStdin,
     output: BufReader<ChildStdout>,
-    session: Option<String>,
     last: u64,
+}
+
+/// A page in a private window, which shares no cookies, storage or cache with other tests.
+pub(crate) struct Browser {
+    chromium: MutexGuard<'static, Option<Chromium>>,
+    context: Value,
+    session: Option<String>,
     /// Errors that the page itself has caused.
     pub(crate) errors: Vec<String>,
-    _profile: tempfile::TempDir,
 }
 
 fn find() -> Option<PathBuf> {
@@ -33,17 +43,12 @@ fn find() -> Option<PathBuf> {
     places.find(|place| place.is_file())
 }
 
-impl Browser {
-    /// `None`: there is no Chromium here, and the test says that it is skipped.
-    pub(crate) fn start() -> Option<Browser> {
-        let Some(program) = find() else {
-            skip::missing("the program chromium");
-            return None;
-        };
-        let profile = tempfile::tempdir().expect("a directory");
+impl Chromium {
+    fn start(program: &Path) -> Chromium {
+        let profile = tempfile::tempdir().expect("a directory").keep();
         let mut command = Command::new("sh");
-        // Chromium reads from descriptor 3 and writes to 4.
-        command.args(["-c", "exec \"$@\" 3<&0 4>&1", "sh"]).arg(program).args([
+        // Chromium reads from descriptor 3 and writes to 4. The shell removes the profile afterwards.
+        command.args(["-c", "\"$@\" 3<&0 4>&1; rm -rf \"$0\""]).arg(&profile).arg(program).args([
             "--headless=new",
             "--remote-debugging-pipe",
             // Its sandbox does not start as root, and the only pages are those of the test.
@@ -59,7 +64,7 @@ impl Browser {
             // A cluster's CA is unknown to every new browser.
             "--ignore-certificate-errors",
         ]);
-        command.arg(format!("--user-data-dir={}", profile.path().display())).arg("about:blank");
+        command.arg(format!("--user-data-dir={}", profile.display())).arg("about:blank");
         let mut child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -68,9 +73,32 @@ impl Browser {
             .expect("a shell");
         let input = child.stdin.take().expect("an input");
         let output = BufReader::new(child.stdout.take().expect("an output"));
-        let mut browser =
-            Browser { child, input, output, session: None, last: 0, errors: Vec::new(), _profile: profile };
-        let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
+        Chromium { _child: child, input, output, last: 0 }
+    }
+}
+
+fn free_place() -> MutexGuard<'static, Option<Chromium>> {
+    let lock = |place: &'static Mutex<_>| match place.try_lock() {
+        Err(TryLockError::WouldBlock) => None,
+        Err(TryLockError::Poisoned(error)) => Some(PoisonError::into_inner(error)),
+        Ok(place) => Some(place),
+    };
+    until_ok(10 * TIMEOUT, || POOL.iter().find_map(lock).ok_or("all browsers are in use"))
+}
+
+impl Browser {
+    /// `None`: there is no Chromium here, and the test says that it is skipped.
+    pub(crate) fn start() -> Option<Browser> {
+        let Some(program) = find() else {
+            skip::missing("the program chromium");
+            return None;
+        };
+        let mut chromium = free_place();
+        chromium.get_or_insert_with(|| Chromium::start(&program));
+        let mut browser = Browser { chromium, context: Value::Null, session: None, errors: Vec::new() };
+        browser.context = browser.call("Target.createBrowserContext", json!({}))["browserContextId"].take();
+        let page = json!({"url": "about:blank", "browserContextId": browser.context});
+        let target = browser.call("Target.createTarget", page);
         let attached =
             browser.call("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
         browser.session = attached["sessionId"].as_str().map(str::to_owned);
@@ -81,24 +109,27 @@ impl Browser {
     }
 
     pub(crate) fn call(&mut self, method: &str, params: Value) -> Value {
-        self.last += 1;
-        let mut message = json!({"id": self.last, "method": method, "params": params});
+        let chromium = self.chromium.as_mut().expect("it was started");
+        chromium.last += 1;
+        let mut message = json!({"id": chromium.last, "method": method, "params": params});
         if let Some(session) = &self.session {
             message["sessionId"] = json!(session);
         }
-        self.input.write_all(format!("{message}\0").as_bytes()).expect("the browser reads");
+        chromium.input.write_all(format!("{message}\0").as_bytes()).expect("the browser reads");
         loop {
             let mut answer = Vec::new();
-            self.output.read_until(0, &mut answer).expect("the browser answers");
+            chromium.output.read_until(0, &mut answer).expect("the browser answers");
             assert_eq!(answer.pop(), Some(0), "the browser has ended");
             let answer: Value = serde_json::from_slice(&answer).expect("JSON");
             match answer["method"].as_str() {
+                // A late event from the page of an earlier test.
+                Some(_) if answer["sessionId"].as_str() != self.session.as_deref() => {}
                 Some("Runtime.exceptionThrown") => self.errors.push(answer["params"].to_string()),
                 // Refusals by the content policy, too.
                 Some("Log.entryAdded") if answer["params"]["entry"]["source"] != "network" => {
                     self.errors.push(answer["params"].to_string());
                 }
-                _ if answer["id"] == self.last => {
+                _ if answer["id"] == chromium.last => {
                     assert_eq!(answer["error"], Value::Null, "{method}");
                     return answer["result"].clone();
                 }
@@ -162,8 +193,12 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The browser may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        if std::thread::panicking() {
+            // The browser may be the cause of the failure, so the next test starts another one.
+            *self.chromium = None;
+        } else {
+            self.session = None;
+            self.call("Target.disposeBrowserContext", json!({"browserContextId": self.context}));
+        }
     }
 }

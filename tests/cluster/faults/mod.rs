@@ -25,7 +25,7 @@ mod story;
 
 use std::env;
 
-use crate::support::skip::print_uncaptured;
+use crate::support::{rounds::rounds, skip::print_uncaptured};
 
 /// Short timeouts, so that a test has many elections.
 const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
@@ -35,8 +35,7 @@ fn asked(name: &str) -> Option<u64> {
 }
 
 fn by_chance(test: &str, members: usize, rounds: u64) {
-    let (rounds, seed) =
-        (asked("ROUNDS").unwrap_or(rounds), asked("SEED").unwrap_or_else(|| fastrand::u64(..)));
+    let seed = asked("SEED").unwrap_or_else(|| fastrand::u64(..));
     print_uncaptured(&format!(
         "{test}: again with SEED={seed} ROUNDS={rounds} cargo test --test integration {test}"
     ));
@@ -45,10 +44,10 @@ fn by_chance(test: &str, members: usize, rounds: u64) {
 
 #[test]
 fn three_members_with_random_faults() {
-    by_chance("three_members_with_random_faults", 3, 8);
+    by_chance("three_members_with_random_faults", 3, rounds(4, 8));
 }
 
 #[test]
 fn five_members_with_random_faults() {
-    by_chance("five_members_with_random_faults", 5, 4);
+    by_chance("five_members_with_random_faults", 5, rounds(2, 4));
 }

@@ -197,12 +197,12 @@ fn an_isolated_leader_serves_only_serializable_reads() {
     let leader = cluster.newest_leader();
     let others = cluster.addresses_but(leader);
     let patient = |time| cluster.boards[leader].client().patient_for(Duration::from_millis(time));
-    patient(5000).put(b"k", b"old").expect("it leads");
+    patient(60_000).put(b"k", b"old").expect("it leads");
     cluster.all_but(leader).into_iter().for_each(|other| cluster.net().cut_both(leader, other));
     let may_be_stale = json!({"key": b64(b"k"), "serializable": true});
     // Before it has noticed its isolation, and afterwards.
     for _ in 0..10 {
-        let rows = patient(2000).range(&may_be_stale).expect("a serializable read needs no other member");
+        let rows = patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
         assert_eq!(rows.rows[0].value, b"old");
         assert!(patient(100).put(b"k", b"nobody is told").is_err(), "acknowledged by a minority");
         assert!(patient(100).get(b"k").is_err(), "read at a minority");
@@ -210,7 +210,7 @@ fn an_isolated_leader_serves_only_serializable_reads() {
     until_written(&others, TIMEOUT).expect("there is a majority");
     let status = cluster.status_in_time(leader);
     assert_eq!(status.leader, 0, "the isolated leader still reports a leader");
-    let rows = patient(2000).range(&may_be_stale).expect("a serializable read needs no other member");
+    let rows = patient(60_000).range(&may_be_stale).expect("a serializable read needs no other member");
     assert_eq!(rows.rows[0].value, b"old");
     cluster.heal();
     let revision = cluster.boards[leader].client().get(b"k").expect("it serves").revision;

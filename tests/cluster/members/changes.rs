@@ -1,6 +1,7 @@
 //! Adding, updating and removing members.
 
-use std::{thread, time::Duration};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -80,15 +81,25 @@ fn members_can_be_changed_at_any_member() {
 }
 
 #[test]
+fn adding_is_refused_until_the_members_have_been_connected_for_5_s() {
+    let began = Instant::now();
+    let cluster = Cluster::of(3);
+    let leader = cluster.leader();
+    until("the member is added", || {
+        let answer = refusal(change(&cluster, leader, "add", &json!({"peerURLs": ["http://127.0.0.1:9"]})));
+        assert!(
+            answer.0 == 200 || answer == (503, 14, "etcdserver: unhealthy cluster".to_owned()),
+            "{answer:?}"
+        );
+        answer.0 == 200
+    });
+    assert!(began.elapsed() >= scaled(Duration::from_secs(5)), "added after {:?}", began.elapsed());
+}
+
+#[test]
 fn a_change_that_would_cost_the_majority_is_refused() {
     let mut cluster = Cluster::of(3);
     let leader = cluster.leader();
-    let young = refusal(change(&cluster, leader, "add", &json!({"peerURLs": ["http://127.0.0.1:9"]})));
-    assert_eq!(
-        young,
-        (503, 14, "etcdserver: unhealthy cluster".to_owned()),
-        "no member has been connected for long enough"
-    );
     thread::sleep(scaled(STEADY));
     let gone = (0..3).find(|place| *place != leader).expect("a follower");
     let here = (0..3).find(|place| ![leader, gone].contains(place)).expect("another one");

@@ -6,6 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 
 use super::{get, post, refusal, until};
+use crate::support::wait::TIMEOUT;
 use crate::support::{
     cluster::{Cluster, id},
     disk::SmallDisk,
@@ -179,8 +180,10 @@ fn deletes_and_compactions_always_have_room() {
     (0..SMALL).for_each(|number| delete(&small(number), ""));
     delete("large", "largf");
     let (_, status) = post(cluster.address(0), "/v3/maintenance/status", "{}");
-    let compaction = json!({"revision": status["header"]["revision"], "physical": true}).to_string();
-    assert_eq!(post(cluster.address(0), "/v3/kv/compaction", &compaction).0, 200);
+    let compaction = json!({"revision": status["header"]["revision"], "physical": true});
+    // A low-priority thread removes the history, so this is slow on a busy machine.
+    let mut client = cluster.client(0).patient_for(2 * TIMEOUT);
+    client.call("/v3/kv/compaction", &compaction).expect("a compaction");
     until("what was deleted is room", || put(&cluster, 0).0 == 200);
 }
 

@@ -8,7 +8,6 @@
 //! print that they are skipped.
 
 use std::{
-    env,
     sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
@@ -56,7 +55,7 @@ const RESUME_MAX: Duration = Duration::from_secs(20);
 const DISK_BYTES: u64 = 384 << 20;
 
 fn rounds() -> u64 {
-    env::var("ROUNDS").map_or(5, |rounds| rounds.parse().expect("ROUNDS is a number"))
+    crate::support::rounds::rounds(2, 5)
 }
 
 /// A server, its writers, and the record of their answers.
