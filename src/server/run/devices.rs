@@ -26,6 +26,7 @@ pub(super) struct DeviceTasks {
     pigpio: Vec<TcpListener>,
     /// The agent of this board's devices, if it has any.
     agent: Option<AgentHandle>,
+    history: HistoryRecorder,
     tasks: Vec<Task<()>>,
 }
 
@@ -33,7 +34,8 @@ impl DeviceTasks {
     /// Binds the pigpio addresses. Nothing runs until `start`.
     pub(super) fn bind(settings: &Settings) -> Result<DeviceTasks, String> {
         let pigpio = settings.pigpio.listen.iter().map(|(address, _)| pigpio::bind(*address));
-        Ok(DeviceTasks { pigpio: pigpio.collect::<Result<_, _>>()?, agent: None, tasks: Vec::new() })
+        let history = HistoryRecorder::new(&settings.data_dir);
+        Ok(DeviceTasks { pigpio: pigpio.collect::<Result<_, _>>()?, agent: None, history, tasks: Vec::new() })
     }
 
     /// Spawns the tasks, and returns `api` with the device routes added.
@@ -51,12 +53,11 @@ impl DeviceTasks {
             tasks.push(executor.spawn_boxed(serving));
             handle
         });
-        let history = HistoryRecorder::new(&settings.data_dir);
         match &self.agent {
-            Some(handle) => tasks.push(executor.spawn_boxed(history.clone().run(handle.clone()))),
+            Some(handle) => tasks.push(executor.spawn_boxed(self.history.clone().run(handle.clone()))),
             None => tasks.push(executor.spawn_boxed(devices::delete_published_keys(cluster.clone()))),
         }
-        let view = View::new(cluster.clone(), self.agent.clone(), history);
+        let view = View::new(cluster.clone(), self.agent.clone(), self.history.clone());
         tasks.push(executor.spawn_boxed(view.clone().run()));
         for (listener, (_, board)) in self.pigpio.drain(..).zip(&settings.pigpio.listen) {
             let pins = match (board.as_ref().filter(|board| **board != member.name()), &self.agent) {
@@ -78,10 +79,11 @@ impl DeviceTasks {
         api.with_devices(view)
     }
 
-    /// Drives the outputs that need it to their safe level.
+    /// Drives the outputs that need it to their safe level, and saves the history.
     pub(super) async fn stop(&self) {
         if let Some(agent) = &self.agent {
             agent.stop().await;
+            self.history.flush().await;
         }
     }
 }

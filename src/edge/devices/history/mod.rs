@@ -96,7 +96,7 @@ impl HistoryRecorder {
     }
 
     /// Appends the buffered entries to the files. They stay in memory until the system clock has been set.
-    async fn flush(&self) {
+    pub async fn flush(&self) {
         let Some(zero_s) = unix_time_of_zero(self.now()) else { return };
         let points = self.0.buffer.borrow_mut().take(zero_s);
         let dir = self.0.dir.clone();
@@ -119,7 +119,8 @@ impl HistoryRecorder {
     }
 }
 
-/// Writes the buffered entries when the server stops, so that the last hour is not lost.
+/// Writes the buffered entries if the server stops because of an error. A cancelled task may keep the recorder alive until
+/// the process exits, so an orderly stop calls `flush`.
 impl Drop for RecorderState {
     fn drop(&mut self) {
         let Some(zero_s) = unix_time_of_zero(self.started.elapsed()) else { return };
