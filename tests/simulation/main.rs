@@ -212,7 +212,7 @@ fn bugs_are_found() {
 #[test]
 #[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
 fn ordinary_worlds_find_a_rare_bug() {
-    let seeds = seeds::asked_for(0..1000);
+    let seeds = 0..1000;
     let (_, failures) =
         run_all(seeds.clone(), |seed| simulator::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched)));
     let found = failures.iter().filter(|failure| simulator::run(failure.seed).is_ok()).count() as u64;

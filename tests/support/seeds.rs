@@ -1,4 +1,5 @@
 //! The seeds of a random test: `SEED=n` for one, `SEEDS=a..b` for several, or else the test's own.
+//! Without `THOROUGH=1`, only the first third of those runs.
 
 use std::{env, ops::Range};
 
@@ -10,6 +11,7 @@ pub fn asked_for(usual: Range<u64>) -> Range<u64> {
             let (first, end) = seeds.split_once("..").expect("SEEDS is a..b");
             number(first)..number(end)
         }
-        _ => usual,
+        _ if env::var_os("THOROUGH").is_some() => usual,
+        _ => usual.start..usual.start + (usual.end - usual.start).div_ceil(3),
     }
 }
