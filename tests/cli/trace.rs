@@ -205,6 +205,8 @@ fn a_timeout_shows_the_followers_that_never_acknowledged() {
 #[test]
 fn a_slow_read_is_logged_with_its_stage() {
     let (mut cluster, _hold) = three("attic");
+    // The log line is rate-limited, so the writes of the startup must not be slow, too.
+    cluster.wait_for_log("hall", "now uses feature level");
     cluster.kill("shed");
     cluster.kill("attic");
     assert_eq!(run(cluster.address("hall"), "get k --command-timeout=60s").0, 1);

@@ -208,11 +208,11 @@ fn bugs_are_found() {
 }
 
 /// Checks that ordinary seeds find a bug that needs a copy of the storage, a rollback and a heartbeat within a few round trips.
-/// `SEEDS=0..20000` prints a better estimate of the rate.
+/// `THOROUGH=1` or `SEEDS=0..1000` gives it enough seeds. `SEEDS=0..20000` prints a better estimate of the rate.
 #[test]
 #[ignore = "needs 1000 seeds, and runs in `.ci/run seeds`"]
 fn ordinary_worlds_find_a_rare_bug() {
-    let seeds = 0..1000;
+    let seeds = seeds::asked_for(0..1000);
     let (_, failures) =
         run_all(seeds.clone(), |seed| simulator::run_ordinary(seed, Bugs::only(Bug::CommitUnmatched)));
     let found = failures.iter().filter(|failure| simulator::run(failure.seed).is_ok()).count() as u64;
