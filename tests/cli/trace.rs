@@ -205,7 +205,7 @@ fn a_timeout_shows_the_followers_that_never_acknowledged() {
 #[test]
 fn a_slow_read_is_logged_with_its_stage() {
     let (mut cluster, _hold) = three("attic");
-    // The log line is rate-limited, so the writes of the startup must not be slow, too.
+    // The warning is rate-limited. Let the startup writes finish, so that they cannot trigger it first.
     cluster.wait_for_log("hall", "now uses feature level");
     cluster.kill("shed");
     cluster.kill("attic");

@@ -1,5 +1,5 @@
 //! The seeds of a random test: `SEED=n` for one, `SEEDS=a..b` for several, or else the test's own.
-//! Without `THOROUGH=1`, only the first third of those runs.
+//! Unless `THOROUGH` is set, a test runs only the first third of its own seeds.
 
 use std::{env, ops::Range};
 

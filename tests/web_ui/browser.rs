@@ -77,11 +77,11 @@ impl Chromium {
     }
 }
 
-fn free_place() -> MutexGuard<'static, Option<Chromium>> {
-    let lock = |place: &'static Mutex<_>| match place.try_lock() {
+fn lock_unused_browser() -> MutexGuard<'static, Option<Chromium>> {
+    let lock = |entry: &'static Mutex<_>| match entry.try_lock() {
         Err(TryLockError::WouldBlock) => None,
         Err(TryLockError::Poisoned(error)) => Some(PoisonError::into_inner(error)),
-        Ok(place) => Some(place),
+        Ok(guard) => Some(guard),
     };
     until_ok(10 * TIMEOUT, || POOL.iter().find_map(lock).ok_or("all browsers are in use"))
 }
@@ -93,7 +93,7 @@ impl Browser {
             skip::missing("the program chromium");
             return None;
         };
-        let mut chromium = free_place();
+        let mut chromium = lock_unused_browser();
         chromium.get_or_insert_with(|| Chromium::start(&program));
         let mut browser = Browser { chromium, context: Value::Null, session: None, errors: Vec::new() };
         browser.context = browser.call("Target.createBrowserContext", json!({}))["browserContextId"].take();
