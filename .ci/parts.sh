@@ -23,6 +23,16 @@ dependencies_of() {
     esac
 }
 
+# own_target_dir NAME: switches to target/NAME, because Cargo allows one build at a time in a target directory.
+# A new directory starts as a copy of the test build, so that build scripts and macros are not compiled again.
+own_target_dir() {
+    export CARGO_TARGET_DIR=$PWD/target/$1
+    if [ ! -d "$CARGO_TARGET_DIR" ] && [ "$(result_of test-build)" = ok ]; then
+        mkdir -p "$CARGO_TARGET_DIR/debug"
+        cp -a target/debug/{.fingerprint,build,deps} "$CARGO_TARGET_DIR/debug"
+    fi
+}
+
 # Installation
 
 # Installs all Debian packages up front, so that dpkg never replaces a file under a running compiler.
@@ -65,8 +75,7 @@ part_client_install() {
 part_lint() { .ci/lint; }
 
 part_rust_lint() {
-    # Cargo allows one build at a time in a target directory, and the tests use the default one.
-    export CARGO_TARGET_DIR=$PWD/target/lint
+    own_target_dir lint
     step cargo fmt --all --check
     step cargo clippy --locked --all-targets -- -D warnings
     # Every build that includes tests enables the feature `testing`, so also check a build without it.
@@ -165,9 +174,9 @@ part_package_build() {
     step env SOLDER_BINARY="$release_binary" packaging/build amd64
 
     # Optimizing the two ARM binaries would take longer than all other parts together.
-    # RUSTFLAGS also overrides the dependencies that have their own opt-level.
-    export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=0
-    export RUSTFLAGS='-C opt-level=0 -C debug-assertions=off'
+    # Unlike a changed profile, RUSTFLAGS keeps the build scripts and macros of the release build valid.
+    export RUSTFLAGS='-C opt-level=0 -C debug-assertions=off -C codegen-units=16'
+    RUSTFLAGS+=' -C lto=off -C linker-plugin-lto=no -C embed-bitcode=no'
     eval "$(tests/tools/arm-toolchain --env)"
     # Without a host binary, packaging/build would rebuild target/debug/solder while the tests are using that file.
     step env SOLDER_HOST_BINARY="$release_binary" packaging/build arm64 armhf
@@ -181,8 +190,7 @@ part_packages() { step tests/system/packages.sh target/ci-packages; }
 # simulator looks for only one deliberate bug.
 arm_test() (
     eval "$(tests/tools/arm-toolchain --env)"
-    # Cargo allows one build at a time in a target directory.
-    export CARGO_TARGET_DIR=$PWD/target/arm
+    own_target_dir arm
     export SOLDER_RUNNER=$CARGO_TARGET_ARM_UNKNOWN_LINUX_MUSLEABIHF_RUNNER
     # Compiling with optimization takes longer than these tests run. Cargo.toml still optimizes the crates that the simulators test.
     export CARGO_PROFILE_TEST_OPT_LEVEL=0
@@ -193,9 +201,11 @@ arm_test() (
 part_arm_build() { step arm_test --no-run --lib --test core --test simulation --test integration; }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
+# The last two filters match tests of the random tests themselves, which do not depend on the processor.
 part_arm_core() {
     step arm_test --test core --test simulation -- \
-        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip devices::year
+        --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip devices::year \
+        --skip _is_found --skip _all_cases
 }
 
 # These tests can use real timeouts, so they must not run at idle priority.

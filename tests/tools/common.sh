@@ -128,7 +128,7 @@ python_venv() {
     if [ "$(cat "$venv/.ready" 2>/dev/null)" != "$*" ]; then
         rm -rf "$venv"
         "${PYTHON:-python3}" -m venv "$venv"
-        "$venv/bin/pip" install --quiet --disable-pip-version-check "$@"
+        "$venv/bin/pip" install --quiet --no-compile --disable-pip-version-check "$@"
         echo "$*" >"$venv/.ready"
     fi
 }
