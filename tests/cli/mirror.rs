@@ -20,6 +20,7 @@ use crate::support::skip;
 use crate::support::{
     client::{Client, b64},
     net::Net,
+    rounds::env_number,
     server::Server,
 };
 
@@ -171,7 +172,7 @@ fn a_store_moves_in_with_its_leases_while_it_is_written_to() {
     if env::var_os("ETCD").is_none() {
         skip::missing("ETCD=/path/to/etcd. Another Solder stands in as the source");
     }
-    let parts = env::var("ROUNDS").map_or(10, |rounds| rounds.parse().expect("a number"));
+    let parts = env_number("ROUNDS").unwrap_or(10);
     let (target, mut client) = (Board::new(), source.0.client());
     for part in 1..=parts {
         client.call("/v3/lease/grant", &json!({"ID": part, "TTL": 3600})).expect("it serves");
@@ -225,7 +226,7 @@ fn kills_and_partitions_of_both_sides() {
     running.says("mirroring");
     sides[1].ok(&["put", "s/own", ""]);
     let mut chance = fastrand::Rng::with_seed(1);
-    for round in 0..env::var("ROUNDS").map_or(6, |rounds| rounds.parse().expect("a number")) {
+    for round in 0..env_number("ROUNDS").unwrap_or(6) {
         let (mut client, mut dice) = (sides[0].0.client().patient_for(Duration::from_secs(1)), chance.fork());
         let ends = Instant::now() + Duration::from_secs(1);
         // Writes may fail: the source is compared as it is.

@@ -126,7 +126,7 @@ fn a_taker_that_is_stopped_or_cut_off_gives_its_job_up() {
 
 #[test]
 fn ten_takers_are_killed_at_random() {
-    let count = std::env::var("ROUNDS").map_or(6, |rounds| rounds.parse().expect("a number")) * 20;
+    let count = crate::support::rounds::env_number("ROUNDS").unwrap_or(6) * 20;
     let (board, log) = (Board::new(), tempfile::NamedTempFile::new().expect("a file"));
     let mut client = board.0.client();
     for job in 0..count {

@@ -70,16 +70,15 @@ mod voters;
 mod waiting;
 mod writer;
 
-use std::{env, ops::Range};
-
-use crate::support::skip::print_uncaptured;
+use crate::support::{
+    rounds::{env_number, seed},
+    skip::print_uncaptured,
+};
 
 /// The seeds of a randomized test. Before each one is used, the command that repeats it is printed.
 fn seeds(test: &str, rounds: u64) -> impl Iterator<Item = u64> {
-    let asked = |name: &str| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let (rounds, seed) =
-        (asked("ROUNDS").unwrap_or(rounds), asked("SEED").unwrap_or_else(|| fastrand::u64(..1 << 32)));
-    let seeds: Range<u64> = seed..seed + rounds;
+    let first = seed();
+    let seeds = first..first + env_number("ROUNDS").unwrap_or(rounds);
     let test = test.to_owned();
     seeds.inspect(move |seed| {
         print_uncaptured(&format!(

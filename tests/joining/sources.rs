@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    env, thread,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -18,14 +18,11 @@ use crate::support::{
     cluster::unsigned,
     follower::Follower,
     http::{Connection, Request},
+    rounds::env_number,
     skip::print_uncaptured,
 };
 
 const PATIENCE: Duration = Duration::from_secs(180);
-
-fn knob(name: &str, usual: usize) -> usize {
-    env::var(name).map_or(usual, |text| text.parse().expect("a number"))
-}
 
 /// Waits until the leader feeds no learner. Gives the places of the sources, each with the number of its learners.
 fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
@@ -47,7 +44,7 @@ fn sources(cluster: &Cluster, ids: &[u64]) -> BTreeMap<usize, usize> {
 
 #[test]
 fn watches_on_learners_outlive_their_sources() {
-    let mut cluster = Fleet::found(3, false).grow(knob("LEARNERS", 4)).cluster;
+    let mut cluster = Fleet::found(3, false).grow(env_number("LEARNERS").unwrap_or(4)).cluster;
     let status = |place: usize| {
         cluster.boards[place]
             .client()
@@ -65,7 +62,7 @@ fn watches_on_learners_outlive_their_sources() {
     let mut watches: Vec<Follower> =
         cluster.boards.iter().map(|member| Follower::new(member.address(), b"k", 1)).collect();
     let (mut chance, mut events, mut longest) = (fastrand::Rng::with_seed(1), 0, [Duration::ZERO; 2]);
-    for round in 0..knob("ROUNDS", 3) {
+    for round in 0..env_number("ROUNDS").unwrap_or(3_usize) {
         let sources = sources(&cluster, &ids);
         assert!(sources.values().all(|count| *count <= 8), "{sources:?}");
         let victim = chance.choice(sources.into_keys()).expect("a source");

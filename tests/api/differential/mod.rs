@@ -29,6 +29,7 @@ use super::differential::{
 use crate::support::{
     cluster::Cluster,
     http::{Connection, Request},
+    rounds::env_number,
     server::Server,
     skip,
 };
@@ -48,9 +49,8 @@ fn solder_answers_like_etcd() {
         return;
     };
     assert!(etcd.is_file(), "ETCD={}: no such file", etcd.display());
-    let number = |name: &str| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let (first, rounds) = (number("SEED").unwrap_or(1), number("ROUNDS").unwrap_or(4));
-    let steps = number("STEPS").unwrap_or(400);
+    let (first, rounds) = (env_number("SEED").unwrap_or(1), env_number("ROUNDS").unwrap_or(4_u64));
+    let steps = env_number("STEPS").unwrap_or(400);
     let mut differences = Vec::new();
     for seed in first..first + rounds {
         differences.extend(round(&etcd, seed, steps));
@@ -67,7 +67,7 @@ struct Pair {
 
 impl Pair {
     fn start(etcd: &Path) -> Pair {
-        let members = env::var("MEMBERS").map_or(1, |text| text.parse().expect("a number"));
+        let members = env_number("MEMBERS").unwrap_or(1);
         let (mut servers, mut clusters) = (Vec::new(), Vec::new());
         if members == 1 {
             servers = vec![Server::of(etcd.to_owned(), &[]), Server::fresh()];

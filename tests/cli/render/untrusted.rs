@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use serde_json::json;
 
 use super::{Site, assert_has};
-use crate::support::skip;
+use crate::support::{rounds::env_number, skip};
 
 #[test]
 fn stored_line_breaks_within_a_line_are_rejected() {
@@ -231,7 +231,7 @@ fn the_manuals_templates_keep_their_structure() {
         Vec::from_iter(manual.split("```jinja\n").skip(1).filter_map(|block| block.split("```").next()));
     assert_eq!(templates.len(), 3);
     let (site, mut failures) = (Site::new(""), 0);
-    let rounds = std::env::var("ROUNDS").map_or(20, |rounds| rounds.parse().expect("a number"));
+    let rounds = env_number("ROUNDS").unwrap_or(20);
     for seed in 0..rounds {
         let mut rng = fastrand::Rng::with_seed(seed);
         let port = random_item(&mut rng, "port", &(8000 + seed).to_string(), true);

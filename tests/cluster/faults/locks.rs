@@ -19,7 +19,7 @@ use std::{
 use serde_json::json;
 
 use super::{
-    QUICK, asked,
+    QUICK,
     boards::start_cluster,
     inject::{Fault, a_while},
     knobs::Knobs,
@@ -28,6 +28,7 @@ use super::{
 use crate::support::{
     client::{Client, Trouble, b64, number, prefix_end, revision, unb64},
     cluster::Cluster,
+    rounds::{env_number, seed},
     runner,
     skip::print_uncaptured,
     wait::TIMEOUT,
@@ -105,7 +106,7 @@ fn while_leaders_fail(
     client: impl Fn(&[SocketAddr], u64, &AtomicBool) + Sync,
 ) -> Option<Cluster> {
     let mut cluster = start_cluster(3, Knobs::plain(&QUICK))?;
-    let seed = asked("SEED").unwrap_or_else(|| fastrand::u64(..));
+    let seed = seed();
     print_uncaptured(&format!("again with SEED={seed} cargo test --test integration {test}"));
     let (stop, addresses) = (AtomicBool::new(false), cluster.addresses());
     thread::scope(|scope| {
@@ -115,7 +116,7 @@ fn while_leaders_fail(
             scope.spawn(move || client(addresses, seed ^ number, stop));
         }
         let mut rng = fastrand::Rng::with_seed(seed);
-        for round in 0..asked("ROUNDS").unwrap_or(12) {
+        for round in 0..env_number("ROUNDS").unwrap_or(12_u64) {
             let fault = if round % 2 == 0 { Fault::KillLeader } else { Fault::PauseLeader };
             cluster.inflict(fault, &mut rng);
             a_while(&mut rng);

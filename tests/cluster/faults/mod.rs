@@ -23,19 +23,16 @@ mod scenes;
 mod slow_disk;
 mod story;
 
-use std::env;
-
-use crate::support::{rounds::rounds, skip::print_uncaptured};
+use crate::support::{
+    rounds::{rounds, seed},
+    skip::print_uncaptured,
+};
 
 /// Short timeouts, so that a test has many elections.
 const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
 
-fn asked(name: &str) -> Option<u64> {
-    env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
-
 fn by_chance(test: &str, members: usize, rounds: u64) {
-    let seed = asked("SEED").unwrap_or_else(|| fastrand::u64(..));
+    let seed = seed();
     print_uncaptured(&format!(
         "{test}: again with SEED={seed} ROUNDS={rounds} cargo test --test integration {test}"
     ));

@@ -8,7 +8,7 @@ use std::{
 use serde_json::json;
 
 use super::{
-    QUICK, asked,
+    QUICK,
     boards::{start_cluster, stopped_cluster, until_written},
     knobs::Knobs,
     pauses::{longest_pause, median},
@@ -19,6 +19,7 @@ use crate::support::{
     client::{Client, b64},
     cluster::Cluster,
     disk::SmallDisk,
+    rounds::env_number,
     skip::print_uncaptured,
     wait::TIMEOUT,
 };
@@ -43,7 +44,7 @@ fn writes_go_on_soon_after_the_leader_vanishes() {
 fn writes_go_on(what: &str, time_max: Duration, lose: impl Fn(&mut Cluster, usize)) {
     let Some(mut cluster) = start_cluster(3, Knobs::plain(&[])) else { return };
     let mut times = Vec::new();
-    for _ in 0..asked("ROUNDS").unwrap_or(3) {
+    for _ in 0..env_number("ROUNDS").unwrap_or(3_u64) {
         let leader = cluster.newest_leader();
         let others = cluster.addresses_but(leader);
         // On a machine with other work, every write takes longer.

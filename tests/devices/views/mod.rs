@@ -11,14 +11,13 @@
 //! it happens. `HOME_ASSISTANT=path/to/ha` also asks a real Home Assistant.
 
 use std::{
-    env,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Mutex,
     thread,
 };
 
 use self::run::Run;
-use crate::support::{seeds, server::skip_on_etcd, skip};
+use crate::support::{rounds::env_number, seeds, server::skip_on_etcd, skip};
 
 mod boards;
 mod broker;
@@ -42,7 +41,7 @@ fn all_views_agree() {
     if !broker::is_installed() {
         return skip::missing("the program mosquitto");
     }
-    let steps = env::var("STEPS").map_or(STEPS, |steps| steps.parse().expect("STEPS is a number"));
+    let steps = env_number("STEPS").unwrap_or(STEPS);
     let seeds = Mutex::new(seeds::asked_for(0..3));
     let failed = Mutex::new(Vec::new());
     // One Home Assistant can follow one run.

@@ -12,7 +12,7 @@ mod seeds;
 
 use std::{
     collections::BTreeSet,
-    env, fs,
+    fs,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     path::{Path, PathBuf},
     time::{Duration, Instant},
@@ -22,6 +22,7 @@ use super::fuzz::{
     mutate::Mutator,
     targets::{ALL, Target},
 };
+use crate::support::rounds::env_number;
 
 const SECONDS: u64 = 2;
 
@@ -40,19 +41,15 @@ fn corpus(name: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| fs::read(path).expect("a file that can be read")).collect()
 }
 
-fn number(name: &str) -> Option<u64> {
-    env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
-}
-
 fn fuzz(name: &str) {
     let (_, target) = ALL.iter().find(|(other, _)| *other == name).expect("it is a target");
     let corpus = corpus(name);
     assert!(!corpus.is_empty(), "{name} has no corpus");
     corpus.iter().for_each(|input| run(name, *target, input));
-    let seed = number("FUZZ_SEED").unwrap_or_else(|| fastrand::u64(..));
+    let seed = env_number("FUZZ_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("FUZZ_SEED={seed}");
     let mut mutator = Mutator::new(seed, &corpus);
-    let end = Instant::now() + Duration::from_secs(number("FUZZ_SECONDS").unwrap_or(SECONDS));
+    let end = Instant::now() + Duration::from_secs(env_number("FUZZ_SECONDS").unwrap_or(SECONDS));
     let mut runs = 0u64;
     while Instant::now() < end {
         let mut input = mutator.next();

@@ -10,7 +10,6 @@
 //! long run, and `SEED=..` repeats the clients' calls (not their results).
 
 use std::{
-    env,
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -30,6 +29,7 @@ use crate::{
     },
     support::{
         follower::{Change, Follower},
+        rounds::{env_number, seed},
         server::Server,
     },
 };
@@ -43,8 +43,7 @@ const PREFIX: &[u8] = b"h/";
 
 #[test]
 fn clients_see_a_consistent_history() {
-    let number = |name: &str| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let (rounds, seed) = (number("ROUNDS").unwrap_or(5), number("SEED").unwrap_or_else(|| fastrand::u64(..)));
+    let (rounds, seed) = (env_number("ROUNDS").unwrap_or(5_u64), seed());
     println!("SEED={seed}");
     let home = TempDir::new().expect("a temporary directory");
     let mut server = Server::stopped(home.path(), &[]);
