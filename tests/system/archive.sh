@@ -87,6 +87,12 @@ test_archive() {
     expected=$(tar -tzf "$work"/packages/*.tar.gz | sed -n 's|^usr/bin/solder$|0:0 755 /&|p; t; s|^\(usr.*\)/$|0:0 755 /\1|p; t; s|^usr|0:0 644 /&|p' |
         awk 'NR == FNR { existing[$3] = $0; next } { print ($3 in existing) ? existing[$3] : $0 }' <(echo "$before") -)
 
+    cp "$root/home/alice/install" "$root/home/install"
+    # shellcheck disable=SC2016 # the inner shell expands these
+    check 'the script refuses arguments, and an incomplete archive' '2 1' \
+        "$(inside sh -c '/home/alice/install --help; first=$?; /home/install; echo "$first $?"' 2>/dev/null)"
+    check 'a refusal installs nothing' "$before" "$(installed -type d)"
+
     inside sh -c 'umask 077 && /home/alice/install'
     check 'existing directories are unchanged' '' "$(grep -vxFf <(installed -type d) <<<"$before")"
     check 'new files and directories belong to root and have standard modes' "$expected" "$(installed)"
