@@ -45,7 +45,7 @@ pub(super) fn line_address(line: &str) -> Result<String, String> {
 /// Opens all chips, and reads their names and the names of their lines.
 fn open_chips() -> Result<(Vec<OpenChip>, Vec<line_names::ChipNames>), String> {
     let paths = chips().map_err(|error| format!("cannot list this board's GPIO chips: {error}"))?;
-    let Some(first) = paths.first() else { return Err("this machine has no GPIO chip".into()) };
+    let first = paths.first().ok_or("this machine has no GPIO chip. On a PC, use --gpio simulated")?;
     let read = |path: &PathBuf| {
         // Skip a chip that has just been removed.
         let chip = Chip::from_path(path).ok()?;
