@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use rustix::process::Signal;
+
 use super::{
     board::{Board, Ended},
     scripted::{Reply, Scripted},
@@ -54,7 +56,7 @@ fn assert_slowest(trace: &str, stage: &str) {
 }
 
 /// `hall` leads, and the returned hold stalls the disk of `held`. Only requests that wait for that disk count as slow.
-fn three(held: &str) -> (Cluster, Hold) {
+pub(super) fn three(held: &str) -> (Cluster, Hold) {
     let mut cluster = Cluster::named(&["hall", "attic", "shed"]);
     cluster.flags.push("--warning-unary-request-duration=1900ms".to_owned());
     let dir = cluster.scratch.path().to_owned();
@@ -135,6 +137,33 @@ fn a_follower_with_a_slow_disk_does_not_blame_the_leader() {
     assert!(!trace.contains("acknowledged"), "{trace}");
     assert_slowest(&trace, "syncing the WAL on attic");
     cluster.wait_for_log("attic", "Slowest stage: syncing the WAL on attic, ");
+}
+
+#[test]
+fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
+    let (cluster, hold) = three("attic");
+    hold.begin();
+    // The follower learns of the commit from the next heartbeat. If that arrives immediately, try again.
+    until("a trace names the disk", || {
+        let (status, _, trace) = run(cluster.address("attic"), "put k v --trace --command-timeout=60s");
+        assert!(status == 0 && !trace.contains("synced"), "{trace}");
+        trace.contains("Slowest stage: syncing the WAL on attic, ")
+    });
+}
+
+#[test]
+fn a_write_that_an_election_interrupts_does_not_blame_the_new_leader() {
+    let mut cluster = Cluster::named(&["hall", "attic", "shed"]);
+    cluster
+        .flags
+        .extend(["--warning-unary-request-duration=1900ms", "--election-timeout=3000"].map(str::to_owned));
+    let cluster = cluster.bootstrap();
+    cluster.lead(0);
+    cluster.wait_for_log("hall", "now uses feature level");
+    cluster.put(1, "first", "1");
+    cluster.signal("hall", Signal::STOP);
+    run(cluster.address("attic"), "put k v --command-timeout=60s");
+    cluster.wait_for_log("attic", " ms. Slowest stage: waiting for a leader, ");
 }
 
 #[test]

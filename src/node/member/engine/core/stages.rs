@@ -104,16 +104,16 @@ impl Core {
         let took = proposed_at.elapsed();
         let Some(suppressed) = self.record_if_slow(took) else { return };
         let RequestTimings { commit, resumed, committed_at, long_sync, .. } = self.requests.timings;
-        let spans = committed_at.filter(|_| is_applied).map_or(vec![(self.blocking_stage(), took)], |at| {
-            let (resumed_at, blocker) = resumed.unwrap_or((proposed_at, Stage::Queue));
-            let blocked = resumed_at.min(at).saturating_duration_since(proposed_at);
-            let to_commit = at.saturating_duration_since(proposed_at) - blocked;
-            // Only the leader's message commits on a follower, but the leader may have waited for this disk.
-            let sync = long_sync.filter(|(ended_at, _)| *ended_at <= at && !self.is_leader());
-            let synced = sync.map(|(end, took)| took.min(end.saturating_duration_since(proposed_at)));
-            let commit = if synced > Some(to_commit / 2) { Stage::Sync } else { commit };
-            vec![(blocker, blocked), (commit, to_commit), (Stage::Apply, at.elapsed())]
-        });
+        let applied = committed_at.filter(|_| is_applied).map(|at| (at, commit));
+        let (at, commit) = applied.unwrap_or_else(|| (Instant::now(), self.blocking_stage()));
+        let (resumed_at, blocker) = resumed.unwrap_or((proposed_at, Stage::Queue));
+        let blocked = resumed_at.min(at).saturating_duration_since(proposed_at);
+        let to_commit = at.saturating_duration_since(proposed_at) - blocked;
+        // Only the leader's message commits on a follower, but the leader may have waited for this disk.
+        let sync = long_sync.filter(|(ended_at, _)| *ended_at <= at && !self.is_leader());
+        let synced = sync.map(|(end, took)| took.min(end.saturating_duration_since(proposed_at)));
+        let commit = if synced > Some(to_commit / 2) { Stage::Sync } else { commit };
+        let spans = [(blocker, blocked), (commit, to_commit), (Stage::Apply, at.elapsed())];
         let slowest = self.describe_slowest(&spans, "a quorum");
         log::warn!("slow request: {command} took {} ms. {slowest}{suppressed}", took.as_millis());
     }
