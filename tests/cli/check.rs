@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     board::Board,
-    trace::{run, spawn},
+    trace::{run, spawn, three},
 };
 use crate::support::{cluster::Cluster, server::Server, wait::until};
 
@@ -54,6 +54,18 @@ fn every_board_is_reported_even_without_a_quorum() {
     );
     assert!(board(&blocked, "hall")["rss_kb"].is_number(), "{blocked}");
     assert!(board(&blocked, "attic")["error"].is_string(), "{blocked}");
+}
+
+#[test]
+fn earlier_syncs_do_not_hide_a_disk_that_has_stalled() {
+    let (cluster, hold) = three("attic");
+    hold.begin();
+    cluster.put(0, "stalls", "1");
+    hold.wait();
+    let (_, report) = report(cluster.address("hall"), "");
+    assert!(board(&report, "attic")["rss_kb"].is_number(), "{report}");
+    assert!(board(&report, "attic")["sync_ms"].is_null(), "{report}");
+    assert!(board(&report, "shed")["sync_ms"].is_number(), "{report}");
 }
 
 #[test]

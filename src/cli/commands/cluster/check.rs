@@ -21,8 +21,13 @@ const DURATION_MAX: Duration = Duration::from_secs(5);
 /// Outlasts both measurements, even if their last requests time out.
 const LEASE_TTL_S: i64 = 30;
 
+const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
+
 /// The fields of a board that the table shows.
 const COLUMNS: [&str; 8] = ["name", "role", "version", "model", "arch", "rss_kb", "sync_ms", "round_trip_ms"];
+
+/// A board's metrics, or its row in the report if they are not available.
+type Scraped = Result<String, Value>;
 
 #[derive(Subcommand)]
 pub(crate) enum CheckCommand {
@@ -39,6 +44,9 @@ pub(crate) enum CheckCommand {
 
 pub(crate) async fn run(CheckCommand::Perf { prefix }: CheckCommand, session: &Session) -> CliResult {
     let list = session.client.member_list(&MemberListRequest { linearizable: false }).await?;
+    let (targets, members) = (targets::find(true, session).await?, &list.members);
+    let scrape = || join_all(members.iter().map(|member| metrics(member, members, &targets, session)));
+    let before = scrape().await;
     // This client fails immediately without a leader. If it may only read, it still measures gets.
     let client = session.client.impatient();
     let lease = store::grant(&client, LEASE_TTL_S).await;
@@ -50,8 +58,10 @@ pub(crate) async fn run(CheckCommand::Perf { prefix }: CheckCommand, session: &S
     if lease.is_ok() && client.lease_revoke(&LeaseRevokeRequest { id }).await.is_err() {
         errln!("Warning: cannot delete the temporary key. It expires with its lease");
     }
-    let (targets, members) = (targets::find(true, session).await?, &list.members);
-    let boards = join_all(members.iter().map(|member| board(member, members, &targets, session))).await;
+    let pages = members.iter().zip(before).zip(scrape().await);
+    let boards = Vec::from_iter(pages.map(|((member, before), after)| {
+        after.map_or_else(|why| why, |page| figures(&before.unwrap_or_default(), &page, member, members))
+    }));
     let (version, via) = (env!("CARGO_PKG_VERSION"), name(members, list.header.map_or(0, |at| at.member_id)));
     let mut out = Output::new();
     if session.style.format == Format::Json {
@@ -102,21 +112,21 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Reports a board's figures from the first of its client URLs that works, or else why the last URL failed.
-async fn board(member: &Member, members: &[Member], targets: &[Target], session: &Session) -> Value {
-    let name = name(members, member.id);
+/// Fetches a board's metrics from the first of its client URLs that works, or else reports why the last URL failed.
+async fn metrics(member: &Member, all: &[Member], targets: &[Target], session: &Session) -> Scraped {
+    let name = name(all, member.id);
     let (mut field, mut why) = ("error", format!("{name} has no client URL. Check that it has started"));
     for target in targets.iter().filter(|target| target.member.as_ref().is_some_and(|m| m.id == member.id)) {
         let client = session.client.of(&target.endpoint);
         let page = client.page("GET", "/metrics").await.map(|page| (responder(&page), page));
         (field, why) = match target.verify(&client, page, |(header, _)| header).await {
-            Ok((_, page)) => return figures(&page, member, members),
+            Ok((_, page)) => return Ok(page),
             Err(TargetError::Failed(error)) => ("error", format!("{name}: {}", target.explain(&error))),
             Err(TargetError::Down(why)) => ("error", why),
             Err(TargetError::Misrouted(why)) => ("skipped", why),
         };
     }
-    json!({ "name": name, field: why })
+    Err(json!({ "name": name, field: why }))
 }
 
 /// The value of a label in the first sample of a metric. An empty value counts as absent.
@@ -130,24 +140,28 @@ fn responder(page: &str) -> Option<ResponseHeader> {
     Some(ResponseHeader { member_id, ..ResponseHeader::default() })
 }
 
-/// Extracts a board's figures from its metrics. A figure that the board does not report is null.
-fn figures(page: &str, member: &Member, members: &[Member]) -> Value {
-    let value = |name: &str| page.lines().find_map(|row| row.strip_prefix(name)?.trim().parse::<f64>().ok());
-    let mean_ms = |name: &str, labels: &str| {
-        let count = value(&format!("{name}_count{labels}")).filter(|count| *count > 0.0)?;
-        Some(ms(value(&format!("{name}_sum{labels}"))? / count))
+/// Extracts a board's figures from its metrics before and after the test. A figure that it does not report is null.
+fn figures(before: &str, page: &str, member: &Member, members: &[Member]) -> Value {
+    let sample = |page: &str, name: &str| -> Option<f64> {
+        page.lines().find_map(|row| row.strip_prefix(name)?.trim().parse().ok())
     };
-    let round_trip = |id| mean_ms("etcd_network_peer_round_trip_time_seconds", &format!("{{To=\"{id:x}\"}}"));
+    let mean_ms = |since: &str, name: &str, labels: &str| {
+        let growth = |name: String| Some(sample(page, &name)? - sample(since, &name).unwrap_or(0.0));
+        let count = growth(format!("{name}_count{labels}")).filter(|count| *count > 0.0)?;
+        Some(ms(growth(format!("{name}_sum{labels}"))? / count))
+    };
+    // Members measure round trips too rarely for a mean over the test.
+    let round_trip = |id| mean_ms("", ROUND_TRIPS, &format!("{{To=\"{id:x}\"}}"));
     let round_trips = members.iter().filter_map(|peer| Some((name(members, peer.id), round_trip(peer.id)?)));
     let role = if member.is_learner { "learner" } else { "voter" };
     json!({
         "name": name(members, member.id),
-        "role": if value("etcd_server_is_leader") == Some(1.0) { "leader" } else { role },
+        "role": if sample(page, "etcd_server_is_leader") == Some(1.0) { "leader" } else { role },
         "version": label(page, "solder_build_info", "version"),
         "model": label(page, "solder_board_info", "model"),
         "arch": label(page, "solder_board_info", "arch"),
-        "rss_kb": value("process_resident_memory_bytes").map(|bytes| bytes as u64 / 1000),
-        "sync_ms": mean_ms("etcd_disk_wal_fsync_duration_seconds", ""),
+        "rss_kb": sample(page, "process_resident_memory_bytes").map(|bytes| bytes as u64 / 1000),
+        "sync_ms": mean_ms(before, "etcd_disk_wal_fsync_duration_seconds", ""),
         "round_trip_ms": Value::from_iter(round_trips),
     })
 }
