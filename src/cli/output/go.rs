@@ -136,10 +136,7 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Describes how a process exited.
 pub(crate) fn exit_status(status: ExitStatus) -> String {
-    match status.code() {
-        Some(code) => format!("exit status {code}"),
-        None => status.to_string(),
-    }
+    status.code().map_or_else(|| status.to_string(), |code| format!("exit status {code}"))
 }
 
 /// Parses an integer. The error has etcdctl's wording.

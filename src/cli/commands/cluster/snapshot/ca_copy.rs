@@ -25,10 +25,8 @@ pub(super) struct LocalCa {
 
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of `solder serve`.
 pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
-    let dir = match dir {
-        Some(dir) => dir.to_owned(),
-        None => systemd::settings::data_dir().map_err(CliError::other)?,
-    };
+    let dir =
+        dir.map_or_else(systemd::settings::data_dir, |dir| Ok(dir.to_owned())).map_err(CliError::other)?;
     let cluster = member::cluster(&dir).map_err(CliError::other)?;
     let (copy, member_key) =
         CaBackup::from_key_dir(&member::tls_dir(&dir), cluster).map_err(CliError::other)?;

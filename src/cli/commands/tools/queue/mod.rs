@@ -70,10 +70,8 @@ async fn add(queue: &Queue<'_>, value: Option<OsString>) -> CliResult {
 async fn retry(queue: &Queue<'_>, id: Option<String>) -> CliResult {
     let (mut count, name) = (0, &queue.name);
     for kind in ["failed", "taken"] {
-        let range = match &id {
-            Some(id) => KeyRange::single(queue.key(kind, id.as_bytes())),
-            None => queue.range(kind),
-        };
+        let range =
+            id.as_ref().map_or(queue.range(kind), |id| KeyRange::single(queue.key(kind, id.as_bytes())));
         let mut keys = store::RangeCursor::new(queue.client, store::range_at(range, 0));
         while let Some(kv) = keys.next().await? {
             let is_requeued =
