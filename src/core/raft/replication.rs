@@ -68,7 +68,8 @@ impl Node {
             return last.index;
         }
         let (matched_term, index) = self.matched;
-        self.log.commit().max(if matched_term == term { index } else { Index(0) })
+        // A faulty leader may have replaced matched entries with fewer ones.
+        self.log.commit().max(if matched_term == term { index.min(last.index) } else { Index(0) })
     }
 
     /// Records that the log equals the current leader's up to `index`.

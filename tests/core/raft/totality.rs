@@ -194,6 +194,22 @@ fn payload(u: &mut Unstructured) -> Result<Payload> {
     })
 }
 
+/// A correct leader never replaces entries that it has sent in the same term.
+#[test]
+fn a_leader_that_shortens_the_log_cannot_commit_past_its_end() {
+    let mut board = Board::new(options(), Membership::from_voters([NodeId(1), NodeId(2)]), 1);
+    let append = |term, count| {
+        let entries =
+            (1..=count).map(|index| Entry { id: EntryId::new(term, index), payload: Payload::Empty });
+        Message::Append { prev: EntryId::default(), entries: entries.collect(), commit: Index(0) }
+    };
+    for message in [append(5, 3), append(6, 1), Message::Heartbeat { commit: Index(3), round: 1 }] {
+        board.node.step(Envelope { from: NodeId(2), to: NodeId(1), term: Term(7), message });
+        settle(&mut board);
+    }
+    assert_eq!((board.node.last(), board.node.status().commit), (EntryId::new(6, 1), Index(0)));
+}
+
 /// A disk that is full for days writes nothing, while the leader continues to send requests.
 #[test]
 fn a_blocked_disk_does_not_fill_the_memory() {
