@@ -28,6 +28,7 @@ use crate::support::{
     client::{Client, Trouble, b64},
     cluster::{Cluster, unsigned},
     follower::Follower,
+    rounds::env_number,
     server::{Server, binary, free_address},
     skip::print_uncaptured,
 };
@@ -412,7 +413,7 @@ fn megabytes((voter, learner): (u64, Option<u64>)) -> String {
 }
 
 fn seconds(name: &str, default: u64) -> Duration {
-    Duration::from_secs(env::var(name).map_or(default, |text| text.parse().expect("a number")))
+    Duration::from_secs(env_number(name).unwrap_or(default))
 }
 
 /// Runs a command that must succeed, and gives its output.
