@@ -201,7 +201,7 @@ arm_test() (
 part_arm_build() { step arm_test --no-run --lib --test core --test simulation --test integration; }
 
 # The two WAL tests reopen a log once for each of its bytes. An emulated year takes minutes.
-# The last two filters match tests of the random tests themselves, which do not depend on the processor.
+# The last two filters skip the tests that check the coverage of other tests. The part "test" runs them natively.
 part_arm_core() {
     step arm_test --test core --test simulation -- \
         --skip wal::damage::a_zeroed_byte --skip wal::damage::a_flipped_bit --skip devices::year \

@@ -199,7 +199,7 @@ impl Timeline {
         self.progress.committed = Some(index);
         let by = self.leader.filter(|_| !core.is_leader()).map_or("a quorum".to_owned(), |id| core.label(id));
         let confirmed = self.progress.read.map(|_| format!("read index {index} confirmed by {by}"));
-        // The leader delays the news of a commit until this follower has synced the entry, or until the next heartbeat.
+        // An idle leader announces the commit only after this follower has synced, or after the next heartbeat.
         let is_syncing = !core.is_leader() && self.progress.entry.is_some() && !self.progress.is_synced;
         self.milestone(if is_syncing { Stage::Sync } else { stage }, confirmed.unwrap_or("committed".into()));
     }
