@@ -15,7 +15,7 @@ use tempfile::TempDir;
 
 use super::{
     certificates::certify,
-    client::{Client, number},
+    client::{Client, Trouble, number},
     net::Net,
     server::{Server, binary, free_address},
     wait::{TIMEOUT, until, until_ok},
@@ -426,11 +426,23 @@ impl Cluster {
     }
 
     /// Waits until the member answers a linearizable read. It has a leader then, and is up to date.
+    ///
+    /// A board that joins by URL can answer reads before the cluster has stored its client URLs, so this waits for them too.
     pub fn wait_until_serving(&mut self, member: impl Member) {
         until_ok(TIMEOUT, || {
             let exit = self.server_mut(member).ended();
             assert!(exit.is_none(), "the member exited: {exit:?}\n{}", self.log_tail(member));
-            self.client(member).patient_for(STATUS_TIMEOUT).get(b"alive")
+            let mut client = self.client(member).patient_for(STATUS_TIMEOUT);
+            client.get(b"alive")?;
+            let list = client.call("/v3/cluster/member/list", &json!({}))?;
+            let mut members = list["members"].as_array().into_iter().flatten();
+            let own = members.find(|listed| listed["ID"] == list["header"]["member_id"]);
+            match own.and_then(|own| own["clientURLs"].get(0)) {
+                Some(_) => Ok(()),
+                None => {
+                    Err(Trouble::Unknown(format!("the member has not published its client URLs: {list}")))
+                }
+            }
         });
     }
 
