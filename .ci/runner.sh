@@ -117,7 +117,8 @@ print_summary() {
 
     while read -r part result _; do
         if [ "$result" = FAILED ]; then
-            printf '\n== end of %s\n' "$logs/$part.log"
+            printf '\n== panics and last lines of %s\n' "$logs/$part.log"
+            grep -a -m 5 -A 3 'panicked at' "$logs/$part.log" | cut -c 1-500 | sed 's/^/    /'
             tail -n 20 "$logs/$part.log" | sed 's/^/    /'
         fi
     done <"$logs/results"
