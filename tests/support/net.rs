@@ -101,7 +101,7 @@ impl Net {
     fn introduce(&self, member: usize) -> Result<(), String> {
         let tell = |to: usize| format!("neighbour replace {}\n", self.neighbour(to, &mac(to)));
         let told: String = self.others(member).map(tell).collect();
-        feed(&["-n", &self.space_of(member), "-batch", "-"], &told)
+        self.at_home(member, || feed(&["-batch", "-"], &told))
     }
 
     pub fn address(&self, member: usize, port: u16) -> SocketAddr {
@@ -279,11 +279,12 @@ impl Net {
     }
 
     fn hub(&self, change: &str) -> Result<(), String> {
-        ip(&format!("-n {} {change}", self.space(HUB)))
+        inside(&Path::new(NETNS).join(self.space(HUB)), || ip(change))
     }
 
+    /// This is cheaper than `ip -n`, which also creates a mount namespace.
     fn at(&self, member: usize, change: &str) -> Result<(), String> {
-        ip(&format!("-n {} {change}", self.space_of(member)))
+        self.at_home(member, || ip(change))
     }
 }
 

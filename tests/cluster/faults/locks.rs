@@ -28,7 +28,7 @@ use super::{
 use crate::support::{
     client::{Client, Trouble, b64, number, prefix_end, revision, unb64},
     cluster::Cluster,
-    rounds::{env_number, seed},
+    rounds::{rounds, seed},
     runner,
     skip::print_uncaptured,
     wait::TIMEOUT,
@@ -116,7 +116,7 @@ fn while_leaders_fail(
             scope.spawn(move || client(addresses, seed ^ number, stop));
         }
         let mut rng = fastrand::Rng::with_seed(seed);
-        for round in 0..env_number("ROUNDS").unwrap_or(12_u64) {
+        for round in 0..rounds(6, 12) {
             let fault = if round % 2 == 0 { Fault::KillLeader } else { Fault::PauseLeader };
             cluster.inflict(fault, &mut rng);
             a_while(&mut rng);
