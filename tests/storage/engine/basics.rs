@@ -44,11 +44,16 @@ fn a_long_range_comes_in_slices_at_one_revision() {
                 executor.spawn(async move { put(&member, &format!("key{number:05}"), "value").await })
             })
             .collect();
+        // The member rejects some puts as overload. Retry them only after all others have finished, so the queue is empty.
+        let mut rejected = Vec::new();
         for (number, task) in tasks.into_iter().enumerate() {
-            // There are more requests than may be under way.
-            if task.await.is_err() {
-                put(&member, &format!("key{number:05}"), "value").await.unwrap();
+            if let Err(error) = task.await {
+                assert_eq!(error, Error::TooManyRequests);
+                rejected.push(number);
             }
+        }
+        for number in rejected {
+            put(&member, &format!("key{number:05}"), "value").await.unwrap();
         }
         let request = RangeRequest { range: KeyRange::prefix(b"key"), ..RangeRequest::default() };
         let mut reader = member.range(request, false).await.unwrap();
