@@ -25,7 +25,8 @@ fn shrink_binary(dir: &Path) {
     let source = dir.join("probe.rs");
     fs::write(&source, "fn main() {}").expect("OUT_DIR is writable");
     let variable = |name| env::var(name).unwrap_or_default();
-    let script = |name| format!("-Wl,-T,{}/packaging/linker/{name}.ld", variable("CARGO_MANIFEST_DIR"));
+    // zig, which links the packages, uses only the last of several scripts.
+    let script = format!("-Wl,-T,{}/packaging/linker/release.ld", variable("CARGO_MANIFEST_DIR"));
     let succeeds = |command: &mut Command| command.output().is_ok_and(|done| done.status.success());
     let links = |option: &str| {
         let mut rustc = Command::new(variable("RUSTC"));
@@ -34,7 +35,7 @@ fn shrink_binary(dir: &Path) {
         rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
         succeeds(rustc.arg(format!("-Clink-arg={option}")))
     };
-    let mut options = vec![script("no-unwind-tables"), script("common-code"), "-Wl,--icf=all".to_owned()];
+    let mut options = vec![script, "-Wl,--icf=all".to_owned()];
     // Packed relocations need glibc 2.36 at run time. Only a build for this machine can test for that.
     let packed = "-Wl,-z,pack-relative-relocs";
     let is_native = variable("HOST") == variable("TARGET") && variable("RUSTC_LINKER").is_empty();
