@@ -151,19 +151,38 @@ fn a_follower_names_its_slow_disk_when_the_others_commit_without_it() {
     });
 }
 
-#[test]
-fn a_write_that_an_election_interrupts_does_not_blame_the_new_leader() {
+/// `hall` led until it froze with its connections open. Only requests that wait for the election count as slow.
+fn three_with_a_frozen_leader() -> Cluster {
     let mut cluster = Cluster::named(&["hall", "attic", "shed"]);
     cluster
         .flags
-        .extend(["--warning-unary-request-duration=1900ms", "--election-timeout=3000"].map(str::to_owned));
+        .extend(["--warning-unary-request-duration=1900ms", "--election-timeout=5000"].map(str::to_owned));
     let cluster = cluster.bootstrap();
     cluster.lead(0);
     cluster.wait_for_log("hall", "now uses feature level");
     cluster.put(1, "first", "1");
     cluster.signal("hall", Signal::STOP);
+    cluster
+}
+
+#[test]
+fn a_write_that_an_election_interrupts_does_not_blame_the_new_leader() {
+    let cluster = three_with_a_frozen_leader();
     run(cluster.address("attic"), "put k v --command-timeout=60s");
     cluster.wait_for_log("attic", " ms. Slowest stage: waiting for a leader, ");
+}
+
+/// One of the two followers wins the election, so this covers a read at the new leader and a read at its follower.
+#[test]
+fn a_read_that_waits_for_a_frozen_leader_does_not_blame_a_healthy_member() {
+    let cluster = three_with_a_frozen_leader();
+    let command = "get first --trace --command-timeout=60s";
+    for (member, get) in ["attic", "shed"].map(|member| (member, spawn(cluster.address(member), command))) {
+        let (_, _, trace) = finish(get);
+        let is_slowest = |stage: &&str| trace.contains(&format!("Slowest stage: waiting for {stage}, "));
+        assert!(["hall", "a leader"].iter().any(is_slowest), "{trace}");
+        cluster.wait_for_log(member, "to return its first results. Slowest stage: waiting for a leader, ");
+    }
 }
 
 #[test]

@@ -120,9 +120,11 @@ impl Core {
 
     /// Remembers a read's wait for Raft, if that wait could be most of a slow request.
     pub(super) fn record_read_wait(&mut self, started_at: Instant, is_confirmed: bool) {
-        let stage = if is_confirmed { self.requests.timings.ending } else { self.blocking_stage() };
-        let wait = Some((started_at, stage, started_at.elapsed()));
-        let slow = wait.filter(|(.., waited)| *waited >= self.options.slow_request / 2);
+        let (timings, waited) = (&self.requests.timings, started_at.elapsed());
+        // If an election or a flush ended late in the wait, that was the cause, and not the member that responded.
+        let late = timings.resumed.filter(|(at, _)| *at > started_at + waited / 2).map(|(_, stage)| stage);
+        let stage = late.unwrap_or(if is_confirmed { timings.ending } else { self.blocking_stage() });
+        let slow = (waited >= self.options.slow_request / 2).then_some((started_at, stage, waited));
         self.requests.timings.slow_read = slow.or(self.requests.timings.slow_read);
     }
 

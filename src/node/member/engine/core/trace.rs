@@ -11,7 +11,7 @@ use std::{cell::RefCell, mem, rc::Rc};
 
 use solder_base::types::{Bytes, Entry, EntryId, Index, NodeId, Payload, ProposalId};
 use solder_core::raft::{Envelope, Message};
-use solder_core::replica::{Effect, PeerMessage, RequestId, RequestResult};
+use solder_core::replica::{Effect, PeerMessage, RequestId, RequestResult::ReadAt};
 
 use super::{Core, stages::Stage};
 use crate::member::engine::{event_loop::Engine, event_loop::EngineRequest, handle::Member};
@@ -22,6 +22,7 @@ const TRACES_MAX: usize = 16;
 /// The timeline must fit in a response header, even if the request is retried through many elections.
 const STEPS_MAX: usize = 40;
 
+const UNACKNOWLEDGED: &str = "Not acknowledged before the response:";
 const ASK_LEADER: &str = "The leader has the full timeline. Point --endpoints at it, or run this command on";
 
 pub(crate) type SharedTimeline = Rc<RefCell<Timeline>>;
@@ -44,6 +45,7 @@ struct Progress {
     /// A write's command. Its address identifies it, because another client may send the same bytes.
     command: Option<Bytes>,
     forwarded_as: Option<ProposalId>,
+    forwarded_to: Option<NodeId>,
     entry: Option<EntryId>,
     is_synced: bool,
     read: Option<RequestId>,
@@ -155,9 +157,7 @@ impl Timeline {
         }
         // The replica responds in the same step if it has already applied the read index.
         let responded = effects.iter().find_map(|effect| match effect {
-            Effect::Respond { request, answer: RequestResult::ReadAt(at) } if read == Some(*request) => {
-                Some(*at)
-            }
+            Effect::Respond { request, answer: ReadAt(at) } if read == Some(*request) => Some(*at),
             _ => None,
         });
         let read_index = responded.or(read.and_then(|id| core.replica.confirmed_read_index(id)));
@@ -182,6 +182,8 @@ impl Timeline {
                     Message::ReadIndex { .. } if read.is_some() && committed.is_none() => {}
                     _ => return,
                 }
+                // A request is forwarded again only if the previous recipient has not completed it.
+                let stage = self.progress.forwarded_to.replace(*to).map_or(stage, Stage::Member);
                 self.milestone(stage, format!("forwarded to the leader, {}", core.label(*to)));
             }
             Effect::Append(append) => {
@@ -219,9 +221,7 @@ impl Timeline {
         let answered = if uses_raft { "answered" } else { "answered from the local store" };
         self.milestone(stage, if is_ok { answered } else { "failed" }.to_owned());
         let mut lines = mem::take(&mut self.lines);
-        lines.extend(
-            (!awaited.is_empty()).then(|| format!("Not acknowledged before the response: {awaited}")),
-        );
+        lines.extend((!awaited.is_empty()).then(|| format!("{UNACKNOWLEDGED} {awaited}")));
         let leader = self.leader.filter(|_| uses_raft && !core.is_leader()).map(|id| core.label(id));
         lines.extend(leader.map(|name| format!("{ASK_LEADER} {name}")));
         lines.push(core.describe_slowest(&self.spans, &format!("a quorum (no response from {awaited})")));
