@@ -202,7 +202,8 @@ impl VoterConnectivity {
     /// 1. Too many of the reachable voters are rolled back and cannot vote.
     /// 2. An election is probably in progress.
     /// 3. The election is overdue although all voters are reachable.
-    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among those.
+    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among those. A frozen
+    ///    voter looks the same, because its connections stay open.
     ///
     /// Without a quorum, it lists the missing voters. It suggests recovery only once all of them have been unreachable
     /// for `RECOVER_ADVICE_AFTER`.
@@ -222,8 +223,8 @@ impl VoterConnectivity {
                     "check the disks and logs of these boards, and the network between them",
                 ),
                 _ => conditions::LEADER_UNREACHABLE.with(
-                    format!("{start}but they probably follow a leader that this board cannot reach. Unreachable: {missing}"),
-                    "repair the network between this board and the unreachable boards",
+                    format!("{start}but they follow a leader that this board cannot reach, or one of them is frozen. Unreachable: {missing}"),
+                    "start the unreachable boards, or repair the network to them. If that does not help, check the reachable boards",
                 ),
             };
         }
