@@ -1,6 +1,6 @@
 //! `solder queue`: each job is done by one taker, and comes back only if that has failed or died.
 
-use std::{collections::BTreeSet, fs};
+use std::{collections::BTreeSet, fs, process::Command};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -9,6 +9,7 @@ use super::{
     board::Board,
     running::{Running, assert_has},
 };
+use crate::support::skip;
 
 /// Value, state and tries of each job.
 fn jobs(board: &Board) -> Value {
@@ -122,6 +123,32 @@ fn a_taker_that_is_stopped_or_cut_off_gives_its_job_up() {
     taker.says("left the job to other workers");
     board.0.signal(Signal::CONT);
     taker.until(|| taker.errors().matches("begun").count() > 1);
+}
+
+/// strace holds the forked child while it redirects its input, before it asks the kernel to kill it with its parent.
+#[test]
+fn a_worker_that_dies_while_it_starts_a_command_leaves_no_process() {
+    if !skip::require_root("to trace a worker") || !skip::require_programs(&["strace"]) {
+        return;
+    }
+    let (board, log) = (Board::new(), tempfile::NamedTempFile::new().expect("a file"));
+    board.ok(&["queue", "put", "q", "job"]);
+    let solder = board.command(&["queue", "take", "q", "--", "sleep", "120"]);
+    let mut strace = Command::new("strace");
+    // With -D, the process that starts here is the worker itself.
+    strace
+        .args(["-D", "-f", "-e", "trace=/dup[23]", "-e", "inject=/dup[23]:delay_enter=2s", "-o"])
+        .arg(log.path());
+    strace.arg(solder.get_program()).args(solder.get_args());
+    let worker = Running::start(strace.env("SOLDER_ENDPOINTS", board.0.address().to_string()));
+    let pids = |call: &str| {
+        let log = fs::read_to_string(log.path()).expect("text");
+        let lines = log.lines().filter(|line| line.contains(call));
+        Vec::from_iter(lines.filter_map(|line| Some(line.split_once(' ')?.0.to_owned())))
+    };
+    worker.until(|| !pids(" dup").is_empty());
+    worker.signal(Signal::KILL);
+    worker.until(|| pids(" +++ ").contains(&pids(" dup")[0]));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::{future::pending, io, os::unix::process::CommandExt as _};
 
 use async_signal::{Signal, Signals};
 use futures_lite::{StreamExt as _, future::or};
-use rustix::process::{Pid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, getppid, kill_process, set_parent_process_death_signal};
 use solder_base::signal::unblock;
 
 use crate::{CliError, CliResult, go};
@@ -64,7 +64,14 @@ fn is_ignored(signal: Signal) -> bool {
 /// Makes the kernel kill the child when this process dies. The child must be spawned from the main thread.
 #[allow(unsafe_code)]
 pub(crate) fn kill_with_parent(command: &mut Command) {
-    let set_signal = || Ok(set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);
-    // SAFETY: between fork and exec this makes one system call, and neither allocates nor locks.
-    unsafe { command.pre_exec(set_signal) };
+    let parent = std::process::id().cast_signed();
+    // SAFETY: between fork and exec this makes two system calls, and neither allocates nor locks.
+    unsafe { command.pre_exec(move || exit_with_parent(parent)) };
+}
+
+/// Makes the kernel kill this process when the thread that spawned it exits. No signal is sent if that has already
+/// happened, so this fails if the parent's PID is no longer `parent`.
+pub(crate) fn exit_with_parent(parent: i32) -> io::Result<()> {
+    set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    if Pid::as_raw(getppid()) == parent { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
 }
