@@ -142,13 +142,15 @@ fn defragmenting_a_full_disk_is_refused_and_changes_nothing() {
 /// On a disk where even changing a file needs space, a full disk must not stop the board: reads, deletes and restarts still work.
 #[test]
 fn a_full_disk_that_copies_on_write_stops_nothing() {
-    let Some(disk) = SmallDisk::copying_on_write(64 * MIB) else { return };
+    let Some(disk) = SmallDisk::copying_on_write() else { return };
     let mut board = Board(Server::stopped(disk.path(), &["--wal-segment-bytes=2MiB"]));
     board.0.start();
     let value = "v".repeat(50_000);
     (0..20).for_each(|n| drop(board.ok(&["put", &format!("k{n:02}"), &value])));
-    for _ in 0..2 {
+    for round in 0..2 {
         disk.fill(0);
+        let probe = disk.path().join(format!("probe{round}"));
+        assert!(fs::write(probe, vec![1; 4 * MIB as usize]).is_err(), "the disk is not full");
         let first = board.ok(&["get", "k", "--prefix", "--keys-only", "--limit=1"]);
         assert!(first.starts_with('k'), "{first}");
         assert_eq!(board.ok(&["del", first.trim()]), "1\n");

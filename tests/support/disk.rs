@@ -33,14 +33,17 @@ impl SmallDisk {
     }
 
     /// Mounts a disk with btrfs, which writes changed blocks to a new place, so that a change needs free space, too.
-    pub fn copying_on_write(bytes: u64) -> Option<SmallDisk> {
+    ///
+    /// The size is close to the minimum for separate data and metadata space. With `--mixed`, a smaller disk would work, but
+    /// filling it would also use up the metadata space, and then any sync can fail.
+    pub fn copying_on_write() -> Option<SmallDisk> {
         (skip::require_root("to mount a file system") && skip::require_programs(&["mkfs.btrfs"]))
             .then_some(())?;
         let (place, image) = (TempDir::new().ok()?, TempDir::new().ok()?);
         let path = image.path().join("btrfs");
-        File::create(&path).and_then(|file| file.set_len(bytes)).expect("a sparse file");
+        File::create(&path).and_then(|file| file.set_len(128 << 20)).expect("a sparse file");
         let runs = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-        if runs(Command::new("mkfs.btrfs").arg("--mixed").arg(&path))
+        if runs(Command::new("mkfs.btrfs").arg(&path))
             && runs(Command::new("mount").args(["-o", "loop"]).arg(&path).arg(place.path()))
         {
             return Some(SmallDisk { place, _image: Some(image) });
