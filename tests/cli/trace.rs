@@ -159,7 +159,6 @@ fn three_with_a_frozen_leader() -> Cluster {
         .extend(["--warning-unary-request-duration=1900ms", "--election-timeout=5000"].map(str::to_owned));
     let cluster = cluster.bootstrap();
     cluster.lead(0);
-    cluster.wait_for_log("hall", "now uses feature level");
     cluster.put(1, "first", "1");
     cluster.signal("hall", Signal::STOP);
     cluster
@@ -253,8 +252,6 @@ fn a_timeout_shows_the_followers_that_never_acknowledged() {
 #[test]
 fn a_slow_read_is_logged_with_its_stage() {
     let (mut cluster, _hold) = three("attic");
-    // The warning is rate-limited. Let the startup writes finish, so that they cannot trigger it first.
-    cluster.wait_for_log("hall", "now uses feature level");
     cluster.kill("shed");
     cluster.kill("attic");
     assert_eq!(run(cluster.address("hall"), "get k --command-timeout=60s").0, 1);

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use super::{
     certificates::certify,
     client::{Client, Trouble, number},
+    http::{Connection, Request},
     net::Net,
     server::{Server, binary, free_address},
     wait::{TIMEOUT, until, until_ok},
@@ -171,7 +172,8 @@ impl Cluster {
         self.flags.extend(certify(&dir, hosts));
     }
 
-    /// Starts all boards as one new cluster. Returns when every member knows the leader and the names of all members.
+    /// Starts all boards as one new cluster. Returns when every member knows the leader and the names of all members,
+    /// and has applied the writes that the cluster makes at startup.
     pub fn bootstrap(mut self) -> Cluster {
         self.configure_all();
         self.launch_all();
@@ -182,8 +184,16 @@ impl Cluster {
                 let ids = self.member_ids(member);
                 if self.names.iter().all(|name| ids.contains_key(name)) { Ok(()) } else { Err(ids) }
             });
+            until("the cluster has stored its version", || self.has_cluster_version(member));
         }
         self
+    }
+
+    /// The leader stores the cluster version after all members have published theirs. It is the last write at startup.
+    fn has_cluster_version(&self, member: usize) -> bool {
+        let connection = Connection::open(self.address(member));
+        let answer = connection.and_then(|mut connection| connection.call(&Request::get("/version")));
+        answer.is_ok_and(|answer| answer.status == 200 && !answer.text().contains("not_decided"))
     }
 
     /// The value of `--initial-cluster` for these members.
