@@ -117,9 +117,10 @@ print_summary() {
 
     while read -r part result _; do
         if [ "$result" = FAILED ]; then
-            printf '\n== panics and last lines of %s\n' "$logs/$part.log"
-            grep -a -m 5 -A 3 'panicked at' "$logs/$part.log" | cut -c 1-500 | sed 's/^/    /'
+            # The panics come last, because a viewer may show only the end of the output.
+            printf '\n== last lines and panics of %s\n' "$logs/$part.log"
             tail -n 20 "$logs/$part.log" | sed 's/^/    /'
+            grep -a -m 5 -A 3 'panicked at' "$logs/$part.log" | cut -c 1-500 | sed 's/^/    /'
         fi
     done <"$logs/results"
 
