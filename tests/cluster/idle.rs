@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use crate::support::{
     client::{b64, prefix_end},
     cluster::{Cluster, unsigned},
+    http::{Connection, Request},
     server::{Server, skip_on_etcd},
     wait::{TIMEOUT, until, until_ok},
 };
@@ -49,6 +50,48 @@ fn idle_members_rarely_wake() {
         } else {
             Err(format!("wake-ups per minute of leader, follower and learner: {rates:?}"))
         }
+    });
+}
+
+/// Sends five requests at a time, with pauses that keep the server in its idle way of sleeping. All but the first arrive soon
+/// after the server has started to wait. A main thread that discarded those events would spin, which costs about 200 wake-ups.
+fn assert_sparse_requests_rarely_wake(server: &Server, mut request: impl FnMut()) {
+    let wakeups = [(); 16].map(|()| {
+        thread::sleep(Duration::from_millis(600));
+        let before = server.wakeups();
+        (0..5).for_each(|_| request());
+        server.wakeups().saturating_sub(before)
+    });
+    // A busy machine may stretch one sample over many ticks.
+    assert!(wakeups.iter().filter(|count| **count > 120).count() <= 1, "wake-ups per sample: {wakeups:?}");
+}
+
+#[test]
+fn requests_to_an_idle_member_need_few_wake_ups() {
+    if skip_on_etcd() {
+        return;
+    }
+    let server = Server::fresh();
+    let mut connection = Connection::open(server.address()).expect("a connection");
+    assert_sparse_requests_rarely_wake(&server, || {
+        assert_eq!(connection.call(&Request::get("/version")).expect("a response").status, 200);
+    });
+}
+
+#[cfg(feature = "grpc")]
+#[test]
+fn http2_frames_to_an_idle_member_need_few_wake_ups() {
+    if skip_on_etcd() {
+        return;
+    }
+    let server = Server::fresh();
+    let mut connection = Connection::open(server.address()).expect("a connection");
+    // The preface and an empty SETTINGS frame.
+    connection.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0");
+    assert_sparse_requests_rarely_wake(&server, || {
+        // A PING frame, whose payload the server sends back.
+        connection.write(b"\0\0\x08\x06\0\0\0\0\0any text");
+        connection.read_to("any text");
     });
 }
 

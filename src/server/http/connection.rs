@@ -423,11 +423,8 @@ impl Connection {
             buffer.clear();
             match self.socket.try_read(&mut buffer) {
                 Ok(bytes @ 1..) => remaining = remaining.saturating_sub(bytes),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if self.socket.readable().await.is_err() {
-                        break;
-                    }
-                }
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && self.socket.readable().await.is_ok() => {}
                 _ => break,
             }
         }

@@ -4,9 +4,9 @@
 use std::cell::{Cell, RefCell};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
-use std::{future::poll_fn, net::TcpStream, time::Duration};
+use std::{future::poll_fn, net::TcpStream, pin::Pin, sync::Arc, time::Duration};
 
-use async_io::Async;
+use async_io::{Async, ReadableOwned};
 use rustix::buffer::spare_capacity;
 use rustix::io::{read, retry_on_intr};
 use rustix::net::{self, SendFlags, Shutdown};
@@ -57,7 +57,9 @@ impl Phase {
 
 /// A client's socket with its timeout state. The connection's task and the sweeper share it.
 pub(super) struct ClientSocket {
-    stream: Async<TcpStream>,
+    stream: Arc<Async<TcpStream>>,
+    /// The current wait for input. It outlives its callers, so that the socket need not be registered for each of them.
+    pending_read: Cell<Option<ReadableOwned<TcpStream>>>,
     tls: RefCell<Option<TlsSession>>,
     phase: Cell<Phase>,
     /// When the sweeper first saw the current phase. The sweeper sets it, so that requests need not read the clock.
@@ -84,7 +86,8 @@ struct ProgressSample {
 impl ClientSocket {
     pub(super) fn new(stream: Async<TcpStream>) -> ClientSocket {
         ClientSocket {
-            stream,
+            stream: Arc::new(stream),
+            pending_read: Cell::new(None),
             tls: RefCell::new(None),
             phase: Cell::new(Phase::Head),
             since_ms: Cell::new(None),
@@ -178,16 +181,22 @@ impl ClientSocket {
     }
 
     pub(super) async fn writable(&self) -> io::Result<()> {
-        poll_fn(|cx| self.poll_writable(cx)).await
+        self.stream.writable().await
     }
 
     pub(super) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext) {
             return Poll::Ready(Ok(()));
         }
-        self.stream.poll_readable(cx)
+        // `Async::poll_readable` ignores an event from a reactor round that was already running, and then starts anew.
+        // In an idle member a round is always running, so that can repeat for a long time. This future ignores only one.
+        let mut wait = self.pending_read.take().unwrap_or_else(|| self.stream.clone().readable_owned());
+        let polled = Pin::new(&mut wait).poll(cx);
+        self.pending_read.set(polled.is_pending().then_some(wait));
+        polled
     }
 
+    /// The caller must try to write before each call, because this may ignore events. See `poll_readable`.
     pub(super) fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.stream.poll_writable(cx)
     }
