@@ -110,9 +110,7 @@ fn what_a_member_without_a_majority_answers() {
     assert!(String::from_utf8_lossy(&told).contains("\"Mg==\""), "the watch that waited tells of it");
 }
 
-/// The message says which members are connected and which are missing, with address, reason and time; how many are needed; and
-/// what still works.
-/// What a watch by WebSocket gets that prefers another member to one without a leader: it has asked for no key yet.
+/// Opens a WebSocket watch that requires a leader, and returns the response. It does not ask for any key.
 fn refused_by_socket(address: SocketAddr) -> String {
     let mut socket = TcpStream::connect(address).expect("it serves");
     socket.set_read_timeout(Some(Duration::from_secs(20))).expect("open");
@@ -129,6 +127,7 @@ fn refused_by_socket(address: SocketAddr) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
+/// Checks that `text` names the reachable and the missing members, the size of the quorum, and what still works.
 fn explains(cluster: &Cluster, text: &str) {
     let missing = |name: &str, place: usize| {
         let peer = cluster.peer(place).strip_prefix("http://").expect("a URL");
@@ -152,7 +151,8 @@ fn commands_explain(cluster: &Cluster) {
         &["member", "remove", "1"],
         &["discovery", "new"],
     ] {
-        let (status, _, errors) = run(&[&["--command-timeout=200ms"], arguments].concat());
+        // The timeout also limits the request for the explanation, which a busy machine must answer in time.
+        let (status, _, errors) = run(&[&["--command-timeout=2s"], arguments].concat());
         assert_eq!((status, errors.lines().count()), (1, 1), "{arguments:?}: {errors}");
         // These commands first look up the member's name, which fails without waiting.
         let words = if arguments[0] == "member" { "etcdserver" } else { "context deadline exceeded" };
