@@ -76,7 +76,8 @@ pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = ::base64::encoded_len(bytes.len(), true).expect("the base64 length fits in usize");
     out.push(b'"');
     let start = out.len();
-    out.resize(start + len, 0);
+    // `resize` would write one byte at a time in a build that is optimized for size.
+    out.extend(vec![0; len]);
     PADDED.encode_slice(bytes, &mut out[start..]).expect("the buffer is large enough");
     out.push(b'"');
 }

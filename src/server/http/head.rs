@@ -158,8 +158,9 @@ fn split_target<'a>(
 }
 
 fn strip_scheme(target: &str) -> Option<&str> {
-    let (scheme, rest) = target.split_once("://")?;
-    (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")).then_some(rest)
+    let (scheme, rest) = target.split_once(':')?;
+    (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https"))
+        .then(|| rest.strip_prefix("//"))?
 }
 
 /// The values of the headers that affect framing, connection handling and validation.

@@ -206,7 +206,9 @@ impl ClientSocket {
         assert!(buffer.len() < buffer.capacity(), "the buffer of {} bytes is full", buffer.capacity());
         if self.is_tls() {
             let start = buffer.len();
-            buffer.resize(buffer.capacity(), 0);
+            // `resize` would write one byte at a time in a build that is optimized for size. A read returns
+            // about one TLS record, so it would be wasteful to clear all of a large buffer.
+            buffer.extend(vec![0; (buffer.capacity() - start).min(16 << 10)]);
             let read = self.try_read_slice(&mut buffer[start..]);
             buffer.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
             return read;

@@ -50,14 +50,14 @@ pub struct RangeReader {
     revision: Revision,
     first: Option<RangeSlice>,
     /// `None` after the last slice, after an error, or if a `next` future was dropped.
-    remaining: Option<PinnedRangeCursor>,
+    remaining: Option<Box<PinnedRangeCursor>>,
     /// Keeps the pin after the last of several slices, so that the range can be read again while the reader exists.
-    _finished: Option<PinnedRangeCursor>,
+    _finished: Option<Box<PinnedRangeCursor>>,
     /// The memory share for the most recent slice, if that slice is large.
     share: Option<BudgetPermit>,
 }
 
-/// The part that is still to be read.
+/// The part that is still to be read. It is boxed, because it is large and most reads have none.
 struct PinnedRangeCursor {
     cursor: RangeCursor,
     pin: HistoryPin,
@@ -75,7 +75,7 @@ struct FirstSlice {
     range: RangeAt,
     revision: Revision,
     slice: RangeSlice,
-    remaining: Option<PinnedRangeCursor>,
+    remaining: Option<Box<PinnedRangeCursor>>,
 }
 
 impl RangeReader {
@@ -218,7 +218,7 @@ fn read_first(
     }
     let remaining = slice.end.is_none().then(|| {
         let pin = store_thread.pin(revision_to_pin(cursor.at()));
-        PinnedRangeCursor { cursor, pin }
+        Box::new(PinnedRangeCursor { cursor, pin })
     });
     Ok(SliceRead { bytes, data: Some(FirstSlice { range, revision, slice, remaining }) })
 }
@@ -226,9 +226,9 @@ fn read_first(
 /// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can be read again.
 fn read_next(
     store_thread: &mut StoreThread,
-    mut remaining: PinnedRangeCursor,
+    mut remaining: Box<PinnedRangeCursor>,
     bytes_max: u64,
-) -> Result<(SliceRead<RangeSlice>, PinnedRangeCursor), ReadError> {
+) -> Result<(SliceRead<RangeSlice>, Box<PinnedRangeCursor>), ReadError> {
     store_thread.touch(&remaining.pin)?;
     let mut cursor = remaining.cursor.clone();
     let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;

@@ -419,7 +419,8 @@ impl ReadBuffer {
                 "a buffer of {} bytes already fits a frame of {needed} bytes",
                 self.filled
             );
-            self.bytes.resize(bytes, 0);
+            // `resize` would write one byte at a time in a build that is optimized for size.
+            self.bytes.extend(vec![0; bytes - self.filled]);
         }
         Ok(())
     }
