@@ -11,7 +11,7 @@ SECTIONS { .text.common : {
 *(.text._R*gimli* .text._R*addr2line* .text._R*rustc_demangle* .text._R*backtrace_rs*)
 /* C, assembly and the standard library. */
 *(.text .text.[!_]* .text._[!Z]*)
-/* What requests run. On few pages, this code also needs less CPU time. */
+/* Functions that serve requests. Keeping them close together saves CPU time. */
 *(
 .text._ZN100_$LT$core..iter..adapters..take..Take$LT$I$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold5check28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN105_$LT$alloc..collections..btree..set..Union$LT$T$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*

@@ -53,10 +53,11 @@ fn idle_members_rarely_wake() {
     });
 }
 
-/// Sends five requests at a time, with pauses that keep the server in its idle way of sleeping. All but the first arrive soon
+/// Sends five requests at a time, with pauses so that the server stays idle. All but the first arrive soon
 /// after the server has started to wait. A main thread that discarded those events would spin, which costs about 200 wake-ups.
 fn assert_sparse_requests_rarely_wake(server: &Server, mut request: impl FnMut()) {
     let wakeups = [(); 16].map(|()| {
+        // The server measures its load over 250 ms. This pause keeps the samples in separate measurements.
         thread::sleep(Duration::from_millis(600));
         let before = server.wakeups();
         (0..5).for_each(|_| request());

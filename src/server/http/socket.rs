@@ -188,7 +188,7 @@ impl ClientSocket {
         if self.tls.borrow_mut().as_mut().is_some_and(TlsSession::has_plaintext) {
             return Poll::Ready(Ok(()));
         }
-        // `Async::poll_readable` ignores an event from a reactor round that was already running, and then starts anew.
+        // `Async::poll_readable` ignores an event from a reactor round that was already running, and then waits again.
         // In an idle member a round is always running, so that can repeat for a long time. This future ignores only one.
         let mut wait = self.pending_read.take().unwrap_or_else(|| self.stream.clone().readable_owned());
         let polled = Pin::new(&mut wait).poll(cx);
