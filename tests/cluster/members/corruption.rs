@@ -48,6 +48,8 @@ fn a_member_with_different_data_reports_it_and_answers_no_requests() {
     }
     let odd = cluster.follower();
     let even = (odd + 1) % 3;
+    // The puts needed only a quorum. A linearizable read waits until this member has applied them.
+    assert_eq!(cluster.value(odd, "k19").as_deref(), Some("1"));
     cluster.stop(odd);
     forget_a_record(&cluster.home(odd).join("data/db"));
     cluster.start(odd);

@@ -107,6 +107,9 @@ fn after_a_power_cut_the_newest_card_wins() {
         let leader = cluster.leader();
         cluster.client(leader).put(b"a", b"1").expect("a put");
         until("all have it", || (0..3).all(|place| value(cluster, place) == "MQ=="));
+        // A member can apply an entry before its WAL has it. Without member 2, a put waits for member 0 to sync.
+        cluster.kill(2);
+        cluster.put(0, "b", "1");
     });
     cluster.kill(0);
     (0..3).for_each(|place| cluster.start(place));

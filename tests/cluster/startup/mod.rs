@@ -279,6 +279,8 @@ fn a_changed_name_is_accepted_and_changed_peer_urls_are_not() {
 fn a_lost_majority() {
     let all = ["a", "b", "c"];
     let mut boards = Cluster::named(&all).bootstrap();
+    // Without c, the put waits until b has synced it. A read at b shows only that b has applied it.
+    boards.kill("c");
     boards.put("a", "k", "v");
     assert_eq!(boards.value("b", "k").as_deref(), Some("v"));
     let old = boards.status_in_time("b").cluster;
