@@ -10,7 +10,7 @@ use solder_base::types::{
 use solder_core::store::{self, Fault};
 use solder_node::member::{self, Member, Options};
 
-use super::fixture::{get, options, put, run_to_end, with, with_opened};
+use super::fixture::{get, introduced, options, put, run_to_end, with, with_opened};
 use crate::support::sim_disk::{Faults, SimDisk};
 
 /// A task may be polled at any time, for example because it also waits for its connection.
@@ -62,6 +62,7 @@ fn many_writers_share_a_sync() {
     let twins = Twins::new(|_| {});
     let disk = twins.disk.clone();
     with_opened(twins.open(), |member, executor| async move {
+        introduced(&member).await;
         put(&member, "a", "before").await.unwrap();
         let before = disk.counts().syncs;
         let tasks: Vec<_> = (0..WRITERS)

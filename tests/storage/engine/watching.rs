@@ -361,13 +361,14 @@ fn dropping_a_future_loses_no_event() {
 fn progress_is_sent_when_there_are_no_events() {
     let dir = tempfile::tempdir().unwrap();
     with(options(dir.path()), |member, _| async move {
+        // The interval counts from the engine's last turn, which is the turn that completes this put.
+        let started = Instant::now();
         put(&member, "b", "1").await.unwrap();
         let mut stream = member.watch_stream();
         let progress_notify = Some(Duration::from_millis(150));
         stream
             .create(WatchId(1), WatchRequest { progress_notify, ..watch(KeyRange::single(b"a"), 0) })
             .expect("no private keys");
-        let started = Instant::now();
         let message = next(&mut stream).await;
         assert!(matches!(message.payload, WatchUpdate::Progress) && message.revision == Revision(2));
         assert!(started.elapsed() >= Duration::from_millis(150));
@@ -396,18 +397,19 @@ fn an_expired_lease_deletes_its_keys() {
     with(quick(dir.path()), |member, _| async move {
         let mut stream = member.watch_stream();
         stream.create(WatchId(1), watch(KeyRange::all(), 0)).expect("no private keys");
+        // The TTL starts before the grant returns.
+        let requested_at = Instant::now();
         let lease = grant(&member, 0).await;
-        let granted_at = Instant::now();
         put_with(&member, "b", lease).await;
         put_with(&member, "a", lease).await;
         let time = member.leases().time_to_live(lease, true).await.unwrap().unwrap();
         assert_eq!((time.ttl_s, time.granted_ttl_s, time.keys), (0, 1, vec!["a".into(), "b".into()]));
         let all = until(&mut stream, Revision(4)).await;
-        let took = granted_at.elapsed();
+        let took = requested_at.elapsed();
         assert!(
             all.ends_with(&[(KeyRev::new(4, 0), "a".into(), None), (KeyRev::new(4, 1), "b".into(), None)])
         );
-        assert!(took > Duration::from_millis(950), "too early: {took:?}");
+        assert!(took >= Duration::from_secs(1), "too early: {took:?}");
         assert!(member.leases().time_to_live(lease, false).await.unwrap().is_none());
         assert_eq!(member.leases().keep_alive(lease).await, Ok(None));
         assert_eq!(member.leases().revoke(lease).await, Err(Error::LeaseNotFound));
@@ -446,8 +448,9 @@ fn after_a_restart_leases_have_their_recorded_time() {
         options
     };
     let (short, long, renewed) = with(options(dir.path()), |member, _| async move {
-        let leases = (grant(&member, 2).await, grant(&member, 100).await, grant(&member, 100).await);
-        let (short, _, renewed) = leases;
+        let (long, renewed) = (grant(&member, 100).await, grant(&member, 100).await);
+        // The short lease comes last, so that the syncs of the other grants do not use up its TTL.
+        let short = grant(&member, 2).await;
         Timer::after(Duration::from_millis(1500)).await;
         assert_eq!(member.leases().keep_alive(short).await, Ok(Some(2)));
         Timer::after(Duration::from_millis(1200)).await;
@@ -458,7 +461,7 @@ fn after_a_restart_leases_have_their_recorded_time() {
             before + 1,
             "it had been recorded: back to the full TTL"
         );
-        leases
+        (short, long, renewed)
     });
     // Time without power does not count.
     std::thread::sleep(Duration::from_millis(1000));
