@@ -64,11 +64,11 @@ fn boards_that_ask_at_once_get_different_names() {
     let (chosen, refused) = what_became(&mut site, &[7, 8]);
     assert_eq!(chosen.len(), 1, "{refused:?}\n{}", site.log_tails());
     assert!(refused[0].contains("\"chosen\" already"), "{refused:?}");
+    is_one_cluster(&site, &[0, 1, 2, 3, 4, 5, 6, chosen[0]], 3, &book);
     let members = site.members(0);
     let names: BTreeSet<&str> = members.iter().filter_map(|member| member["name"].as_str()).collect();
     assert!(members.len() == 8 && names.len() == 8, "{members:?}");
     assert!(["same", "chosen"].iter().all(|name| names.contains(name)), "{names:?}");
-    is_one_cluster(&site, &[0, 1, 2, 3, 4, 5, 6, chosen[0]], 3, &book);
 }
 
 /// Three boards have copies of one image, and network cards with the same address. They found a cluster together, and none of
@@ -160,7 +160,8 @@ fn a_forced_new_cluster_without_the_ca_key_gets_a_new_ca() {
     assert_eq!(site.members(0).len(), 2);
     let was = site.status_in_time(1).cluster;
     site.boards[0].kill();
-    site.boards[1].kill();
+    // A learner can apply entries before it has written them. A clean stop saves them.
+    site.stop(1);
     site.serve(1, &["--force-new-cluster"]);
     site.wait_until_serving(1);
     site.wait_for_log(1, "creating a new CA");

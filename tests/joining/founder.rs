@@ -13,7 +13,10 @@ use super::{
     refused::how_it_ended,
     site::Site,
 };
-use crate::support::{cluster::name, wait::TIMEOUT};
+use crate::support::{
+    cluster::name,
+    wait::{TIMEOUT, until},
+};
 
 /// Kills the founder as soon as `is_there` holds. The others start meanwhile, and then the founder comes back.
 fn dies(is_there: impl Fn(&Site, &str) -> bool) {
@@ -80,7 +83,7 @@ fn the_founder_dies_after_it_has_admitted_all() {
     site.boards[founder].launch();
     // Autopilot leaves an even number of voters as it is until one of them is unreachable for a long time.
     is_one_cluster(&site, &[founder, other], 2, &Book::new());
-    assert!(!kept.exists(), "the file of a finished formation still exists");
+    until("the file of the finished formation is deleted", || !kept.exists());
 }
 
 fn is_registered(site: &Site, url: &str, boards: usize) {

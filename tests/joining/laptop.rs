@@ -24,8 +24,19 @@ fn house_with_access() -> Option<(Site, String)> {
     is_one_cluster(&site, &[0, 1, 2], 3, &book);
     let made = site.command(0, &["access", "new", "laptop"]);
     assert_eq!(made.status, 0, "{made:?}\n{}", site.log_tails());
+    // Each board publishes its HTTPS key with its own access token, after it has installed its certificate.
+    for place in [0, 1, 2] {
+        until("the board knows the HTTPS keys and URLs of all boards", || {
+            site.members(place).iter().filter(|member| serves_https(member)).count() == 3
+        });
+    }
     let url = made.output.trim().to_owned();
     Some((site, url))
+}
+
+fn serves_https(member: &Value) -> bool {
+    member["httpsKey"].as_str().is_some_and(|key| !key.is_empty())
+        && member["clientURLs"][0].as_str().is_some_and(|url| url.starts_with("https://"))
 }
 
 #[test]
@@ -139,6 +150,10 @@ fn a_board_reaches_the_others() {
     site.boards[2].kill();
     site.serve(2, &[]);
     site.wait_until_serving(2);
+    // The board loads its certificate in the background.
+    until("the board serves HTTPS again", || {
+        site.curl(LAPTOP, &["https://10.77.0.3:2379/livez"]).status == 0
+    });
     let again = site.command(2, &["endpoint", "health", "--cluster"]);
     assert_eq!((again.status, again.output.lines().count()), (0, 3), "{again:?}\n{}", site.log_tails());
     a_removed_board_watches_no_longer(&site, 2);

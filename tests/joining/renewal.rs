@@ -120,7 +120,8 @@ fn dies_at(site: &mut Site, place: usize, step: &str, is_renewed: bool) {
 fn a_renewal_survives_a_crash_at_each_step() {
     let mut book = Book::new();
     let Some(mut site) = three(&[], &mut book) else { return };
-    let new_key = "old key revoked";
+    // The log also has the renewals of earlier steps.
+    let renewals = |site: &Site, place: usize| site.log(place).matches("old key revoked").count();
     for (number, step) in ["made", "certified", "half", "kept", "told"].into_iter().enumerate() {
         let others = site.all_but(site.leader_among(&site.all()));
         // Any board may be the one that dies. At the steps in the middle, the leader is one of them, too.
@@ -130,11 +131,12 @@ fn a_renewal_survives_a_crash_at_each_step() {
         };
         for place in who {
             let is_renewed = !matches!(step, "made" | "certified");
+            let before = renewals(&site, place);
             dies_at(&mut site, place, &format!("renewal: {step}"), is_renewed);
             if is_renewed {
                 // The board completes the renewal without help. All others must know its new key even after a restart, when they
                 // have only their stored list of members.
-                site.wait_for_log(place, new_key);
+                until("the board completes the renewal", || renewals(&site, place) > before);
                 site.all_but(place).into_iter().for_each(|other| restart(&mut site, other));
             }
             is_one_cluster(&site, &site.all(), 3, &book);

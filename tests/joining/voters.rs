@@ -149,8 +149,8 @@ fn a_voter_that_cannot_reach_another_voter_is_replaced() {
     listed_with(&site, 0, "voter: one of 3, until a learner that reaches every voter can replace it");
     site.join(3, &url);
     until("the new board votes", || learners(&site, &[3]) == 0);
-    assert_eq!(learners(&site, &[1, 2]), 1, "{}", site.log_tails());
     is_one_cluster(&site, &site.all(), 3, &book);
+    assert_eq!(learners(&site, &[1, 2]), 1, "{}", site.log_tails());
 }
 
 /// How many of these boards are learners.
