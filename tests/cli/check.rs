@@ -6,7 +6,11 @@ use super::{
     board::Board,
     trace::{run, spawn, three},
 };
-use crate::support::{cluster::Cluster, server::Server, wait::until};
+use crate::support::{
+    cluster::Cluster,
+    server::Server,
+    wait::{TIMEOUT, until, until_ok},
+};
 
 fn report(endpoint: impl ToString, flags: &str) -> (i32, Value) {
     let (status, output, errors) = run(endpoint, &format!("check perf -w json{flags}"));
@@ -25,8 +29,14 @@ fn every_board_is_reported_even_without_a_quorum() {
     until("round trips are measured", || {
         !board(&report(hall, "").1, "hall")["round_trip_ms"]["attic"].is_null()
     });
-    let (status, healthy) = report(hall, "");
-    assert_eq!((status, healthy["through"].as_str()), (0, Some("hall")), "{healthy}");
+    // A quorum can commit all puts of a check during a single slow sync of the third board.
+    let healthy = until_ok(TIMEOUT, || {
+        let (status, healthy) = report(hall, "");
+        assert_eq!((status, healthy["through"].as_str()), (0, Some("hall")), "{healthy}");
+        let all_synced =
+            ["hall", "attic", "shed"].iter().all(|name| !board(&healthy, name)["sync_ms"].is_null());
+        if all_synced { Ok(healthy) } else { Err(healthy) }
+    });
     for kind in ["put", "get"] {
         let [median, max] =
             ["median_ms", "slowest_ms"].map(|field| healthy[kind][field].as_f64().expect(field));

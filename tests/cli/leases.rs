@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 
-use super::board::Board;
+use super::{board::Board, settings::metric};
 use crate::support::server::Server;
 use crate::support::wait::TIMEOUT;
 use crate::support::wait::until;
@@ -55,7 +55,7 @@ fn keep_alives_write_nothing() {
     for (id, ttl) in [("1", "400"), ("2", "100")] {
         client.call("/v3/lease/grant", &json!({"ID": id, "TTL": ttl})).expect("a lease");
     }
-    thread::sleep(Duration::from_millis(1100));
+    until("the leases are flushed", || metric(&board, "solder_store_pending_bytes") == 0.0);
     let before = settled(&board.0);
     for _ in 0..100 {
         for (id, ttl) in [("1", "400"), ("2", "100")] {

@@ -5,12 +5,13 @@ use std::{
     net::{SocketAddr, TcpListener, TcpStream},
     sync::{
         Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
         mpsc::{Receiver, Sender, channel},
     },
-    thread,
-    time::Duration,
-    vec,
+    thread, vec,
 };
+
+use crate::support::wait::until;
 
 /// The reaction to a request.
 #[derive(Clone, Debug)]
@@ -19,13 +20,11 @@ pub(crate) enum Reply {
     Whole(u16, String),
     /// The pieces of a chunked body, split like this. With `end`, the connection is closed before the end of the body.
     Pieces { pieces: Vec<String>, end: bool },
-    /// The pieces of a chunked body, with a pause before each, and its end.
-    Slowly(Vec<String>),
+    /// The pieces of a chunked body, and its end. The last piece waits until the flag is set.
+    Gated(Vec<String>, Arc<AtomicBool>),
     /// No answer: the connection is closed.
     Nothing,
 }
-
-const PAUSE: Duration = Duration::from_millis(300);
 
 /// Path and body.
 pub(crate) type Asked = (String, String);
@@ -128,10 +127,12 @@ fn answer(stream: &mut TcpStream, reply: Reply) -> std::io::Result<()> {
             }
             stream.flush()
         }
-        Reply::Slowly(pieces) => {
+        Reply::Gated(pieces, may_finish) => {
             write!(stream, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")?;
-            for piece in pieces {
-                thread::sleep(PAUSE);
+            for (index, piece) in pieces.iter().enumerate() {
+                if index + 1 == pieces.len() {
+                    until("the response may finish", || may_finish.load(Ordering::SeqCst));
+                }
                 write!(stream, "{:x}\r\n{piece}\r\n", piece.len())?;
                 stream.flush()?;
             }

@@ -9,7 +9,7 @@ use crate::support::{
     wait::until,
 };
 
-fn metric(board: &Board, name: &str) -> f64 {
+pub(super) fn metric(board: &Board, name: &str) -> f64 {
     let mut connection = Connection::open(board.0.address()).expect("it accepts");
     let answer = connection.call(&Request::get("/metrics")).expect("an answer").text().to_owned();
     let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')).map(str::to_owned);

@@ -3,6 +3,11 @@
 use std::{
     io::{Read as _, Write as _},
     process::{Command, Output, Stdio},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
 };
 
 use rustix::termios::{LocalModes, tcgetattr};
@@ -15,19 +20,19 @@ use super::{
 };
 use crate::support::runner;
 
-/// A snapshot that arrives slowly, with a wrong checksum.
-fn slow_snapshot() -> Scripted {
+/// A snapshot with a wrong checksum. Its last piece arrives once `may_finish` is set.
+fn slow_snapshot(may_finish: Arc<AtomicBool>) -> Scripted {
     let piece = |left: u64| {
         let blob = "A".repeat(4000);
         format!("{{\"result\":{{\"remaining_bytes\":\"{left}\",\"blob\":\"{blob}\"}}}}\n")
     };
-    Scripted::new(vec![Reply::Slowly(vec![piece(6000), piece(3000), piece(0)])])
+    Scripted::new(vec![Reply::Gated(vec![piece(6000), piece(3000), piece(0)], may_finish)])
 }
 
-fn save(errors: impl Into<Stdio>) -> Output {
+fn save(errors: impl Into<Stdio>, may_finish: Arc<AtomicBool>) -> Output {
     let scratch = tempfile::tempdir().expect("a directory");
     let file = scratch.path().join("snapshot");
-    let server = slow_snapshot();
+    let server = slow_snapshot(may_finish);
     let arguments = ["snapshot", "save", file.to_str().expect("text")];
     let mut command = solder(&[server.address.to_string()], &arguments);
     command.stderr(errors).output().expect("it runs")
@@ -36,14 +41,17 @@ fn save(errors: impl Into<Stdio>) -> Output {
 #[test]
 fn the_progress_of_a_snapshot_appears_on_a_terminal() {
     let (mut ours, theirs) = terminal();
-    let output = save(theirs);
-    assert_eq!(output.status.code(), Some(1));
+    let may_finish = Arc::new(AtomicBool::new(false));
+    let gate = may_finish.clone();
+    let saving = thread::spawn(move || save(theirs, gate));
     let mut told = Vec::new();
     // Reading from a terminal that no process has open is an error.
     let mut piece = [0; 4096];
     while let Ok(read @ 1..) = ours.read(&mut piece) {
         told.extend_from_slice(&piece[..read]);
+        may_finish.store(String::from_utf8_lossy(&told).contains("6.0 kB"), Ordering::SeqCst);
     }
+    assert_eq!(saving.join().expect("no panic").status.code(), Some(1));
     let told = String::from_utf8(told).expect("text");
     let lines: Vec<&str> = told.split('\r').collect();
     assert!(lines.contains(&"snapshot: 6.0 kB of 9.0 kB \x1b[K"), "{lines:?}");
@@ -53,7 +61,7 @@ fn the_progress_of_a_snapshot_appears_on_a_terminal() {
 
 #[test]
 fn no_progress_appears_in_a_pipe() {
-    let output = save(Stdio::piped());
+    let output = save(Stdio::piped(), Arc::new(AtomicBool::new(true)));
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(told.starts_with("Error: the snapshot is corrupt") && told.lines().count() == 1, "{told}");
     assert_eq!(output.stdout, b"");
