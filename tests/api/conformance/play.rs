@@ -16,9 +16,10 @@ use super::{
     values::Values,
 };
 use crate::support::{
-    client::{b64, prefix_end, revision},
+    client::{Client, b64, prefix_end, revision},
     http::{Answer, Connection, Request, Stream, cut},
     server::Server,
+    wait::until,
 };
 
 #[derive(Default)]
@@ -30,7 +31,7 @@ pub(crate) struct Report {
 pub(crate) fn case(server: &Server, name: &str, steps: &[Value]) -> Report {
     let mut play = Play {
         address: server.address(),
-        values: Values::new(&mut fastrand::Rng::new(), start_revision(server)),
+        values: Values::new(&mut fastrand::Rng::new(), current_revision(server.address())),
         streams: BTreeMap::new(),
         calls: BTreeMap::new(),
     };
@@ -59,8 +60,8 @@ pub(crate) fn case(server: &Server, name: &str, steps: &[Value]) -> Report {
     report
 }
 
-fn start_revision(server: &Server) -> i64 {
-    let answer = server.client().call("/v3/kv/range", &json!({"key": "AQ==", "count_only": true}));
+fn current_revision(address: SocketAddr) -> i64 {
+    let answer = Client::new(address).call("/v3/kv/range", &json!({"key": "AQ==", "count_only": true}));
     revision(&answer.expect("a range")).expect("a revision")
 }
 
@@ -169,11 +170,14 @@ impl Play {
         }
     }
 
+    /// Starts a call that joins the queue of a lock or an election, and waits until it has written its key.
     fn start(&mut self, step: &Value) {
         let (outgoing, address) = (self.outgoing(step), self.address);
+        let before = current_revision(address);
         let (sender, receiver) = channel();
         // The thread ends with its answer, at the latest when the server ends.
         thread::spawn(move || sender.send(outgoing.call(address)));
+        until("the call is in the queue", || current_revision(address) > before);
         self.calls.insert(text(step, "call"), receiver);
     }
 

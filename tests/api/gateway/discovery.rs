@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use solder_server::api::{self, DiscoveryOptions};
 
 use super::server::Server;
-use crate::support::http::Answer;
+use crate::support::{http::Answer, wait::until};
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";
 
@@ -262,6 +262,9 @@ fn a_poll_ends_with_the_server() {
     let token = token(&server, 3);
     let mut waiting = server.connect();
     waiting.request("GET", &format!("{token}?recursive=true&wait=true&waitIndex=2"), &[], b"");
+    until("the server has started the poll", || {
+        get(&server, "/metrics").text().contains("\netcd_debugging_mvcc_watch_stream_total 1\n")
+    });
     assert!(waiting.is_quiet());
     let stopping = thread::spawn(move || drop(server));
     let answer = waiting.receive();

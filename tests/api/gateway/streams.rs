@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::server::Server;
-use crate::support::http::Connection;
+use crate::support::{http::Connection, wait::until};
 
 fn watch(server: &Server, body: &str) -> Connection {
     let mut client = server.connect();
@@ -66,6 +66,10 @@ fn a_stream_without_watches_waits() {
     let server = Server::start();
     let mut client = server.connect();
     client.request("POST", "/v3/watch", &[], b"{}");
+    until("the server has started the call", || {
+        let metrics = server.send("GET", "/metrics", &[], b"");
+        metrics.text().contains("\netcd_debugging_mvcc_watch_stream_total 1\n")
+    });
     assert!(client.is_quiet());
     // When the server stops, the stream has a proper end.
     let stopping = std::thread::spawn(move || drop(server));

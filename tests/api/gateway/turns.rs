@@ -29,7 +29,17 @@ fn locking(lease: i64) -> String {
 
 /// A call that waits for the lock.
 fn waiting(server: &Server, lease: i64) -> Connection {
-    waiting_at(server, "/v3/lock/lock", &locking(lease))
+    queued_at(server, "/v3/lock/lock", &locking(lease))
+}
+
+/// Like [`waiting_at`], but also waits until the call has added its key to the queue.
+fn queued_at(server: &Server, path: &str, body: &str) -> Connection {
+    let before = keys(server);
+    let mut client = server.connect();
+    client.request("POST", path, &[], body.as_bytes());
+    until("the call is in the queue", || keys(server).iter().any(|key| !before.contains(key)));
+    assert!(client.is_quiet());
+    client
 }
 
 fn waiting_at(server: &Server, path: &str, body: &str) -> Connection {
@@ -126,7 +136,7 @@ fn a_call_without_a_lease_leaves_none_when_it_fails() {
     grant(&server, 1, 1000);
     assert_eq!(lock(&server, 1).0, 200);
     let leases = || server.post("/v3/lease/leases", "{}").1["leases"].as_array().map_or(0, Vec::len);
-    let client = waiting_at(&server, "/v3/lock/lock", r#"{"name":"ZG9vcg=="}"#);
+    let client = queued_at(&server, "/v3/lock/lock", r#"{"name":"ZG9vcg=="}"#);
     assert_eq!((keys(&server).len(), leases()), (2, 2));
     drop(client);
     until("lease ended", || leases() == 1 && keys(&server) == ["door/1"]);
@@ -153,7 +163,7 @@ fn a_candidate_whose_lease_ends_never_leads() {
     let server = Server::start();
     (1..=2).for_each(|lease| grant(&server, lease, 1000));
     assert_eq!(server.post("/v3/election/campaign", &campaigning(1, "a")).0, 200);
-    let mut client = waiting_at(&server, "/v3/election/campaign", &campaigning(2, "b"));
+    let mut client = queued_at(&server, "/v3/election/campaign", &campaigning(2, "b"));
     revoke(&server, 2);
     let answer = client.receive();
     assert_eq!(told(&answer), (500, json!("election: not leader")));
@@ -180,9 +190,10 @@ fn observers_see_each_leader_and_each_value() {
     see(1, "a");
     assert_eq!(campaign(1, "b"), 200);
     see(1, "b");
-    let mut second = waiting_at(&server, "/v3/election/campaign", &campaigning(2, "c"));
-    let _third = waiting_at(&server, "/v3/election/campaign", &campaigning(3, "d"));
+    let mut second = queued_at(&server, "/v3/election/campaign", &campaigning(2, "c"));
+    let _third = queued_at(&server, "/v3/election/campaign", &campaigning(3, "d"));
     let _again = waiting_at(&server, "/v3/election/campaign", &campaigning(2, "e"));
+    until("the candidate has its new value", || server.send("GET", "/kv/door/2", &[], b"").text() == "e");
     revoke(&server, 1);
     see(2, "e");
     assert_eq!(second.receive().status, 200);

@@ -27,6 +27,8 @@ pub(crate) struct Server {
     thread: Option<JoinHandle<()>>,
     /// One message for each `/watch` with a client that has disconnected.
     pub(crate) gone: Receiver<()>,
+    /// One message for each `/slow` that has reached the handler.
+    pub(crate) slow_started: Receiver<()>,
 }
 
 impl Server {
@@ -39,14 +41,15 @@ impl Server {
         let address = listener.address();
         let (stop, stopped) = messages::bounded::<()>(1);
         let (told, gone) = channel();
+        let (slow_sender, slow_started) = channel();
         let thread = std::thread::spawn(move || {
             let executor = Rc::new(LocalExecutor::new());
             let stop = async move { _ = stopped.recv().await };
-            let handler = Rc::new(Little { told });
+            let handler = Rc::new(Little { told, slow_sender });
             let serving = serve(vec![listener], options, handler, executor.clone(), stop);
             async_io::block_on(executor.run(serving));
         });
-        Server { address, stop, thread: Some(thread), gone }
+        Server { address, stop, thread: Some(thread), gone, slow_started }
     }
 
     pub(crate) fn with_limits(limits: Limits) -> Server {
@@ -101,6 +104,7 @@ pub(crate) fn without_cors(answer: &str) -> String {
 /// A handler with a route for each case.
 struct Little {
     told: Sender<()>,
+    slow_sender: Sender<()>,
 }
 
 const TEXT: ResponseHead<'static> = ResponseHead { status: 200, content_type: "text/plain", headers: &[] };
@@ -117,7 +121,7 @@ impl Handler for Little {
             "/silent" => Ok(()),
             "/watch" => self.watch(exchange).await,
             "/flood" => flood(exchange).await,
-            "/slow" => slow(exchange).await,
+            "/slow" => self.slow(exchange).await,
             "/websocket" => websocket(exchange).await,
             "/split" => {
                 let headers = &[("Location", "/\r\nSet-Cookie: a=b\r\n\r\nHTTP/1.1 200 OK")];
@@ -133,6 +137,14 @@ impl Handler for Little {
 }
 
 impl Little {
+    /// Responds 300 ms after the server has begun to stop.
+    async fn slow(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
+        let _ = self.slow_sender.send(());
+        exchange.closed().await;
+        pause(300).await;
+        exchange.reply(TEXT, b"slow\n").await
+    }
+
     /// Reports each time that the client's end is noticed, until the client disconnects.
     async fn watch(&self, exchange: &mut Exchange<'_>) -> Result<(), Closed> {
         exchange.start(TEXT).await?;
@@ -182,11 +194,6 @@ async fn flood(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
 
 async fn pause(time_ms: u64) {
     async_io::Timer::after(Duration::from_millis(time_ms)).await;
-}
-
-async fn slow(exchange: &mut Exchange<'_>) -> Result<(), Closed> {
-    pause(300).await;
-    exchange.reply(TEXT, b"slow\n").await
 }
 
 async fn websocket(exchange: &mut Exchange<'_>) -> Result<(), Closed> {

@@ -20,7 +20,7 @@ fn requests_under_way_are_answered() {
     idle.answer();
     half.write(b"GET /ign");
     slow.write(b"GET /slow HTTP/1.1\r\nHost: localhost\r\n\r\n");
-    std::thread::sleep(Duration::from_millis(50));
+    server.slow_started.recv_timeout(LONG).expect("the request reaches the handler");
     let took = server.stop();
     assert!(took < LONG / 4, "stopped after {took:?}");
     let answer = slow.rest();
