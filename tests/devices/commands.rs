@@ -35,12 +35,14 @@ fn boards() -> Cluster {
     cluster
 }
 
-/// Waits until these boards have published their lines.
+/// Waits until every member knows the lines of these boards. A member resolves the device of a command from its own store.
 pub(super) fn lists(cluster: &Cluster, boards: &[&str]) {
-    until("the boards list their lines", || {
-        let (_, list, _) = run_at(cluster, 0..3, &["gpio", "list"]);
-        boards.iter().all(|board| list.contains(&format!("{board}/GPIO5 ")))
-    });
+    for member in cluster.all() {
+        until("the boards list their lines", || {
+            let (_, list, _) = run_at(cluster, member..member + 1, &["gpio", "list"]);
+            boards.iter().all(|board| list.contains(&format!("{board}/GPIO5 ")))
+        });
+    }
 }
 
 pub(super) fn value(cluster: &Cluster, key: &str) -> String {

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf};
 use super::commands::is;
 use crate::{
     cluster::members::commands::{ok, run_at},
-    support::{cluster::Cluster, server::skip_on_etcd, wait::until},
+    support::{cluster::Cluster, runner::write_script, server::skip_on_etcd, wait::until},
 };
 
 /// Three boards. The first has outputs that programs switch.
@@ -19,10 +19,7 @@ impl Shed {
         let mut cluster = Cluster::of(3);
         let folder = cluster.home(0);
         let relay = folder.join("relay");
-        crate::support::runner::write_script(
-            &relay,
-            &format!("#!/bin/sh\necho $2 >> {}/$1\n", folder.display()),
-        );
+        write_script(&relay, &format!("#!/bin/sh\necho $2 >> {}/$1\n", folder.display()));
         let outputs = [
             ("lamp", ""),
             ("pump", ""),
@@ -38,6 +35,8 @@ impl Shed {
         cluster.stop(0);
         cluster.start(0);
         outputs.iter().for_each(|(name, _)| is(&cluster, &format!("devices/m0/{name}"), "off"));
+        // Member 1 also receives commands, and resolves their devices from its own store.
+        cluster.wait_until_serving(1);
         Shed { cluster, folder }
     }
 
@@ -121,11 +120,10 @@ fn a_running_program_dies_with_the_server() {
     }
     let mut shed = Shed::start();
     let pid = shed.folder.join("pid");
-    fs::write(
-        shed.folder.join("relay"),
-        format!("#!/bin/sh\nsleep 600 &\necho $! > {}\nwait\n", pid.display()),
-    )
-    .expect("free space");
+    write_script(
+        &shed.folder.join("relay"),
+        &format!("#!/bin/sh\nsleep 600 &\necho $! > {}\nwait\n", pid.display()),
+    );
     ok(&shed.cluster, &["put", "devices/m0/lamp/set", "on"]);
     until("the program runs", || shed.calls("pid").parse::<u32>().is_ok());
     shed.cluster.kill(0);

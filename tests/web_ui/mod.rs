@@ -13,6 +13,7 @@ use self::{
         certificates::certify,
         http::{Answer, Connection, Request, Stream},
         server::{Server, binary},
+        wait::until,
     },
 };
 use crate::support::{self, skip};
@@ -54,6 +55,10 @@ fn board(args: &[&str]) -> Server {
     let server = Server::with(&[&["--gpio=simulated"], args].concat());
     put(&server, "devices/kitchen/GPIO17/set", "off");
     put(&server, "devices/kitchen/GPIO27/set", "input");
+    // The board creates the devices asynchronously, after it has read these keys.
+    for key in ["devices/kitchen/GPIO17", "devices/kitchen/GPIO27"] {
+        until(&format!("{key} is reported"), || call(&server, "GET", &path(key), "").status == 200);
+    }
     server
 }
 
