@@ -56,9 +56,11 @@ fn the_progress_of_a_start_is_reported() {
         return;
     }
     let mut cluster = Cluster::of(3);
+    // With only two members running, each put waits until member 0 has synced it.
+    cluster.kill(2);
     let leader = cluster.leader();
     (1..=KEYS).for_each(|number| put(&cluster, leader, number));
-    // The log says with each entry what was committed before it.
+    // Each entry in the WAL records what was committed before it.
     put(&cluster, leader, KEYS + 1);
     (0..3).for_each(|place| cluster.kill(place));
     let held = cluster.home(0).join("held");
