@@ -13,6 +13,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
+use rustix::fs::{CWD, Mode, mkfifoat};
 use rustls::{ServerConnection, StreamOwned};
 use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_node::peer::{HttpsIdentity, TlsIdentity};
@@ -37,6 +38,22 @@ fn left_s(board: &Board) -> i64 {
     let list: serde_json::Value =
         serde_json::from_str(&board.ok(&["access", "list", "-w", "json"])).expect("JSON");
     list["accesses"][0]["TTL"].as_i64().expect("a number")
+}
+
+/// A board publishes its HTTPS URL before it has a certificate. A FIFO in place of the certificate imitates a stalled SD card.
+#[test]
+fn the_first_token_waits_for_the_certificate() {
+    const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
+    let board = kitchen();
+    // The first invitation creates the CA and its directory.
+    board.ok(&["invite"]);
+    let certificate = board.0.data_dir().join("tls/client.crt");
+    mkfifoat(CWD, &certificate, Mode::RUSR | Mode::WUSR).expect("a FIFO");
+    let started = Instant::now();
+    let url = new_access(&board, &[]);
+    assert!(started.elapsed() >= HTTPS_READY_TIMEOUT, "the URL was printed before it could work");
+    fs::write(&certificate, "").expect("the server is reading the FIFO");
+    until("the URL works", || board.run(&["--endpoints", &url, "get", "key"]).0 == 0);
 }
 
 /// Its lease begins anew with each leader.

@@ -39,7 +39,7 @@ const ACCESS_TOKENS_MAX: usize = 1000;
 
 const NAME_BYTES_MAX: usize = 64;
 
-/// How long creating a token waits for the other boards to serve HTTPS. Some of them may be offline.
+/// How long creating a token waits for the boards to serve HTTPS. Some of them may be offline.
 const HTTPS_READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long shutdown waits for the checkpoint of the tokens' remaining lifetimes.
@@ -123,8 +123,10 @@ impl AuthHandle<'_> {
         self.wait_for_code(name).await;
         log::info!("created the access token {name}");
         // The first token makes all boards serve HTTPS. Wait for them, so that the URL lists other boards to fail over
-        // to.
-        self.engine.wait_with_timeout(HTTPS_READY_TIMEOUT, |core| core.all_serve_https()).await;
+        // to. A board publishes its URL before it has a certificate, and the client connects to this board first.
+        let has_cert =
+            || self.engine.options.https.pin.is_some() || !self.engine.https_key.borrow().is_empty();
+        within(HTTPS_READY_TIMEOUT, self.wait_until(|core| has_cert() && core.all_serve_https())).await;
         let hosts = self.client_hosts();
         let url = format!("https://{}/access/{name}#{secret}.{pin}", hosts.join(","));
         let web_ui_url = format!("https://{}/#{}", hosts[0], code.to_token());
