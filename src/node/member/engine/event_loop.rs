@@ -417,6 +417,7 @@ impl Engine {
         let is_raft = |event: &PeerEvent| matches!(event, PeerEvent::Received(PeerMessage::Raft(_)));
         timers.needs_tick &= !ticked;
         timers.needs_tick |= !core.inbox.reports.is_empty() || !core.inbox.peer_events.iter().all(is_raft);
+        core.set_can_send_key(self.has_ca_key());
         if let Err(failure) = core.turn(ticked, requests) {
             return Poll::Ready(Err(failure));
         }

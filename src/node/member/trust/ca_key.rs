@@ -31,7 +31,6 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 pub(crate) async fn fetch_when_needed<T>(member: Member) -> T {
     let mut missing: Option<(Instant, Reminder<String>)> = None;
     loop {
-        member.certificates().update_can_send_key();
         within(CHECK_INTERVAL, member.certificates().wait_until_voter()).await;
         if member.certificates().lacks_ca_key() {
             member.certificates().fetch_or_warn(&mut missing).await
@@ -76,12 +75,6 @@ impl CertificateHandle<'_> {
         }
     }
 
-    /// Tells autopilot whether this board can send the key. Only then does autopilot wait for learners to have it.
-    fn update_can_send_key(self) {
-        let can_send = self.engine.has_ca_key();
-        self.engine.with_core(|core| core.set_can_send_key(can_send));
-    }
-
     fn can_receive_ca_key(self) -> bool {
         let lacks = |tls: &TlsIdentity| tls.has_certificate() && !tls.has_ca_key();
         self.engine.board_tls.borrow().as_ref().is_some_and(lacks)
@@ -120,7 +113,6 @@ impl CertificateHandle<'_> {
             for_https.map_or(Ok(()), |key| tls.install_https_ca_key(&key))
         };
         self.with_board_tls(save).await?;
-        self.update_can_send_key();
         log::info!("this board has received the CA key: it can admit boards from now on");
         Ok(())
     }

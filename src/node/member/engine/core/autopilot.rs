@@ -193,6 +193,7 @@ impl Core {
         }
     }
 
+    /// Autopilot waits for learners to have the CA key only if this board can send it.
     pub(crate) fn set_can_send_key(&mut self, can_send_key: bool) {
         self.autopilot.can_send_key = can_send_key;
     }
