@@ -76,6 +76,8 @@ fn a_button_of_one_board_switches_a_lamp_of_another() {
     assert_eq!(ok(&cluster, &["gpio", "set", "m0/GPIO6", "off"]), "m0/GPIO6 is off\n");
     let wired = ok(&cluster, &["gpio", "wire", "m1/GPIO5", "m0/GPIO6", "--toggle"]);
     assert_eq!(wired, "m1/GPIO5 switches m0/GPIO6: toggle\n");
+    // A board handles its keys in order, so it has loaded the wire when it confirms a later command from another board.
+    assert_eq!(run_at(&cluster, 1..2, &["gpio", "set", "m0/GPIO6", "off"]).0, 0);
     ok(&cluster, &["gpio", "press", "m1/GPIO5"]);
     is(&cluster, LAMP, "on");
     is(&cluster, &format!("{LAMP}/set"), "on");
