@@ -37,6 +37,7 @@ SECTIONS { .text.common : {
 .text._ZN119_$LT$solder_server..api..calls..response..grpc..MessagePlan$u20$as$u20$solder_server..api..calls..response..Encoder$GT$4rows28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN119_$LT$solder_server..api..calls..response..grpc..MessagePlan$u20$as$u20$solder_server..api..calls..response..Encoder$GT$4rows28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN119_$LT$solder_server..api..calls..response..grpc..MessagePlan$u20$as$u20$solder_server..api..calls..response..Encoder$GT$6scalar17h*
+.text._ZN11solder_base11collections6pad_to17h*
 .text._ZN11solder_base5types10membership10Membership7members17h*
 .text._ZN11solder_base5types2id1_85_$LT$impl$u20$serde_core..ser..Serialize$u20$for$u20$solder_base..types..id..Term$GT$9serialize17h*
 .text._ZN11solder_base5types2id1_88_$LT$impl$u20$serde_core..ser..Serialize$u20$for$u20$solder_base..types..id..LeaseId$GT$9serialize17h*

@@ -5,7 +5,7 @@ use ::base64::{
     alphabet::{Alphabet, STANDARD, URL_SAFE},
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
-use solder_base::types::Bytes;
+use solder_base::{collections::pad_to, types::Bytes};
 
 use super::Form;
 use super::proto::{Malformed, Wire};
@@ -76,8 +76,7 @@ pub fn base64(out: &mut Vec<u8>, bytes: &[u8]) {
     let len = ::base64::encoded_len(bytes.len(), true).expect("the base64 length fits in usize");
     out.push(b'"');
     let start = out.len();
-    // `resize` would write one byte at a time in a build that is optimized for size.
-    out.extend(vec![0; len]);
+    pad_to(start + len, out);
     PADDED.encode_slice(bytes, &mut out[start..]).expect("the buffer is large enough");
     out.push(b'"');
 }

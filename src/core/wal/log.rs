@@ -360,8 +360,7 @@ impl<D: Disk> Wal<D> {
         BatchHeader::new(self.header.sequence, self.next_batch, batch.records, &batch.payload, seed)
             .encode(seed, &mut bytes);
         bytes.extend(&batch.payload);
-        // `resize` would write one byte at a time in a build that is optimized for size.
-        bytes.extend(vec![0; bytes.len().next_multiple_of(BLOCK as usize) - bytes.len()]);
+        solder_base::collections::pad_to(bytes.len().next_multiple_of(BLOCK as usize), &mut bytes);
         Ok((slot, start, bytes))
     }
 

@@ -122,12 +122,13 @@ impl OriginGuard {
 
 /// The host `board` of `http://board:2379/`, of `board:2379`, and of `board` itself.
 fn host_of(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let authority = rest.split('/').next().unwrap_or_default();
-    match authority.rfind(']') {
-        Some(bracket) => &authority[..=bracket],
-        None => authority.split(':').next().unwrap_or_default(),
-    }
+    // This runs for every request. The searches of `str` are slow in a build that is optimized for size.
+    let end_at = |byte, text: &str| memchr::memchr(byte, text.as_bytes()).unwrap_or(text.len());
+    let scheme = if end_at(b'/', url) < url.len() { url.split_once("://") } else { None };
+    let rest = scheme.map_or(url, |(_, rest)| rest);
+    let authority = &rest[..end_at(b'/', rest)];
+    let bracket = memchr::memrchr(b']', authority.as_bytes());
+    &authority[..bracket.map_or_else(|| end_at(b':', authority), |at| at + 1)]
 }
 
 /// Parses an IP address literal. Host names are not resolved.

@@ -158,9 +158,8 @@ fn split_target<'a>(
 }
 
 fn strip_scheme(target: &str) -> Option<&str> {
-    let (scheme, rest) = target.split_once(':')?;
-    (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https"))
-        .then(|| rest.strip_prefix("//"))?
+    let (scheme, rest) = Some(target).filter(|target| !target.starts_with('/'))?.split_once("://")?;
+    (scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https")).then_some(rest)
 }
 
 /// The values of the headers that affect framing, connection handling and validation.

@@ -10,7 +10,7 @@ use async_io::{Async, ReadableOwned};
 use rustix::buffer::spare_capacity;
 use rustix::io::{read, retry_on_intr};
 use rustix::net::{self, SendFlags, Shutdown};
-use solder_base::budget::BudgetPermit;
+use solder_base::{budget::BudgetPermit, collections::pad_to};
 
 use super::limits::{CONTENDED_PROGRESS_BYTES_MIN, LINGER_TIMEOUT, Limits, PROGRESS_BYTES_MIN};
 use super::tls::{HandshakeWorker, TlsSession};
@@ -206,9 +206,8 @@ impl ClientSocket {
         assert!(buffer.len() < buffer.capacity(), "the buffer of {} bytes is full", buffer.capacity());
         if self.is_tls() {
             let start = buffer.len();
-            // `resize` would write one byte at a time in a build that is optimized for size. A read returns
-            // about one TLS record, so it would be wasteful to clear all of a large buffer.
-            buffer.extend(vec![0; (buffer.capacity() - start).min(16 << 10)]);
+            // A read returns about one TLS record, so it would be wasteful to clear all of a large buffer.
+            pad_to(buffer.capacity().min(start + (16 << 10)), buffer);
             let read = self.try_read_slice(&mut buffer[start..]);
             buffer.truncate(start + read.as_ref().map_or(0, |bytes| *bytes));
             return read;

@@ -70,7 +70,7 @@ struct SliceRead<T> {
     data: Option<T>,
 }
 
-/// The first slice, as it comes from the store.
+/// The first slice, as it comes from the store. It is boxed, because each nested future would copy it.
 struct FirstSlice {
     range: RangeAt,
     revision: Revision,
@@ -107,14 +107,14 @@ impl RangeReader {
     /// `reread` reads the first slice once more, however large it is.
     async fn new(
         engine: &Rc<Engine>,
-        mut initial: SliceRead<FirstSlice>,
-        reread: impl AsyncFnOnce() -> Result<SliceRead<FirstSlice>, Error>,
+        mut initial: SliceRead<Box<FirstSlice>>,
+        reread: impl AsyncFnOnce() -> Result<SliceRead<Box<FirstSlice>>, Error>,
     ) -> Result<RangeReader, Error> {
         let share = reserve_response(engine, initial.bytes).await?;
         if initial.data.is_none() {
             initial = reread().await?;
         }
-        let FirstSlice { range, revision, slice, remaining } = initial.data.expect("any size was allowed");
+        let FirstSlice { range, revision, slice, remaining } = *initial.data.expect("any size was allowed");
         let engine = engine.clone();
         Ok(RangeReader { engine, range, revision, first: Some(slice), remaining, _finished: None, share })
     }
@@ -208,7 +208,7 @@ fn read_first(
     range: RangeAt,
     cursor: fn(RangeAt) -> Result<RangeCursor, Error>,
     bytes_max: u64,
-) -> Result<SliceRead<FirstSlice>, ReadError> {
+) -> Result<SliceRead<Box<FirstSlice>>, ReadError> {
     let mut cursor = cursor(range.clone())?;
     let revision = store_thread.store().revision();
     let slice = store_thread.store().range(&mut cursor, SLICE_LIMITS)?;
@@ -220,7 +220,7 @@ fn read_first(
         let pin = store_thread.pin(revision_to_pin(cursor.at()));
         Box::new(PinnedRangeCursor { cursor, pin })
     });
-    Ok(SliceRead { bytes, data: Some(FirstSlice { range, revision, slice, remaining }) })
+    Ok(SliceRead { bytes, data: Some(Box::new(FirstSlice { range, revision, slice, remaining })) })
 }
 
 /// Reads the next slice. If it exceeds `bytes_max`, the cursor does not advance, so the slice can be read again.

@@ -419,8 +419,7 @@ impl ReadBuffer {
                 "a buffer of {} bytes already fits a frame of {needed} bytes",
                 self.filled
             );
-            // `resize` would write one byte at a time in a build that is optimized for size.
-            self.bytes.extend(vec![0; bytes - self.filled]);
+            solder_base::collections::pad_to(bytes, &mut self.bytes);
         }
         Ok(())
     }
