@@ -177,9 +177,7 @@ struct ControlHeaders<'a> {
 impl<'a> ControlHeaders<'a> {
     fn parse(headers: &[Header<'a>], is_http_1_0: bool) -> Result<ControlHeaders<'a>, HeadError> {
         let mut control = ControlHeaders::default();
-        for header in headers {
-            control.add(header)?;
-        }
+        headers.iter().try_for_each(|header| control.add(header))?;
         if control.host.is_none() && !is_http_1_0 {
             return Err(HeadError::Malformed("there is no Host header"));
         }
