@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     board::Board,
+    scripted::{Reply, Scripted},
     trace::{run, spawn, three},
 };
 use crate::support::{
@@ -76,6 +77,20 @@ fn earlier_syncs_do_not_hide_a_disk_that_has_stalled() {
     assert!(board(&report, "attic")["rss_kb"].is_number(), "{report}");
     assert!(board(&report, "attic")["sync_ms"].is_null(), "{report}");
     assert!(board(&report, "shed")["sync_ms"].is_number(), "{report}");
+}
+
+#[test]
+fn a_failed_put_does_not_hide_the_latency_of_earlier_puts() {
+    // This response is valid as a member list, a lease grant and a put.
+    let success = Reply::Whole(200, json!({ "header": {}, "ID": "1", "TTL": "30" }).to_string());
+    let failure =
+        Reply::Whole(403, json!({ "code": 7, "message": "etcdserver: permission denied" }).to_string());
+    let server = Scripted::new([vec![success; 10], vec![failure; 10]].concat());
+    let (status, report) = report(server.address, "");
+    let (put, get) = (&report["put"], &report["get"]);
+    assert!(status == 1 && put["error"].is_string() && put["count"].as_u64() > Some(0), "{report}");
+    assert!(put["median_ms"].is_number() && put["slowest_ms"].is_number(), "{report}");
+    assert!(get["count"] == 0 && get.get("median_ms").is_none(), "{report}");
 }
 
 #[test]

@@ -81,16 +81,18 @@ pub(crate) async fn run(CheckCommand::Perf { prefix }: CheckCommand, session: &S
 
 /// Sends one request after the other, and stops at the first error.
 async fn measure(request: impl AsyncFn() -> Result<(), ClientError>) -> Value {
-    let (started, mut sorted) = (Instant::now(), Vec::new());
+    let (started, mut sorted, mut report) = (Instant::now(), Vec::new(), json!({ "count": 0 }));
     while sorted.len() < REQUESTS_MAX && (sorted.is_empty() || started.elapsed() < DURATION_MAX) {
         let sent = Instant::now();
-        let took = match request().await {
-            Ok(()) => ms(sent.elapsed().as_secs_f64()),
-            Err(error) => return json!({ "count": sorted.len(), "error": error.to_string() }),
-        };
+        if let Err(error) = request().await {
+            report["error"] = error.to_string().into();
+            break;
+        }
+        let took = ms(sent.elapsed().as_secs_f64());
         sorted.insert(sorted.partition_point(|other| *other < took), took);
+        report = json!({ "count": sorted.len(), "median_ms": sorted[sorted.len() / 2], "slowest_ms": sorted.last() });
     }
-    json!({ "count": sorted.len(), "median_ms": sorted[sorted.len() / 2], "slowest_ms": sorted.last() })
+    report
 }
 
 /// Converts seconds to milliseconds with two decimals.
