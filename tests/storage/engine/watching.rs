@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     path::Path,
     rc::Rc,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -361,9 +362,10 @@ fn dropping_a_future_loses_no_event() {
 fn progress_is_sent_when_there_are_no_events() {
     let dir = tempfile::tempdir().unwrap();
     with(options(dir.path()), |member, _| async move {
-        // The interval counts from the engine's last turn, which is the turn that completes this put.
-        let started = Instant::now();
         put(&member, "b", "1").await.unwrap();
+        // Time in which the engine did not run must not count towards the first interval.
+        thread::sleep(Duration::from_millis(80));
+        let started = Instant::now();
         let mut stream = member.watch_stream();
         let progress_notify = Some(Duration::from_millis(150));
         stream
@@ -372,6 +374,28 @@ fn progress_is_sent_when_there_are_no_events() {
         let message = next(&mut stream).await;
         assert!(matches!(message.payload, WatchUpdate::Progress) && message.revision == Revision(2));
         assert!(started.elapsed() >= Duration::from_millis(150));
+    });
+}
+
+/// The hub discards history that no watcher reads within 100 ms. The time that the scan took must not count.
+#[test]
+fn history_is_delivered_even_if_every_scan_is_slow() {
+    let dir = tempfile::tempdir().unwrap();
+    with(options(dir.path()), |member, _| async move {
+        put(&member, "a", "1").await.unwrap();
+        // Several rounds, because the store can sometimes answer before the engine is delayed.
+        for _ in 0..3 {
+            let mut stream = member.watch_stream();
+            stream.create(WatchId(1), watch(KeyRange::single(b"a"), 2)).expect("no private keys");
+            let delay_engine = async {
+                for _ in 0..20 {
+                    thread::sleep(Duration::from_millis(150));
+                    future::yield_now().await;
+                }
+                panic!("the history was not delivered")
+            };
+            assert_eq!(told(&future::or(next(&mut stream), delay_engine).await)[0].1, "a");
+        }
     });
 }
 

@@ -94,9 +94,10 @@ impl Watches {
         }
     }
 
-    pub(crate) fn on_scanned(&mut self, scanned: ScanResult) {
-        let slice = scanned.map(|(events, next)| ScanSlice { events: shared(events), next });
-        self.hub.on_scan_result(slice);
+    pub(crate) fn on_scanned(&mut self, scanned: ScanResult, now: Duration) {
+        // The engine may have slept during the scan. With a stale clock, the slice would expire before it is read.
+        self.hub.advance(now);
+        self.hub.on_scan_result(scanned.map(|(events, next)| ScanSlice { events: shared(events), next }));
     }
 
     /// Called at the end of a turn: wakes the streams that have a message, and returns the next scan for the store.

@@ -44,11 +44,12 @@ impl WatchStream {
     /// hidden from clients.
     pub fn create(&mut self, id: WatchId, request: WatchRequest) -> Result<(), Error> {
         request.range.visible()?;
-        let has_timer = request.progress_notify.is_some();
-        self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
-        if has_timer {
+        if request.progress_notify.is_some() {
+            // The first interval starts now, not at the engine's last turn.
+            self.engine.with_core(|core| core.watches.hub.advance(core.leases.now()));
             self.engine.schedule_turn();
         }
+        self.engine.with_core(|core| core.watches.hub.create(self.stream, id, request));
         Ok(())
     }
 

@@ -51,8 +51,7 @@ impl Core {
     }
 
     pub(super) fn drive_watches(&mut self) {
-        let now = self.leases.now();
-        if let Some(scan) = self.watches.turn(now) {
+        if let Some(scan) = self.watches.turn(self.leases.now()) {
             self.outbox.to_store.push(StoreJob::Query(Box::new(ScanQuery(scan))));
         }
     }

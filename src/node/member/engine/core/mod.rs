@@ -519,7 +519,7 @@ impl Core {
             ThreadReport::StoreSpace(has_space) => self.set_store_space(has_space),
             ThreadReport::DatabaseSpace(has_space) => self.set_database_space(has_space),
             ThreadReport::Applied(report) => self.on_applied(*report)?,
-            ThreadReport::Scanned(scanned) => self.watches.on_scanned(scanned),
+            ThreadReport::Scanned(scanned) => self.watches.on_scanned(scanned, self.leases.now()),
             ThreadReport::Transfer(done) => {
                 self.storage.transfers.on_done(&done);
                 self.step(Event::Transfer(done));
