@@ -105,4 +105,6 @@ fn only_a_tagged_commit_has_the_plain_version() {
     assert_eq!(version_after("git tag v1.2.3"), "1.2.3-1\n");
     assert_eq!(version_after("git tag -a -m release v1.2.3"), "1.2.3-1\n");
     assert!(version_after("git tag v1.2.3; git commit -q --allow-empty -m second").starts_with("1.2.3+git"));
+    assert!(version_after("git tag v1.2.2; git commit -q --allow-empty -m second").starts_with("1.2.3~git"));
+    assert!(version_after("true").starts_with("1.2.3~git"));
 }
