@@ -2,7 +2,7 @@
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
 release_binary=target/release/solder
-# The size budget: the target in docs/figures.md, before rounding.
+# The size budget of the release binary.
 release_bytes_max=8550000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf
@@ -127,7 +127,7 @@ part_test() {
     # With fewer tests at once, the servers respond sooner. The background parts use the time that is left.
     export ETCD=$etcd RUST_TEST_THREADS=8
     step bash -c "$command"
-    # `cargo test` has also built the Rust example of docs/clients.md.
+    # `cargo test` has also built the Rust example of docs/use/clients.md.
     step tests/clients/examples/run.sh target/debug/solder rust
 }
 

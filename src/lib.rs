@@ -5,6 +5,6 @@
 //! hold the few other types that appear in their signatures.
 //!
 //! The crate `solder-client` has the same modules, and builds without the server.
-#![doc = include_str!("../docs/architecture/README.md")]
+#![doc = include_str!("../docs/internals/architecture/README.md")]
 
 pub use solder_client::{client, rpc, tls, types};

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs a unit while this board holds a lock. solder-singleton@.service calls this script. See docs/singleton.md.
+# Runs a unit while this board holds a lock. solder-singleton@.service calls this script. See docs/use/failover.md.
 #
 # Another board gets the lock when the lease is revoked or expires, so the unit and the floating IP must be gone before either:
 # - Only `release` revokes the lease, after it has removed both. `solder lock` would revoke the lease as soon as its command

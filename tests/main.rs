@@ -1,6 +1,6 @@
 //! Integration tests, grouped by subject. Most of them start real servers and then wait, so many run at once.
 //!
-//! `cargo test --test integration joining::` runs one subject. `docs/testing.md` describes the other test programs.
+//! `cargo test --test integration joining::` runs one subject. `docs/internals/testing.md` describes the other test programs.
 
 mod api;
 pub mod checkers;

@@ -1,4 +1,4 @@
-# A tag such as v0.2.0 makes a release: packages for all boards, and a folder for apt at the project's Pages. See docs/releasing.md.
+# A tag such as v0.2.0 makes a release: packages for all boards, and a folder for apt at the project's Pages. See docs/internals/releasing.md.
 name: release
 on:
   push:

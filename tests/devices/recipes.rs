@@ -1,4 +1,4 @@
-//! Runs the recipes of `docs/automations.md` as they are printed, on simulated lines.
+//! Runs the manual's automation and alert recipes as they are printed, on simulated lines.
 
 use std::{env, fs, path::Path, process::Command, time::SystemTime};
 
@@ -10,10 +10,11 @@ use crate::support::{
     wait::{until, until_ok},
 };
 
-const PAGE: &str = include_str!("../../docs/automations.md");
+const PAGES: &str =
+    concat!(include_str!("../../docs/use/automations.md"), include_str!("../../docs/operate/monitoring.md"));
 
 fn blocks<'a>(heading: &str, kind: &str) -> Vec<&'a str> {
-    let (_, rest) = PAGE.split_once(&format!("# {heading}\n")).expect("the heading");
+    let (_, rest) = PAGES.split_once(&format!("# {heading}\n")).expect("the heading");
     let section = rest.split("\n##").next().unwrap_or_default();
     section.split(&format!("```{kind}\n")).skip(1).filter_map(|block| block.split("```").next()).collect()
 }

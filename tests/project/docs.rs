@@ -157,17 +157,17 @@ fn cargo_install_from_git_names_the_package() {
     assert!(readme().contains(command), "the README lacks `{command}`");
 }
 
-/// Each number in the README's performance table is in docs/figures.md.
+/// Each number in the README's performance table is in docs/reference/benchmarks.md.
 #[test]
 fn headline_figures_are_measured() {
-    let (readme, figures) = (readme(), read(&root().join("docs/figures.md")));
+    let (readme, figures) = (readme(), read(&root().join("docs/reference/benchmarks.md")));
     let (_, section) = readme.split_once("## Performance\n\n").expect("a Performance section");
     let rows = section.lines().take_while(|line| line.starts_with('|')).skip(2);
     for row in rows {
         let numbers: Vec<_> =
             row.split('|').skip(2).filter_map(|cell| cell.split_whitespace().next()).collect();
         let has_all = |line: &str| numbers.iter().all(|number| line.contains(&format!("| {number}")));
-        assert!(figures.lines().any(has_all), "no row of docs/figures.md has {numbers:?}");
+        assert!(figures.lines().any(has_all), "no row of docs/reference/benchmarks.md has {numbers:?}");
     }
 }
 
@@ -224,16 +224,17 @@ fn links_lead_to_a_file_and_a_heading() {
     }
 }
 
-/// The pages about the architecture are listed by their overview, all others by README.
+/// The pages about the architecture are listed by their overview, all others by README or the index.
 #[test]
 fn every_page_is_in_a_table() {
     let lists = |index: &str| {
         let path = root().join(index);
         let text = read(&path);
         let folder = path.parent().expect("a folder").to_owned();
-        links(&text).filter_map(|link| fs::canonicalize(folder.join(link)).ok()).collect::<Vec<_>>()
+        let targets = links(&text).filter_map(|link| link.split('#').next());
+        targets.filter_map(|file| fs::canonicalize(folder.join(file)).ok()).collect::<Vec<_>>()
     };
-    let listed = [lists("README.md"), lists("docs/architecture/README.md")].concat();
+    let listed = ["README.md", "docs/README.md", "docs/internals/architecture/README.md"].map(lists).concat();
     for page in files(&root().join("docs"), ".md") {
         let page = fs::canonicalize(&page).expect("it was found");
         assert!(listed.contains(&page), "{} is in no table", page.display());
@@ -253,6 +254,28 @@ fn files_that_the_pages_name_exist() {
             // A script may have arguments.
             let file = span.split(' ').next().unwrap_or_default();
             assert!(root().join(file).exists(), "{}: {file} does not exist", path.display());
+        }
+    }
+}
+
+/// Units, scripts and comments refer to pages by their path, and must follow when a page moves.
+#[test]
+fn pages_that_other_files_name_exist() {
+    let mut paths =
+        vec![root().join("CONTRIBUTING.md"), root().join("Cargo.toml"), root().join("benches/figures")];
+    for folder in ["src", "systemd", "packaging", "tests/system", "tests/clients/examples"] {
+        paths.extend(files(&root().join(folder), ""));
+    }
+
+    let is_path_character = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-');
+    for path in paths {
+        let bytes = fs::read(&path).expect("a readable file");
+        for rest in String::from_utf8_lossy(&bytes).split("docs/").skip(1) {
+            let Some((name, _)) = rest.split_once(".md") else { continue };
+            if name.chars().all(is_path_character) {
+                let page = format!("docs/{name}.md");
+                assert!(root().join(&page).exists(), "{}: {page} does not exist", path.display());
+            }
         }
     }
 }
@@ -296,8 +319,8 @@ fn flags_that_the_pages_name_exist() {
         .iter()
         .any(|tool| line.contains(tool))
     };
-    // The figures name the flags of other programs, and the generated settings page lists etcd's.
-    let is_exempt = |path: &Path| path.ends_with("figures.md") || path.ends_with("reference/settings.md");
+    // The benchmarks name the flags of other programs, and the generated settings page lists etcd's.
+    let is_exempt = |path: &Path| path.ends_with("benchmarks.md") || path.ends_with("reference/settings.md");
     for (path, text) in pages().iter().filter(|(path, _)| !is_exempt(path)) {
         for line in text.lines().filter(|line| !is_of_others(line)) {
             let unknown: Vec<_> = flags(line).difference(&known).copied().collect();
@@ -311,7 +334,7 @@ fn flags_that_the_pages_name_exist() {
 fn messages_that_are_explained_exist() {
     let sources: String = files(&root().join("src"), ".rs").iter().map(|path| read(path)).collect();
     let text = joined(&sources);
-    let guide = read(&root().join("docs/troubleshooting.md"));
+    let guide = read(&root().join("docs/operate/troubleshooting.md"));
     let (_, tables) = guide.split_once("## Error messages").expect("the section");
     for line in tables.lines().filter(|line| line.starts_with("| `")) {
         let message = line.split('`').nth(1).expect("a span");
@@ -323,7 +346,7 @@ fn messages_that_are_explained_exist() {
 
 #[test]
 fn each_condition_code_has_an_entry() {
-    let guide = read(&root().join("docs/troubleshooting.md"));
+    let guide = read(&root().join("docs/operate/troubleshooting.md"));
     let entries: Vec<&str> =
         guide.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`')).collect();
     let codes: BTreeSet<&str> = solder_client::rpc::conditions::ALL.iter().map(|(code, _)| *code).collect();

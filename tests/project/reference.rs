@@ -298,8 +298,8 @@ fn the_command_reference_is_current() {
     let mut page = CommandPage {
         blocks: vec![
             "# Command reference".to_owned(),
-            "This page has the help of every command, which `solder COMMAND --help` also prints. For an overview \
-             by task, see [Commands](../commands.md)."
+            "This page has the help of every command, which `solder COMMAND --help` also prints. For the rules \
+             that all client commands share, see [The command line](../use/keys.md#the-command-line)."
                 .to_owned(),
         ],
         client_flags: flags.iter().flat_map(|section| section.entries()).collect(),
@@ -364,10 +364,10 @@ fn the_settings_reference_is_current() {
     let mut blocks = vec![
         "# Settings reference".to_owned(),
         "These are the settings of `solder serve`. The first column has each setting's flag, environment variable \
-         and config file key. [Settings](../settings.md) explains their precedence and the formats of values. The \
-         config file also has tables for [devices](../devices.md#settings) and [services](../services.md)."
+         and config file key. [Configuration](../operate/configuration.md) explains their precedence and the formats of values. The \
+         config file also has tables for [devices](../use/devices.md#settings) and [services](../use/services.md)."
             .to_owned(),
-        "A [board profile](../settings.md#board-profiles) can change the defaults that are marked \"(profile)\". A \
+        "A [board profile](../operate/configuration.md#board-profiles) can change the defaults that are marked \"(profile)\". A \
          flag without a value is a Boolean: `--no-mdns` turns it on, and `--no-mdns=false` turns it off."
             .to_owned(),
     ];
@@ -406,28 +406,35 @@ fn the_settings_reference_is_current() {
 /// The first sentence of a code's entry in the troubleshooting guide, with its links adjusted for docs/reference/.
 fn meaning(guide: &str, code: &str) -> String {
     let (_, entry) = (guide.split_once(&format!("### `{code}`\n\n")))
-        .unwrap_or_else(|| panic!("docs/troubleshooting.md has no entry for {code}"));
+        .unwrap_or_else(|| panic!("docs/operate/troubleshooting.md has no entry for {code}"));
     let paragraph = entry.split("\n\n").next().unwrap_or_default().replace('\n', " ");
     let first = sentence(paragraph.split(". ").next().unwrap_or_default());
-    first.replace("](#", "](troubleshooting.md#").replace("](", "](../")
+    first
+        .replace("](#", "](troubleshooting.md#")
+        .replace("](", "](../operate/")
+        .replace("../operate/../", "../")
 }
 
 #[test]
 fn the_condition_reference_is_current() {
-    let guide = read(&root().join("docs/troubleshooting.md"));
+    let guide = read(&root().join("docs/operate/troubleshooting.md"));
     let codes: BTreeMap<&str, &str> = conditions::ALL.iter().copied().collect();
     let rows = codes.iter().map(|(code, severity)| {
-        [format!("[`{code}`](../troubleshooting.md#{code})"), (*severity).to_owned(), meaning(&guide, code)]
+        [
+            format!("[`{code}`](../operate/troubleshooting.md#{code})"),
+            (*severity).to_owned(),
+            meaning(&guide, code),
+        ]
     });
     let blocks = [
         "# Condition codes".to_owned(),
         "A condition is a problem or state that `solder status` reports. Its code is stable, so scripts and alerts \
-         can rely on it. Each code links to its fix in [Troubleshooting](../troubleshooting.md), which also \
-         explains the severities."
+         can rely on it. Each code links to its fix in [Troubleshooting](../operate/troubleshooting.md). \
+         [Monitoring](../operate/monitoring.md#check-the-status) explains the severities."
             .to_owned(),
         table(["Code", "Severity", "Meaning"], rows),
     ];
-    check_page("conditions", "src/client/rpc/conditions.rs and docs/troubleshooting.md", &blocks);
+    check_page("conditions", "src/client/rpc/conditions.rs and docs/operate/troubleshooting.md", &blocks);
 }
 
 // Metrics
@@ -437,12 +444,12 @@ const METRIC_GROUPS: [(&str, &str, &str); 5] = [
     (
         "solder_device_",
         "Devices",
-        "A board with [devices](../devices.md#states) exports these metrics for its own devices.",
+        "A board with [devices](../use/devices.md#states) exports these metrics for its own devices.",
     ),
     (
         "solder_",
         "Solder",
-        "A metric is absent while its value is unknown. For example, the [wear forecast](../storage.md#wear) needs \
+        "A metric is absent while its value is unknown. For example, the [wear forecast](../operate/storage.md#wear) needs \
          `--card-endurance` and a day of measurements.",
     ),
     (
@@ -527,7 +534,7 @@ fn metrics() -> BTreeMap<String, Metric> {
 fn the_metrics_reference_is_current() {
     let mut blocks = vec![
         "# Metrics".to_owned(),
-        "Each board serves these metrics at [`/metrics`](../http.md#health-version-and-metrics), in the Prometheus \
+        "Each board serves these metrics at [`/metrics`](http.md#health-version-and-metrics), in the Prometheus \
          text format. A histogram has the usual `_bucket`, `_sum` and `_count` series."
             .to_owned(),
     ];

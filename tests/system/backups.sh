@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests backup, restore, member removal and rejoining on two Debian machines.
-# The commands are those in docs/backups.md and docs/joining.md.
+# The commands are those in docs/operate/backup.md and docs/operate/cluster.md.
 #
 # Usage: tests/system/backups.sh PACKAGE.deb
 #

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests nginx, HAProxy and Caddy with the configurations in docs/access.md. Each proxy must reject a request without
+# Tests nginx, HAProxy and Caddy with the configurations in docs/operate/security.md. Each proxy must reject a request without
 # credentials, serve a request with credentials, and stream a watch.
 #
 # Usage: tests/system/proxies.sh BINARY
@@ -37,9 +37,9 @@ passed=0 failed=0
 
 # The block of this language in the manual.
 printed() {
-    awk -v language="$1" '$0 == "```" language { on = 1; next } /^```$/ { on = 0 } on' docs/access.md | grep . ||
+    awk -v language="$1" '$0 == "```" language { on = 1; next } /^```$/ { on = 0 } on' docs/operate/security.md | grep . ||
         {
-            echo "docs/access.md has no block of $1" >&2
+            echo "docs/operate/security.md has no block of $1" >&2
             exit 1
         }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests `solder render` with nginx, HAProxy and dnsmasq, using the templates in docs/render.md. The test covers
+# Tests `solder render` with nginx, HAProxy and dnsmasq, using the templates in docs/use/templates.md. The test covers
 # invalid values, a full disk, and a power cut before each sync, link and rename.
 #
 # Usage: tests/system/render.sh BINARY
@@ -14,7 +14,7 @@ if [ "${IN_NAMESPACE:-}" != yes ]; then
     IN_NAMESPACE=yes exec unshare --net --mount --pid --fork --kill-child --mount-proc -- "$0" "$(realpath "$1")"
 fi
 solder=$1
-manual=$(realpath "$(dirname "$0")/../../docs/render.md")
+manual=$(realpath "$(dirname "$0")/../../docs/use/templates.md")
 work=$(mktemp -d)
 passed=0
 export SOLDER_ENDPOINTS=127.0.0.1:2379

@@ -52,10 +52,15 @@ check() {
     fi
 }
 
-# recipe PAGE N: prints the Nth bash block of a page of the manual.
+# recipe HEADING [N]: prints the Nth bash block below a heading of the manual. N defaults to 1.
 recipe() {
-    awk -v n="$2" '/^```bash$/ { on = ++seen == n; next } /^```$/ { on = 0 } on' "$root/docs/$1.md" | grep . ||
-        die "docs/$1.md has no bash block $2"
+    awk -v heading="$1" -v n="${2:-1}" '
+        /^##+ / { in_section = $0 == $1 " " heading }
+        in_section && /^```bash$/ { on = ++seen == n; next }
+        /^```$/ { on = 0 }
+        on
+    ' "$root/docs/operate/security.md" "$root/docs/use/integrations.md" | grep . ||
+        die "the manual has no bash block ${2:-1} below '$1'"
 }
 
 # serve NAME COMMAND: runs a shell command that starts a server.
@@ -91,7 +96,7 @@ check_watch() {
     wait "$watch" || true
 }
 
-bash -ec "$(recipe tls 1)"'
+bash -ec "$(recipe 'Create certificates')"'
 sign apiserver DNS:apiserver
 sign root DNS:root
 openssl req $key -subj /CN=old -keyout old.key | openssl x509 -req -CA ca.crt -CAkey ca.key -out old.crt
@@ -100,11 +105,11 @@ openssl req -x509 $key -subj /CN=stranger -addext basicConstraints=CA:FALSE -key
 get=(curl -sS --cacert ca.crt https://10.0.0.5:2379/kv/lamp)
 certified=(--cacert ca.crt --cert laptop.crt --key laptop.key)
 
-serve own "$(recipe tls 2)"
+serve own "$(recipe 'Serve clients')"
 ready http://127.0.0.1:2379
-check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe tls 3)"
+check "the recipe for clients" $'^OK\nlamp\non\n.*on$' bash -ec "$(recipe 'Serve clients' 2)"
 check "the recipe for Kubernetes" 'RESULT: PASS' \
-    "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe kubernetes 1)"
+    "$root/tests/clients/kubernetes/run.sh" 10.0.0.5 2379 --no-steps --store-flags="$(recipe 'Connect an API server')"
 check "TLS 1.2" '^on$' "${get[@]}" "${certified[@]}" --tls-max 1.2
 check "no credential" '^401$' "${get[@]}" -o /dev/null -w '%{http_code}'
 secret=$(solder access new phone 2>&1 | grep -o 'https://[^ ]*/access/phone#[^ ]*' | head -1)
@@ -117,7 +122,7 @@ check "advice for a rejected certificate" 'Check --cert and --key' \
     solder --endpoints https://10.0.0.5:2379 --cacert ca.crt --cert stranger.crt --key stranger.key get lamp
 stop_servers
 
-serve modern "$(recipe tls 2) --tls-min-version TLS1.3"
+serve modern "$(recipe 'Serve clients') --tls-min-version TLS1.3"
 ready http://127.0.0.1:2379
 # Newer versions of OpenSSL always create version 3.
 if openssl x509 -in old.crt -text | grep 'Version: 1' >/dev/null; then
@@ -130,8 +135,8 @@ stop_servers
 
 rm -r kitchen.data
 ip address add 10.0.0.6/24 dev board0
-NAME=kitchen ADDRESS=10.0.0.5 serve kitchen "$(recipe tls 4)"
-NAME=hall ADDRESS=10.0.0.6 serve hall "$(recipe tls 4)"
+NAME=kitchen ADDRESS=10.0.0.5 serve kitchen "$(recipe 'Connect members')"
+NAME=hall ADDRESS=10.0.0.6 serve hall "$(recipe 'Connect members')"
 ready https://10.0.0.6:2379 "${certified[@]}"
 check "the recipe for members" OK solder --endpoints https://10.0.0.6:2379 "${certified[@]}" put lamp shared
 check "the other member" '^shared$' "${get[@]}" "${certified[@]}"
@@ -140,7 +145,7 @@ stop_servers
 ip address del 10.0.0.6/24 dev board0
 
 rm -r kitchen.data
-serve required "$(recipe tls 2) --client-cert-auth"
+serve required "$(recipe 'Serve clients') --client-cert-auth"
 ready http://127.0.0.1:2379
 without=("$etcdctl" --command-timeout 3s --endpoints https://10.0.0.5:2379 --cacert ca.crt)
 with=("${without[@]}" --cert root.crt --key root.key)
@@ -167,8 +172,8 @@ board=$(sed -n 's/.*\(https:\/\/[0-9.]*:[0-9]*\)\/.*/\1/p' "$work/login.log" | h
 laptop=("$etcdctl" --command-timeout 3s --endpoints "$board" --cacert "$work/.config/solder/ca.crt")
 check "an access" OK "${laptop[@]}" --user "laptop:$secret" put lamp on
 check "an access" $'lamp\non' "${laptop[@]}" --user "laptop:$secret" get lamp
-check "the recipe for curl" 'on$' bash -c "$(recipe access 1 | sed "s/SECRET/$secret/")"
-check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe access 2 | sed "s/SECRET/$secret/")"
+check "the recipe for curl" 'on$' bash -c "$(recipe 'curl and other programs' 1 | sed "s/SECRET/$secret/")"
+check "the recipe for etcdctl" $'lamp\non' bash -c "$(recipe 'curl and other programs' 2 | sed "s/SECRET/$secret/")"
 check_watch "a watch of an access" "${laptop[@]}" --user "laptop:$secret"
 check "no access" 'user name is empty' "${laptop[@]}" get lamp
 check "a wrong secret" 'invalid user ID or password' "${laptop[@]}" --user "laptop:${secret//[0-9]/0}" get lamp

@@ -1,6 +1,6 @@
 //! Conditions: structured reports of cluster health. `solder status`, the web UI and `/metrics` all display them.
 //!
-//! Codes are stable, and `docs/troubleshooting.md` has an entry for each. The texts are for people and may change.
+//! Codes are stable, and `docs/operate/troubleshooting.md` has an entry for each. The texts are for people and may change.
 
 use std::fmt;
 

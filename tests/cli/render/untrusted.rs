@@ -225,8 +225,8 @@ fn expected(template: &str, port: &Item, hosts: &[Item], instances: &[Item]) -> 
 /// `ROUNDS=2000` takes a few minutes.
 #[test]
 fn the_manuals_templates_keep_their_structure() {
-    let manual =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/render.md")).expect("the manual");
+    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/use/templates.md"))
+        .expect("the manual");
     let templates =
         Vec::from_iter(manual.split("```jinja\n").skip(1).filter_map(|block| block.split("```").next()));
     assert_eq!(templates.len(), 3);

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the programs in docs/clients.md against a new server, and compares their output with the page.
+# Runs the programs in docs/use/clients.md against a new server, and compares their output with the page.
 #
 # Usage: tests/clients/examples/run.sh BINARY [LANGUAGE]... | --install
 #
@@ -10,7 +10,7 @@
 # Requires root. The server runs in a new network namespace, so that the programs can use the addresses on the page.
 set -euo pipefail
 source "$(dirname "$0")/../common.sh"
-page=$clients/../../docs/clients.md
+page=$clients/../../docs/use/clients.md
 address=192.168.1.21
 go_dir=$cache_home/solder-clients/go-1.24
 node_dir=$cache_home/solder-clients/node-etcd3-1.1.2
@@ -81,7 +81,7 @@ language_of() {
         *.go) echo go ;;
         *.mjs) echo node ;;
         *.rs) echo rust ;;
-        *) die "a program in docs/clients.md does not start with a comment that names its file: $1" ;;
+        *) die "a program in docs/use/clients.md does not start with a comment that names its file: $1" ;;
     esac
 }
 

@@ -388,7 +388,7 @@ fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutT
     // is not needed while the tables are opened, or for a copy: then only this thread uses the environment.
     unsafe { env.flags(flags | EnvFlags::NO_READ_AHEAD | EnvFlags::NO_LOCK) };
     // SAFETY: the file under the map is not changed by others: `LOCK` is held, the path is not opened twice in this
-    // process either, and Solder itself changes the file through LMDB only. It is on a local disk (README).
+    // process either, and Solder itself changes the file through LMDB only. It is on a local disk.
     unsafe { env.open(path) }.map_err(|error| db_error(path, error))
 }
 
