@@ -26,6 +26,8 @@ mod recorded;
 mod recover;
 mod render;
 mod restore;
+mod restore_access;
+mod restore_split;
 mod running;
 mod scripted;
 mod secrets;

@@ -10,19 +10,19 @@ use crate::support::{
     wait::{TIMEOUT, until, until_ok},
 };
 
-fn board(name: &str, config: &str) -> Service {
+pub(super) fn board(name: &str, config: &str) -> Service {
     let peer = free_address();
     Service::with(&format!(
         "name = '{name}'\nlisten-peer-urls = 'http://{peer}'\ninitial-advertise-peer-urls = 'http://{peer}'\ndns = 'off'\nno-mdns = true\n{config}"
     ))
 }
 
-fn invite(board: &Service) -> String {
+pub(super) fn invite(board: &Service) -> String {
     board.ok(&["invite"]).trim().to_owned()
 }
 
 /// Boards that have joined the first one.
-fn cluster<const N: usize>(names: [&str; N]) -> [Service; N] {
+pub(super) fn cluster<const N: usize>(names: [&str; N]) -> [Service; N] {
     let mut url = None;
     let boards = names.map(|name| {
         let board =
@@ -49,14 +49,14 @@ fn condition<'a>(status: &'a Value, code: &str) -> Option<&'a Value> {
 }
 
 /// Waits until `status` reports no problem, and returns its output. A board that has just started may be catching up.
-fn healthy_status(board: &Service) -> String {
+pub(super) fn healthy_status(board: &Service) -> String {
     until_ok(TIMEOUT, || match board.run(&["status"]) {
         (0, output, _) => Ok(output),
         (_, output, errors) => Err(output + &errors),
     })
 }
 
-fn wait_for(board: &Service, code: &str) {
+pub(super) fn wait_for(board: &Service, code: &str) {
     until_ok(TIMEOUT, || {
         let status = status(board);
         if condition(&status, code).is_some() { Ok(()) } else { Err(status["conditions"].to_string()) }
@@ -70,7 +70,7 @@ fn revision(board: &Service) -> i64 {
 }
 
 #[track_caller]
-fn refused(board: &Service, arguments: &[&str], why: &str) {
+pub(super) fn refused(board: &Service, arguments: &[&str], why: &str) {
     let (status, output, errors) = board.run(arguments);
     assert!(status == 1 && output.is_empty() && errors.contains(why), "{status}: {output}{errors}");
 }

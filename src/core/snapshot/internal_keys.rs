@@ -48,6 +48,10 @@ impl InternalKeys {
 
 /// Reads all keys with this prefix from a store whose server does not run.
 pub fn read_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord>, SnapshotError> {
+    Ok(range_prefix(store, prefix)?)
+}
+
+pub(super) fn range_prefix(store: &Store, prefix: &[u8]) -> Result<Vec<RevRecord>, ReadError> {
     let request = RangeRequest { range: KeyRange::prefix(prefix), ..RangeRequest::default() };
     let mut cursor = RangeCursor::new(RangeAt { request, at: KeyRev::end_of(store.revision()) });
     let mut rows = Vec::new();
@@ -86,6 +90,15 @@ pub struct SnapshotExtract {
 /// Reads and checks the whole snapshot, and keeps the present values of the keys that are wanted.
 pub fn extract(path: &Path, is_wanted: impl Fn(&[u8]) -> bool) -> Result<SnapshotExtract, SnapshotError> {
     let skip_hash_check = false;
+    extract_with(path, skip_hash_check, is_wanted)
+}
+
+/// Like `extract`, but can accept a snapshot whose checksum is missing or wrong.
+pub fn extract_with(
+    path: &Path,
+    skip_hash_check: bool,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Result<SnapshotExtract, SnapshotError> {
     let mut reader = BlockReader::open(path, skip_hash_check)?;
     let head = *reader.head()?;
     let mut content =

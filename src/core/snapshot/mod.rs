@@ -34,7 +34,7 @@
 //! - Writers and readers hold at most one block in memory, and the leases.
 //! - Compacted records are left out, even if they are still in the database.
 //! - The cluster's internal keys, such as invitations, are useless without the CA. They are included only if the CA is
-//!   saved as well (see `SnapshotScope`).
+//!   saved as well (see `SnapshotScope`). Otherwise only the names of the access tokens are recorded.
 //! - A snapshot contains no secret keys, except those that clients put in the store. On request, the cluster's CA is
 //!   saved to a separate file next to it (`peer::CaBackup`). Older versions ignore that file.
 //!
@@ -44,14 +44,18 @@ mod error;
 mod format;
 mod internal_keys;
 mod offline;
+mod omitted_tokens;
 mod read;
 mod restore;
 mod write;
 
 pub use error::SnapshotError;
 pub use format::{Head, VERSION};
-pub use internal_keys::{InternalKey, InternalKeys, SnapshotExtract, count_keys, extract, read_prefix};
+pub use internal_keys::{
+    InternalKey, InternalKeys, SnapshotExtract, count_keys, extract, extract_with, read_prefix,
+};
 pub use offline::{open_read_only, replay, save_offline};
+pub use omitted_tokens::omitted_tokens;
 pub use read::{Block, BlockReader, SnapshotSummary, members, verify};
 pub use restore::{RestoreOptions, RestoreReport, clean_up_unfinished, create_wal, restore};
 pub use write::{SnapshotCursor, SnapshotScope, next_chunk};

@@ -3,6 +3,7 @@
 use solder_base::types::{Revision, is_private};
 
 use super::format::{BlockKind, Counts, Encoder, Head};
+use super::omitted_tokens;
 use crate::store::{ExportCursor, ReadError, SliceLimits, Store};
 
 /// The most rows that one chunk looks at: a few milliseconds, because puts wait for it.
@@ -42,6 +43,7 @@ impl SnapshotCursor {
                 }
             }
             tail.leases = leases;
+            tail.members.extend(omitted_tokens::row(store)?);
         }
         let mut encoder = Encoder::new();
         encoder.push(BlockKind::Head, &Head::from(&tail));

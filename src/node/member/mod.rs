@@ -47,7 +47,9 @@ pub use solder_core::snapshot::SnapshotScope;
 
 pub use self::access::tokens::{AccessTokenInfo, AccessUrl, NewAccessToken};
 pub use self::board::addresses::*;
-pub use self::board::data_dir::{DataDir, cluster, has_data, is_in_use, lock_data_dir, member_name, tls_dir};
+pub use self::board::data_dir::{
+    DataDir, cluster, has_data, incarnation, is_in_use, lock_data_dir, member_name, tls_dir,
+};
 pub use self::board::file;
 pub use self::board::hardware::Hardware;
 pub use self::board::open_error::OpenError;
@@ -72,7 +74,8 @@ pub use self::requests::settings::{ClusterSettingsChange, MemberRole};
 pub use self::requests::watches::{WatchId, WatchRequest, WatchStream};
 pub use self::requests::{health::DiskUsage, leases::TimeToLive, members::is_peer_url, range::RangeReader};
 pub use self::startup::bootstrap::{check_founding, find_own_member};
-pub use self::startup::inherited::{InheritedTokens, Predecessor, snapshot_users};
+pub use self::startup::cluster_identity::{BackupRelation, ClusterSummary};
+pub use self::startup::inherited::{InheritedTokens, Predecessor};
 #[cfg(feature = "testing")]
 pub use self::startup::open::open_on;
 pub use self::startup::restore::{RestoreConfig, restore};

@@ -18,7 +18,7 @@ use solder_base::signal::SpawnBoxed as _;
 
 use super::exchange::{ca_key, certificate, join::JoinSession, member_query};
 use super::link::{Greetings, PeerEvent, PeerListener, Shared, read_greeting, session, write_greeting};
-use super::protocol::{BYE_TIMEOUT, Greeting, Purpose, greeting_check, with_timeout};
+use super::protocol::{BYE_TIMEOUT, Greeting, PeerRejection, Purpose, greeting_check, with_timeout};
 use super::tls::PeerStream;
 use super::tls::stream::{self, configure_socket};
 
@@ -106,9 +106,12 @@ async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: S
 /// Whether or not the caller is accepted, the engine is notified of two findings:
 ///
 /// - An authenticated caller knows this board with another *incarnation* (the random ID of its data directory).
-/// - The caller belongs to the cluster from whose data an operator recovered this board into a new cluster.
+/// - The caller belongs to the cluster from whose data an operator recovered or restored this board.
 async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greeting, address: SocketAddr) {
-    let refusal = shared.check_caller(&theirs, &stream);
+    let is_restored =
+        greeting_check::is_split_by_restore(&theirs, shared.cluster, &shared.former_incarnations);
+    let refusal =
+        if is_restored { Some(PeerRejection::Restored) } else { shared.check_caller(&theirs, &stream) };
     if refusal.is_none()
         && let Some(peer) = shared.peer(theirs.from)
     {
@@ -119,7 +122,7 @@ async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greet
     if is_mismatch && shared.is_authenticated_as(theirs.from, &stream) {
         shared.on_incarnation_mismatch(&theirs);
     }
-    if greeting_check::is_split_by_recovery(&theirs, &ours) {
+    if is_restored || greeting_check::is_split_by_recovery(&theirs, &ours) {
         shared.inbox.push(PeerEvent::FormerPeer { address: address.ip(), has_leader: theirs.has_leader }, 0);
     } else if let Some(reason) = refusal {
         shared.warn_throttled(&format!("refused a peer at {address}: {}", reason.describe(&theirs, &ours)));

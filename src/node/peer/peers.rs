@@ -34,6 +34,8 @@ pub struct Options {
     pub member: NodeId,
     /// The random ID of this board's data directory.
     pub incarnation: u64,
+    /// If this board was restored from a backup, the incarnations of the old cluster's members.
+    pub former_incarnations: BTreeSet<u64>,
     /// Identifies this run of the process, so that peers can detect that its storage was rolled back. The default value
     /// disables the detection.
     pub start: ProcessStart,
@@ -50,6 +52,7 @@ impl Options {
             cluster,
             member,
             incarnation,
+            former_incarnations: BTreeSet::new(),
             start: ProcessStart::NONE,
             tls: None,
             limits: Limits::default(),
@@ -77,7 +80,10 @@ impl Peers {
     ) -> Result<Peers, String> {
         let tls = start_tls(options.tls, options.wall_clock, &listeners)?;
         let ids = (options.cluster, options.member, options.incarnation, options.start);
-        let shared = Rc::new(Shared::new(ids, options.limits, tls, executor.clone(), rng));
+        let mut shared = Shared::new(ids, options.limits, tls, executor.clone(), rng);
+        shared.former_incarnations = options.former_incarnations;
+        let shared = Rc::new(shared);
+
         let ticker = executor.spawn_boxed(tick_loop(shared.clone()));
         let wall_clock = options.wall_clock;
         let peers = Peers { shared, accept_tasks: RefCell::default(), wall_clock, _ticker: ticker };

@@ -80,7 +80,8 @@ fn host_name(settings: &Settings) -> Option<String> {
 pub(super) fn peer_options(tls: Option<peer::Tls>, opened: &member::OpenedMember) -> peer::Options {
     let (cluster, member, incarnation) = opened.ids();
     let start = opened.start_mark();
-    peer::Options { tls, start, ..peer::Options::new(cluster, member, incarnation) }
+    let former_incarnations = opened.former_incarnations();
+    peer::Options { tls, start, former_incarnations, ..peer::Options::new(cluster, member, incarnation) }
 }
 
 /// Returns the options of an HTTP server. Without `certificate`, it never accepts TLS.

@@ -121,7 +121,7 @@ impl Board {
                     self.disowned.borrow_mut().push((by, has_leader))
                 }
                 // `members::conditions` tests these with whole servers.
-                PeerEvent::LeftCluster(_) | PeerEvent::FormerPeer { .. } => {}
+                PeerEvent::LeftCluster(_) | PeerEvent::Restored(_) | PeerEvent::FormerPeer { .. } => {}
             }
         }
     }

@@ -263,6 +263,13 @@ pub fn member_name(data_dir: &Path) -> Option<String> {
     parse_identity(&path, &fs::read_to_string(&path).ok()?).ok().map(|identity| identity.name)
 }
 
+/// The random ID of a data directory, if it is readable. Works while its member runs.
+pub fn incarnation(data_dir: &Path) -> Option<u64> {
+    let path = data_dir.join(MEMBER);
+    let text = fs::read_to_string(&path).ok()?;
+    parse_identity(&path, &text).ok().map(|identity| identity.incarnation)
+}
+
 /// Does a process hold the directory's lock? This reads /proc/locks, because trying to take the lock could make another
 /// process fail.
 pub fn is_in_use(data_dir: &Path) -> bool {

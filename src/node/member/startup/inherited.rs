@@ -16,16 +16,15 @@ use std::path::Path;
 
 use serde_json::Value;
 use solder_base::types::{
-    AuthState, Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
-    USERS_ROW,
+    Bytes, ClusterId, ClusterRow, Command, DeleteRangeRequest, KeyRange, NodeId, PutRequest,
 };
 use solder_core::snapshot::{self, InternalKey, InternalKeys, SnapshotError, SnapshotExtract};
 use solder_core::store::Store;
 
-use crate::member::board::data_dir::tls_dir;
+use super::cluster_identity::ClusterSummary;
+use crate::auth::BROWSER_PREFIX;
 use crate::member::engine::token_cache::BOARD_PREFIX;
 use crate::member::threads::token_feed::ACCESS_PREFIX;
-use crate::{auth::BROWSER_PREFIX, peer::CaBackup};
 
 /// The key prefix of invitations.
 const INVITATION_PREFIX: &str = "/_solder/join/";
@@ -38,22 +37,10 @@ pub struct InheritedTokens {
 
 /// The cluster whose data is in an existing data directory.
 pub struct Predecessor {
-    pub cluster: ClusterId,
-    /// The cluster that it was restored from, if the restore kept that cluster's CA. Otherwise 0.
-    restored_from: ClusterId,
+    pub cluster: ClusterSummary,
     pub inherited: InheritedTokens,
-    /// Its users and roles in encoded form. Empty if there are none.
-    pub users: Bytes,
-}
-
-/// The user names stored in a snapshot's member table.
-pub fn snapshot_users(members: &[(NodeId, Bytes)]) -> Vec<String> {
-    let row = members.iter().find(|(id, _)| *id == USERS_ROW);
-    row.map_or_else(Vec::new, |(_, row)| user_names(row))
-}
-
-fn user_names(row: &[u8]) -> Vec<String> {
-    AuthState::decode(row).map(|state| state.users.into_keys().collect()).unwrap_or_default()
+    /// Only part of the data was readable, so recent changes may be missing.
+    pub is_damaged: bool,
 }
 
 impl InheritedTokens {
@@ -99,6 +86,21 @@ impl InheritedTokens {
         self.keys = InternalKeys::new(rows, std::mem::take(&mut self.keys.leases));
     }
 
+    /// Copies the named access tokens from `source`, unless a token already has that name.
+    pub fn add_missing_tokens(&mut self, source: &InheritedTokens, names: &[String]) {
+        let present = self.token_names();
+        let missing: Vec<String> = names.iter().filter(|name| !present.contains(name)).cloned().collect();
+
+        let mut added = source.clone();
+        added.keys.rows.retain(|row| token_name(row).is_some());
+        added.retain_tokens(&missing);
+
+        self.keys.rows.retain(|row| added.keys.rows.iter().all(|new| new.key != row.key));
+        self.keys.rows.extend(added.keys.rows);
+        self.keys.rows.sort_by(|one, other| one.key.cmp(&other.key));
+        self.keys.leases.extend(added.keys.leases);
+    }
+
     /// The keys, rewritten to belong to `cluster`.
     pub(super) fn reassigned_to(&self, cluster: ClusterId) -> InternalKeys {
         let mut keys = self.keys.clone();
@@ -140,34 +142,21 @@ pub(super) fn carry_over_tokens(
 }
 
 impl Predecessor {
-    /// Reads the data directory of a stopped member. Returns `None` if it has no complete store.
+    /// Reads the data directory of a stopped member. Returns `None` if it has no store.
     pub fn read(data_dir: &Path) -> Result<Option<Predecessor>, SnapshotError> {
         let Some(mut store) = snapshot::open_read_only(data_dir)? else { return Ok(None) };
-        // The mark is set while the store holds only part of a copy from another member.
-        if store.receive_mark().is_some() {
-            return Ok(None);
-        }
-        snapshot::replay(&mut store, &data_dir.join("wal"))?;
-        let members = store.members()?;
-        let (cluster, follows) = (store.cluster(), restored_from(&members));
-        let inherited = InheritedTokens::issued_by(InternalKeys::from_store(&store)?, [cluster, follows]);
-        let users = members.into_iter().find(|(id, _)| *id == USERS_ROW).map(|(_, row)| row);
-        Ok(Some(Predecessor { cluster, restored_from: follows, inherited, users: users.unwrap_or_default() }))
-    }
 
-    pub fn user_names(&self) -> Vec<String> {
-        user_names(&self.users)
-    }
+        // The mark is set while the store holds only part of a copy from another member. The users
+        // are still readable then, as they are if the WAL is damaged.
+        let is_complete =
+            store.receive_mark().is_none() && snapshot::replay(&mut store, &data_dir.join("wal")).is_ok();
+        let cluster = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?);
 
-    /// Returns whether `cluster` is this cluster or the one that it was restored from.
-    pub fn matches_cluster(&self, cluster: ClusterId) -> bool {
-        cluster == self.cluster || cluster == self.restored_from
-    }
-
-    /// A copy of the CA, labelled with `cluster`, the id of the snapshot's cluster. Fails if this member does not have
-    /// the CA.
-    pub fn ca(&self, data_dir: &Path, cluster: ClusterId) -> Result<CaBackup, String> {
-        CaBackup::from_key_dir(&tls_dir(data_dir), cluster).map(|(copy, _)| copy)
+        let keys = InternalKeys::from_store(&store);
+        let is_damaged = !is_complete || keys.is_err();
+        let inherited =
+            InheritedTokens::issued_by(keys.unwrap_or_default(), [cluster.id, cluster.restored_from]);
+        Ok(Some(Predecessor { cluster, inherited, is_damaged }))
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub(super) mod board_name;
 pub(super) mod bootstrap;
+pub(super) mod cluster_identity;
 pub(super) mod defragment;
 pub(super) mod force_new_cluster;
 pub(super) mod inherited;

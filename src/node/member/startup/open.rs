@@ -26,6 +26,7 @@ use solder_core::replica::{Replica, boot};
 use solder_core::store::{Backend, Lmdb, Store, StoreError};
 use solder_core::wal::{self, Disk, Record, Recovered, Wal, WalDirectory};
 
+use super::cluster_identity::IdentityRow;
 use super::{board_name, bootstrap::normalize_urls, force_new_cluster::maybe_convert};
 use crate::member::board::data_dir::{DataDir, Identity, has_data, io_error, lock_data_dir, random_id};
 use crate::member::board::ids::derive_id;
@@ -192,7 +193,11 @@ fn init_store(options: &Options, identity: &Identity, store: &mut Store) -> Resu
     if (initial.cluster, initial.member) != (identity.cluster, identity.member) {
         return store.init(identity.cluster, Membership::default());
     }
-    let (membership, rows) = initial_membership(options);
+
+    let (membership, mut rows) = initial_membership(options);
+    if membership.members().eq([identity.member]) {
+        rows.push(IdentityRow::founded_by(identity.incarnation).encode());
+    }
     store.init_with(identity.cluster, membership, &rows)
 }
 
@@ -255,7 +260,8 @@ fn discovery_membership(options: &Options, formation: &Formation) -> (Membership
 }
 
 /// The initial membership and rows of a cluster that is restored with the CA of cluster `old_cluster`, so that boards
-/// can join with existing invite URLs. The only member publishes its key later.
+/// can join with existing invite URLs. The only member publishes its key later. `old_cluster` is 0 if
+/// the CA is new.
 pub(super) fn restored_membership(
     options: &Options,
     id: NodeId,

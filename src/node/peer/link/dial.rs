@@ -43,6 +43,8 @@ pub(crate) enum DialError {
     OtherMember(NodeId),
     /// The member was recovered, and now belongs to another cluster.
     LeftCluster,
+    /// The other board says that it was restored from a backup of this cluster.
+    Restored,
     Rejected {
         reason: PeerRejection,
         text: String,
@@ -66,6 +68,7 @@ impl DialError {
             Self::LeftCluster => {
                 format!("{url}: this member was recovered, and now belongs to another cluster")
             }
+            Self::Restored => format!("{url}: this member was restored, and now belongs to another cluster"),
             Self::Rejected { text, .. } => text.clone(),
         }
     }
@@ -199,6 +202,7 @@ fn handle_failure(
     match failure {
         DialError::Rejected { reason, .. } => shared.on_rejected(peer.id, *reason),
         DialError::LeftCluster => shared.inbox.push(PeerEvent::LeftCluster(peer.id), 0),
+        DialError::Restored => shared.inbox.push(PeerEvent::Restored(peer.id), 0),
         _ => {}
     }
 }
@@ -220,21 +224,27 @@ pub(crate) async fn connect(
         let socket = connect_tcp(addresses, shared.limits.ack_timeout).await?;
         let mut stream = match shared.connect(socket, url).await {
             Err(error) if is_certificate_error(&error) && peer.has_key() => {
-                let has_left = Box::pin(has_new_ca(shared, peer, purpose, addresses)).await.unwrap_or(false);
-                return Err(if has_left { DialError::LeftCluster } else { error.into() });
+                let departure = Box::pin(probe_departure(shared, peer, purpose, addresses)).await;
+                return Err(departure.unwrap_or(DialError::Io(error)));
             }
             stream => stream?,
         };
         if !shared.key_matches(peer.id, &stream) {
             let other = shared.member_with_key(stream.peer_keys());
             stream::close_quietly(stream).await;
-            return Err(other.map_or(DialError::WrongKey, DialError::OtherMember));
+            if let Some(other) = other {
+                return Err(DialError::OtherMember(other));
+            }
+
+            let departure = Box::pin(probe_departure(shared, peer, purpose, addresses)).await;
+            return Err(departure.unwrap_or(DialError::WrongKey));
         }
         let ours = shared.greeting(peer.id, purpose, None);
         write_greeting(&mut stream, &ours).await?;
         let theirs = read_greeting(&mut stream).await?;
         match greeting_check::check_response(&ours, &theirs) {
             _ if greeting_check::is_split_by_recovery(&ours, &theirs) => Err(DialError::LeftCluster),
+            Some(PeerRejection::Restored) => Err(DialError::Restored),
             None if !peer.check_incarnation(theirs.incarnation) => Err(DialError::WipedDisk),
             // The peer's `NotMember` is a result of its changed data directory, which it can see from this board's
             // greeting.
@@ -248,22 +258,29 @@ pub(crate) async fn connect(
     within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
 }
 
-/// Checks whether the peer was recovered without the CA key, and so has a new CA but still its own key. Exchanging
-/// greetings lets both sides report the split.
-async fn has_new_ca(
+/// Checks whether a board with an unexpected certificate has left this cluster. A board that was
+/// recovered without the CA key has a new CA but still its own key. A restored board has a new key.
+///
+/// Exchanging greetings lets both sides report the split. The connection is anonymous, and carries
+/// only the greeting that this board sends to any caller.
+async fn probe_departure(
     shared: &Shared,
     peer: &Peer,
     purpose: Purpose,
     addresses: &[SocketAddr],
-) -> io::Result<bool> {
-    let mut stream =
-        shared.connect_unverified(connect_tcp(addresses, shared.limits.ack_timeout).await?).await?;
-    if !peer.key_matches(stream.peer_keys()) {
-        return Ok(false);
-    }
+) -> Option<DialError> {
+    let socket = connect_tcp(addresses, shared.limits.ack_timeout).await.ok()?;
+    let mut stream = shared.connect_unverified(socket).await.ok()?;
+
     let ours = shared.greeting(peer.id, purpose, None);
-    write_greeting(&mut stream, &ours).await?;
-    Ok(greeting_check::is_split_by_recovery(&ours, &read_greeting(&mut stream).await?))
+    write_greeting(&mut stream, &ours).await.ok()?;
+    let theirs = read_greeting(&mut stream).await.ok()?;
+
+    let has_own_key = peer.has_key() && peer.key_matches(stream.peer_keys());
+    if has_own_key && greeting_check::is_split_by_recovery(&ours, &theirs) {
+        return Some(DialError::LeftCluster);
+    }
+    (theirs.refusal == Some(PeerRejection::Restored)).then_some(DialError::Restored)
 }
 
 /// Connects to the first address that answers.

@@ -37,7 +37,10 @@ pub enum PeerEvent {
     },
     /// A member now belongs to another cluster, because it was recovered. Sent at each attempt to connect to it.
     LeftCluster(NodeId),
-    /// A board of the cluster that this one was recovered from has tried to connect.
+    /// The board at a member's address says that it was restored from a backup of this cluster. It
+    /// has a new key, so it cannot prove that. Sent at each attempt to connect to the member.
+    Restored(NodeId),
+    /// A board of the cluster that this one was recovered or restored from has tried to connect.
     FormerPeer {
         address: std::net::IpAddr,
         has_leader: bool,

@@ -61,7 +61,9 @@ impl DialError {
             DialError::WipedDisk => "the board no longer has this member's data".to_owned(),
             DialError::WrongKey => "the address belongs to another board".to_owned(),
             DialError::OtherMember(id) => format!("the address belongs to member {id}"),
-            DialError::LeftCluster => "the member now belongs to another cluster".to_owned(),
+            DialError::LeftCluster | DialError::Restored => {
+                "the member now belongs to another cluster".to_owned()
+            }
             DialError::Rejected { text, .. } => text.clone(),
         }
     }

@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     pub(crate) cluster: ClusterId,
     pub(crate) local_id: NodeId,
     incarnation: u64,
+    /// See `Options::former_incarnations`.
+    pub(crate) former_incarnations: BTreeSet<u64>,
     /// Identifies the current run of this process.
     pub(crate) start: ProcessStart,
     /// The last entry of this board's Raft log.
@@ -86,6 +88,7 @@ impl Shared {
             cluster,
             local_id,
             incarnation,
+            former_incarnations: BTreeSet::new(),
             start,
             last_entry: Cell::default(),
             last_candidacy: Cell::default(),

@@ -152,6 +152,8 @@ pub enum PeerRejection {
     NotVoter,
     /// The called member does not have the CA key.
     NoCaKey,
+    /// The called board was restored from a backup of the caller's cluster, and is now a new cluster.
+    Restored,
     /// A reason that only newer versions know.
     Unknown(u8),
 }
@@ -172,6 +174,7 @@ impl PeerRejection {
             PeerRejection::TlsRequired => 11,
             PeerRejection::NotVoter => 12,
             PeerRejection::NoCaKey => 13,
+            PeerRejection::Restored => 14,
             PeerRejection::Unknown(code) => code,
         }
     }
@@ -192,6 +195,7 @@ impl PeerRejection {
             11 => PeerRejection::TlsRequired,
             12 => PeerRejection::NotVoter,
             13 => PeerRejection::NoCaKey,
+            14 => PeerRejection::Restored,
             code => PeerRejection::Unknown(code),
         })
     }
@@ -260,6 +264,9 @@ impl PeerRejection {
             }
             PeerRejection::NoCaKey => {
                 format!("member {callee_id} does not have the CA key")
+            }
+            PeerRejection::Restored => {
+                format!("member {} was restored from a backup, and now belongs to another cluster", caller.to)
             }
             PeerRejection::Unknown(code) => {
                 format!(

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use solder_base::types::NodeId;
+use solder_base::types::{ClusterId, NodeId};
 
 use super::greeting::{Greeting, PeerRejection};
 
@@ -73,6 +73,17 @@ pub(crate) fn is_split_by_recovery(caller: &Greeting, callee: &Greeting) -> bool
     caller.cluster != callee.cluster && caller.to == callee.from && same_incarnation
 }
 
+/// Whether the caller belongs to the cluster from whose backup the callee was restored. `former` has
+/// the incarnations of that cluster's members. Either board may have joined after the backup.
+pub(crate) fn is_split_by_restore(
+    caller: &Greeting,
+    callee_cluster: ClusterId,
+    former: &BTreeSet<u64>,
+) -> bool {
+    let is_known = former.contains(&caller.incarnation) || former.contains(&caller.your_incarnation);
+    is_known && caller.cluster != callee_cluster
+}
+
 /// Checks the greeting that the dialled member sent in response.
 pub(crate) fn check_response(ours: &Greeting, theirs: &Greeting) -> Option<PeerRejection> {
     match () {
@@ -99,7 +110,7 @@ pub(crate) fn check_anonymous(ours: &Greeting, theirs: &Greeting) -> Option<Peer
 mod tests {
     use super::*;
     use crate::peer::protocol::greeting::Purpose;
-    use solder_base::types::{ClusterId, ProcessStart};
+    use solder_base::types::ProcessStart;
     use solder_core::raft::PeerMemory;
 
     const MINE: Greeting = Greeting {

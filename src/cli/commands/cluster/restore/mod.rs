@@ -6,13 +6,13 @@
 //!                            +-- roll back if any step fails -----------------------------------+
 //! ```
 //!
-//! The board starts a new cluster, which the other boards then join. If the snapshot is from the same cluster as the
-//! board's current data, the access tokens, invitations, CA, users and passwords come from the current data. So
-//! whatever was revoked after the backup stays revoked.
+//! The board starts a new cluster, which the other boards then join. `access` decides which users
+//! and access tokens it has.
 //!
 //! `solder_core::snapshot` and `solder_node::member` build the store from the snapshot.
 
-mod next_steps;
+pub(super) mod access;
+pub(super) mod next_steps;
 mod probe;
 pub(crate) mod recover;
 mod tokens;
@@ -22,19 +22,21 @@ use std::path::{Path, PathBuf};
 use async_signal::Signals;
 use clap::Args;
 use rustix::fs::{Access, access};
-use solder_base::types::{KeyRange, is_private};
+use solder_base::types::KeyRange;
 use solder_client::client::{Client, ClientError};
-use solder_core::snapshot::{self, SnapshotExtract};
-use solder_edge::services::{SERVICES_FILE, SERVICES_PREFIX};
-use solder_node::member::{self, CaBackup, InheritedTokens, Predecessor, RestoreConfig};
+use solder_core::snapshot;
+use solder_edge::services::SERVICES_FILE;
+use solder_node::member::{self, CaBackup, Predecessor, RestoreConfig};
 use solder_server::{config::Settings, run::member_options};
 
+use self::access::{Backup, CurrentData, choose_auth, choose_tokens};
+use self::next_steps::RestoreOutcome;
 use super::snapshot::ca_copy;
 use crate::support::data_dir::{self, Replacement};
 use crate::support::error::needs_login;
 use crate::support::systemd::Unit;
 use crate::support::systemd::poll::{self, PollResult};
-use crate::{CliError, CliResult, child, progress, store};
+use crate::{CliError, CliResult, child, store};
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
@@ -43,6 +45,9 @@ pub(crate) struct RestoreArgs {
     /// The access tokens that stay valid: all, none, or their names. Without this flag, Solder prompts for them.
     #[arg(long, value_name = "NAMES")]
     accesses: Option<String>,
+    /// Use the backup's users and passwords, even if that brings back deleted users or turns authentication off.
+    #[arg(long)]
+    auth_from_backup: bool,
 }
 
 pub(crate) fn run(args: &RestoreArgs) -> CliResult {
@@ -57,26 +62,37 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
     let settings = unit.settings(None)?;
     let dir = &settings.data_dir;
     let owner = require_root(&unit, dir, &format!("restore '{}'", file.display()))?;
-    let is_needed = |key: &[u8]| is_private(key) || key.starts_with(SERVICES_PREFIX.as_bytes());
-    let contents = progress::during("verifying the snapshot", || snapshot::extract(file, is_needed))
-        .map_err(CliError::other)?;
-    let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::load(file)).transpose()?;
+
+    let skip_hash_check = false;
+    let source = Backup::read(file, skip_hash_check)?;
+    let saved_ca = ca_copy::path(file).exists().then(|| ca_copy::load(file, &source.cluster)).transpose()?;
+
+    // The running server's tokens are the candidates only if the backup is from its cluster.
     let client = poll::client(&settings)?;
     let mut choice = args.accesses.clone();
-    if unit.is_running {
-        choice = tokens::prompt_early(choice, &client)?;
+    let is_in_backup = member::incarnation(dir).is_some_and(|own| source.cluster.identity().contains(&own));
+    if unit.is_running && (is_in_backup || choice.is_some()) {
+        choice = tokens::prompt_early(choice, &client, source.token_names())?;
     }
+
     // A lost SSH connection or Ctrl-C must not leave the board without its service.
     let mut signals = child::stop_signals()?;
-    let (unit, settings, contents) = (&unit, &settings, &contents);
-    let mut attempt = RestoreAttempt { file, unit, settings, contents, saved_ca, owner, backup: None };
-    let outcome = match attempt.run(choice, &client, &mut signals) {
-        Ok(outcome) => outcome,
-        Err(error) => return Err(roll_back(unit, attempt.backup, error, "restored")),
+    let mut attempt = RestoreAttempt {
+        args,
+        unit: &unit,
+        settings: &settings,
+        source: &source,
+        saved_ca,
+        owner,
+        backup: None,
     };
+    let restored = match attempt.run(choice, &client, &mut signals) {
+        Ok(restored) => restored,
+        Err(error) => return Err(roll_back(&unit, attempt.backup, error, "restored")),
+    };
+
     let old = attempt.backup.and_then(Replacement::commit);
-    outln!("restored: {} keys, as of revision {}", outcome.keys, contents.head.revision.0);
-    next_steps::print(&outcome, contents, settings, old.as_deref());
+    restored.print(old.as_deref());
     Ok(())
 }
 
@@ -88,34 +104,53 @@ fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<(u32, u32)>
     unit.owner(dir).ok_or_else(|| CliError::other("cannot find the user that the service runs as"))
 }
 
-/// What was restored.
-struct RestoreOutcome {
+/// A board that runs with the restored data.
+struct RestoredBoard<'a> {
+    outcome: RestoreOutcome<'a>,
     keys: u64,
-    name: String,
-    has_ca: bool,
-    /// The access tokens that stay valid. `lost_tokens` has the tokens that were dropped.
-    kept_tokens: Vec<String>,
-    lost_tokens: Vec<String>,
-    /// The users from before the restore. `None` if they are unknown, in which case the snapshot's users apply.
-    users: Option<Vec<String>>,
-    /// The data directory has a file with the board's services and their checks.
-    has_services: bool,
     /// Other boards must be restored from the same snapshot before the cluster can serve.
     awaits_quorum: bool,
+    /// The backup has tokens that were left out only because nobody chose them.
+    has_unchosen_tokens: bool,
+}
+
+impl RestoredBoard<'_> {
+    fn print(&self, old_data: Option<&Path>) {
+        let revision = self.outcome.backup.contents.head.revision.0;
+        outln!("restored: {} keys, as of revision {revision}", self.keys);
+        if let Some(old_data) = old_data {
+            errln!("The old data is in {}. Delete it when you no longer need it", old_data.display());
+        }
+
+        if self.outcome.replaced.is_none() && !self.outcome.auth.is_enabled {
+            errln!(
+                "This board had no readable data, so authentication is off, as in the backup. If you turned \
+                 it on after the backup, add the users and run `solder auth enable` again"
+            );
+        }
+        self.outcome.print_next_steps();
+
+        if self.has_unchosen_tokens {
+            errln!("To keep access tokens from the backup, restore again with `--accesses NAMES`");
+        }
+        if self.awaits_quorum {
+            errln!("The cluster starts when a majority of the boards in --initial-cluster has been restored");
+        }
+    }
 }
 
 struct RestoreAttempt<'a> {
-    file: &'a Path,
+    args: &'a RestoreArgs,
     unit: &'a Unit,
     settings: &'a Settings,
-    contents: &'a SnapshotExtract,
+    source: &'a Backup,
     /// The CA from `FILE.authority`, if that file exists.
     saved_ca: Option<CaBackup>,
     owner: (u32, u32),
     backup: Option<Replacement>,
 }
 
-impl RestoreAttempt<'_> {
+impl<'a> RestoreAttempt<'a> {
     /// Stops the service, builds and swaps in the new data directory, and waits for the server. Sets `self.backup` as
     /// soon as there is something to roll back.
     fn run(
@@ -123,65 +158,85 @@ impl RestoreAttempt<'_> {
         choice: Option<String>,
         client: &Client,
         stop: &mut Signals,
-    ) -> CliResult<RestoreOutcome> {
+    ) -> CliResult<RestoredBoard<'a>> {
         self.unit.stop()?;
-        let (dir, cluster) = (&self.settings.data_dir, self.contents.head.cluster);
-        // Ignore errors: a damaged store is a common reason to restore.
-        let previous = Predecessor::read(dir).ok().flatten().filter(|old| old.matches_cluster(cluster));
-        let own_ca = previous.as_ref().and_then(|previous| previous.ca(dir, cluster).ok());
-        // Keep a CA only if this board starts the cluster alone and has peer networking. The CA from `FILE.authority`
-        // wins over the CA in the current data.
+        let dir = &self.settings.data_dir;
+        let source = self.source;
+
+        // Keep a CA only if this board starts the cluster alone and has peer networking.
+        let (current, ca) = self.read_current_data();
         let is_alone = self.settings.initial_cluster.len() <= 1;
-        let ca = self
-            .saved_ca
-            .as_ref()
-            .or(own_ca.as_ref())
-            .filter(|_| is_alone && self.settings.network.is_some());
-        let mut inherited = match &previous {
-            Some(previous) => previous.inherited.clone(),
-            None => InheritedTokens::from_snapshot(self.contents),
+        let ca = ca.filter(|_| is_alone && self.settings.network.is_some());
+
+        let is_trusted = ca.is_some() || self.settings.client_tls.is_some();
+        let tokens = choose_tokens(source, current.as_ref(), choice, is_trusted)?;
+        let auth =
+            choose_auth(&source.cluster.auth, current.as_ref().filter(|_| !self.args.auth_from_backup));
+        let config = RestoreConfig {
+            ca: ca.as_ref(),
+            inherited: Some(&tokens.kept),
+            undecided_tokens: &tokens.undecided,
+            auth: Some(&auth),
+            replaced: current.as_ref().map(|current| (&current.store.cluster, current.relation)),
+            ..RestoreConfig::default()
         };
-        let tokens = inherited.token_names();
-        // A token is only useful if clients still trust the board, through the CA or a configured certificate.
-        let can_keep = ca.is_some() || self.settings.client_tls.is_some();
-        let kept_tokens =
-            if can_keep { tokens::select(choice, &tokens, previous.is_some())? } else { Vec::new() };
-        let lost_tokens = tokens.into_iter().filter(|name| !kept_tokens.contains(name)).collect();
-        if can_keep {
-            inherited.retain_tokens(&kept_tokens);
-        } else {
-            inherited = InheritedTokens::default();
-        }
-        let users = previous.as_ref().map(|previous| &previous.users);
-        let config = RestoreConfig { ca, inherited: Some(&inherited), users, ..RestoreConfig::default() };
+
         let mut options = member_options(self.settings);
         if let Some(name) = member::member_name(dir).filter(|_| self.settings.is_default_name) {
             options.name = name;
         }
-        let (name, mut keys) = (options.name.clone(), 0);
+        let mut keys = 0;
         let has_services = dir.join(SERVICES_FILE).exists();
         let backup = data_dir::replace(dir, self.owner, |new| {
             new.clone_into(&mut options.data_dir);
-            member::restore(self.file, &options, config).map_err(CliError::other)?;
+            member::restore(&self.args.file, &source.cluster, &options, config).map_err(CliError::other)?;
             keys = snapshot::count_keys(new).map_err(CliError::other)?;
             data_dir::copy_services(new, dir)
         })?;
         self.backup = Some(backup);
+
         let restart = self.unit.restart()?;
         let poll = async || poll_serving(client, is_alone).await;
         let awaits_quorum = poll::until_interrupted(self.unit, &restart, stop, poll)?;
-        let users = previous.as_ref().map(|previous| previous.user_names());
-        let has_ca = ca.is_some();
-        Ok(RestoreOutcome {
-            keys,
-            name,
-            has_ca,
-            kept_tokens,
-            lost_tokens,
-            users,
+
+        let has_unchosen_tokens =
+            is_trusted && source.tokens.token_names().iter().any(|name| tokens.undecided.contains(name));
+        let outcome = RestoreOutcome {
+            backup: source,
+            settings: self.settings,
+            replaced: current,
+            name: options.name,
+            auth,
+            tokens: tokens.kept,
+            kept_ca: ca.is_some(),
             has_services,
-            awaits_quorum,
-        })
+        };
+        Ok(RestoredBoard { outcome, keys, awaits_quorum, has_unchosen_tokens })
+    }
+
+    /// Reads the data of the stopped server, and returns it with the CA of the backup's cluster.
+    /// Ignores errors, because damaged data is a common reason to restore.
+    fn read_current_data(&mut self) -> (Option<CurrentData>, Option<CaBackup>) {
+        let dir = &self.settings.data_dir;
+        let saved_ca = self.saved_ca.take();
+        let Ok(Some(store)) = Predecessor::read(dir) else { return (None, saved_ca) };
+
+        let own_ca =
+            CaBackup::from_key_dir(&member::tls_dir(dir), self.source.cluster.id).ok().map(|(ca, _)| ca);
+        let has_same_ca = match (&own_ca, &saved_ca) {
+            (Some(own), Some(saved)) => own.ca_fingerprint() == saved.ca_fingerprint(),
+            _ => false,
+        };
+        let relation = store.cluster.relation_to(&self.source.cluster, has_same_ca);
+        let current = CurrentData { store, relation };
+
+        // The board's copy has the current HTTPS CA, which may have been replaced since the backup.
+        let ca = if has_same_ca && current.is_newer() {
+            own_ca
+        } else {
+            saved_ca.or(own_ca.filter(|_| current.is_related()))
+        };
+        (Some(current), ca)
     }
 }
 

@@ -1,98 +1,225 @@
-//! Prints the operator's next steps after a restore. They go to standard error, after the result.
+//! Prints what a restore did not bring back, and the operator's next steps. They go to standard
+//! error, after the result.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 
-use solder_base::collections::CompactSort as _;
-use solder_base::types::{MemberRow, NodeId, USERS_ROW};
-use solder_core::snapshot::SnapshotExtract;
+use solder_base::types::AuthState;
 use solder_edge::services::{Instance, parse_key};
-use solder_node::member;
+use solder_node::member::{ClusterSummary, InheritedTokens};
 use solder_server::config::Settings;
 
-use super::RestoreOutcome;
+use super::access::{Backup, CurrentData};
 
-pub(super) fn print(
-    outcome: &RestoreOutcome,
-    contents: &SnapshotExtract,
-    settings: &Settings,
-    backup: Option<&Path>,
-) {
-    if let Some(backup) = backup {
-        errln!("The old data is in {}. Delete it when you no longer need it", backup.display());
-    }
-    if outcome.awaits_quorum {
-        errln!(
-            "To start the cluster, restore the same snapshot on a majority of the boards in \
-             --initial-cluster"
-        );
-    }
-    if !outcome.kept_tokens.is_empty() {
-        errln!("These access tokens are still valid: {}", outcome.kept_tokens.join(", "));
-    }
-    if !outcome.lost_tokens.is_empty() {
-        errln!(
-            "These access tokens are no longer valid: {}. Create new tokens with `solder access new NAME`",
-            outcome.lost_tokens.join(", ")
-        );
-    }
-    print_users(outcome, contents);
-    let boards = other_boards(outcome, contents);
-    // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
-    if !boards.is_empty() && settings.initial_cluster.len() <= 1 {
-        let urls = if outcome.has_ca { "" } else { ". Earlier invite URLs are no longer valid" };
-        errln!(
-            "These boards must join again: {}. Run `solder invite` here, then `sudo solder join --fresh` \
-             with that URL on each board{urls}",
-            boards.join(", ")
-        );
-    }
-    let commands = service_commands(outcome, contents, settings).join("\n");
-    if !commands.is_empty() {
-        errln!(
-            "This board had services that are not in its config file. To add them again, run these commands \
-             and include each service's health check:\n{commands}"
-        );
-    }
+/// What a restore started from, and what it created.
+pub(crate) struct RestoreOutcome<'a> {
+    pub(crate) backup: &'a Backup,
+    pub(crate) settings: &'a Settings,
+    /// `None` if the board had no readable data.
+    pub(crate) replaced: Option<CurrentData>,
+    /// The name of the restored board.
+    pub(crate) name: String,
+    pub(crate) auth: AuthState,
+    pub(crate) tokens: InheritedTokens,
+    pub(crate) kept_ca: bool,
+    /// The data directory has a file with the board's services and their checks.
+    pub(crate) has_services: bool,
 }
 
-fn print_users(outcome: &RestoreOutcome, contents: &SnapshotExtract) {
-    let saved = member::snapshot_users(&contents.members);
-    match &outcome.users {
-        None if !saved.is_empty() => errln!(
-            "These users and their passwords were restored from the backup: {}. If you deleted a user after \
-             the backup, run `solder user delete NAME` again",
-            saved.join(", ")
-        ),
-        Some(current) => {
-            let deleted: Vec<String> = saved.into_iter().filter(|name| !current.contains(name)).collect();
-            if !deleted.is_empty() {
-                errln!("These users were deleted since the backup, and stay deleted: {}", deleted.join(", "));
+impl RestoreOutcome<'_> {
+    pub(crate) fn print_next_steps(&self) {
+        self.print_users();
+        self.print_revived_credentials();
+        self.print_tokens();
+        self.print_boards();
+        self.print_services();
+    }
+
+    fn print_users(&self) {
+        let Some(replaced) = &self.replaced else { return };
+        let saved = &self.backup.cluster.auth;
+        let before = &replaced.store.cluster.auth;
+
+        match (before.is_enabled, saved.is_enabled, self.auth.is_enabled) {
+            (true, false, true) => errln!(
+                "Authentication was off in the backup. It stays on, with this board's users and passwords. \
+                 To turn it off, run `solder --user root auth disable`"
+            ),
+            (true, _, false) => errln!("Authentication is now off, as in the backup"),
+            (false, _, true) => errln!("Authentication is now on, as in the backup"),
+            _ => {}
+        }
+
+        let restored = user_names(&self.auth);
+        if let Some(names) = list_except(user_names(saved), &restored) {
+            if replaced.is_newer() {
+                errln!("These users were deleted since the backup, and stay deleted: {names}");
+            } else {
+                errln!("These users were not restored: {names}. Add them with `solder user add NAME`");
             }
         }
-        None => {}
+        if let Some(names) = list_except(user_names(before), &restored) {
+            errln!("These users are not in the backup, and no longer exist: {names}");
+        }
+    }
+
+    /// Lists the credentials that are valid although they may have been revoked after the backup.
+    fn print_revived_credentials(&self) {
+        let mut users = user_names(&self.auth);
+        let mut tokens = self.tokens.token_names();
+        let mut invitations = self.tokens.invitations();
+
+        if let Some(replaced) = &self.replaced
+            && !replaced.store.is_damaged
+        {
+            let before = &replaced.store;
+            users.retain(|name| before.cluster.auth.users.get(name) != self.auth.users.get(name));
+            if replaced.is_newer() {
+                let valid_before = before.inherited.token_names();
+                tokens.retain(|name| !valid_before.contains(name));
+                invitations.clear();
+            }
+        }
+
+        let mut lines = String::new();
+        for (kind, names, command) in [
+            ("access tokens", tokens, "solder access revoke NAME"),
+            ("invitations", invitations, "solder invite remove ID"),
+            ("users", users, "solder user delete NAME"),
+        ] {
+            if !names.is_empty() {
+                lines += &format!("\n  {kind}: {}   (`{command}`)", names.join(", "));
+            }
+        }
+        if !lines.is_empty() {
+            errln!(
+                "These credentials from the backup are valid again. Remove any that you revoked or deleted \
+                 after the backup, and repeat any password changes:{lines}"
+            );
+        }
+    }
+
+    fn print_tokens(&self) {
+        let kept = self.tokens.token_names();
+        let mut tokens = self.backup.token_names();
+        let mut invitations = self.backup.tokens.invitations();
+        if let Some(replaced) = &self.replaced {
+            tokens.extend(replaced.store.inherited.token_names());
+            invitations.extend(replaced.store.inherited.invitations());
+        }
+
+        if !kept.is_empty() {
+            errln!(
+                "These access tokens are still valid: {}. If a laptop reports a certificate error or cannot \
+                 find this board, give it a new token",
+                kept.join(", ")
+            );
+        }
+        let lost = list_except(tokens, &kept);
+        if let Some(names) = &lost {
+            errln!("These access tokens are no longer valid: {names}");
+        }
+        if let Some(ids) = list_except(invitations, &self.tokens.invitations()) {
+            errln!("These invitations are no longer valid: {ids}");
+        }
+
+        let lost_ca = !self.kept_ca && self.old_clusters().any(ClusterSummary::has_ca);
+        if lost_ca {
+            errln!(
+                "The cluster's CA was not restored, so earlier invite URLs, access URLs and certificates are \
+                 no longer valid. Browsers and curl must trust the new certificate"
+            );
+        }
+        if lost_ca || lost.is_some() {
+            errln!(
+                "For each laptop or phone that has lost its access, run `solder access new NAME` here. Then \
+                 run `solder login` with the new URL on the laptop, or open the URL on the phone"
+            );
+        }
+    }
+
+    /// The backup's cluster, and the board's cluster if it has the same origin.
+    fn old_clusters(&self) -> impl Iterator<Item = &ClusterSummary> {
+        let related = self.replaced.iter().filter(|replaced| replaced.is_related());
+        related.map(|replaced| &replaced.store.cluster).chain([&self.backup.cluster])
+    }
+
+    fn print_boards(&self) {
+        // Boards listed in `--initial-cluster` do not rejoin. Each is restored separately.
+        if self.settings.initial_cluster.len() > 1 {
+            return self.print_static_members();
+        }
+
+        if let Some(names) = self.other_boards(self.old_clusters()) {
+            let how = if self.settings.network.is_some() {
+                "Run `solder invite` here, then `sudo solder join --fresh` with that URL on each board"
+            } else {
+                "Add each board with `solder member add`, and start it with an empty data directory"
+            };
+            errln!(
+                "These boards must join again: {names}. {how}. Until then, boards that are still running \
+                 remain a separate cluster, whose writes are lost when they join"
+            );
+        }
+
+        let unrelated = self.replaced.iter().filter(|replaced| !replaced.is_related());
+        if let Some(names) = self.other_boards(unrelated.map(|replaced| &replaced.store.cluster)) {
+            errln!(
+                "The backup is from another cluster, so this board has left the cluster of {names}. Run \
+                 `solder member remove {}` there",
+                self.name
+            );
+        }
+    }
+
+    fn print_static_members(&self) {
+        errln!("Stop the other boards in --initial-cluster, and restore the same snapshot on each of them");
+
+        if self.auth != self.backup.cluster.auth || !self.tokens.token_names().is_empty() {
+            errln!(
+                "This board only connects to boards that are restored with the same users and access tokens. \
+                 If a board has lost its data, replace it with `solder member remove` and `solder member \
+                 add`, or restore every board with `--auth-from-backup --accesses none`"
+            );
+        }
+    }
+
+    /// Lists the other boards of these clusters. This board takes the place of a sole member, even
+    /// under another name.
+    fn other_boards<'a>(&self, clusters: impl Iterator<Item = &'a ClusterSummary>) -> Option<String> {
+        let boards = clusters.filter(|cluster| cluster.boards.len() > 1).flat_map(|cluster| &cluster.boards);
+        let names = boards.map(|board| board.name.clone()).filter(|name| !name.is_empty());
+        list_except(names.collect(), std::slice::from_ref(&self.name))
+    }
+
+    /// Prints the commands that add this board's services again. Service checks are stored in a file
+    /// in the data directory, not in the snapshot, so a board without that file has lost them.
+    fn print_services(&self) {
+        if self.has_services {
+            return;
+        }
+
+        let commands = self.backup.contents.keys.values().filter_map(|record| {
+            let (service, board) = parse_key(&record.key)?;
+            let is_missing = board == self.name && !self.settings.services.services.contains_key(service);
+            let port = Instance::parse(&record.value)?.port;
+            is_missing.then(|| format!("\n  solder service add {service} --port {port}"))
+        });
+        let commands: String = commands.collect();
+        if !commands.is_empty() {
+            errln!(
+                "This board had services that are not in its config file. To add them again, run these \
+                 commands and include each service's health check:{commands}"
+            );
+        }
     }
 }
 
-/// The names of the other boards in the snapshot's cluster.
-fn other_boards(outcome: &RestoreOutcome, contents: &SnapshotExtract) -> Vec<String> {
-    let members = contents.members.iter().filter(|(id, _)| ![NodeId(0), USERS_ROW].contains(id));
-    let names = members.filter_map(|(_, row)| MemberRow::decode(row).ok()).map(|row| row.name);
-    let mut names: Vec<String> = names.filter(|name| !name.is_empty() && *name != outcome.name).collect();
-    names.compact_sort();
-    names
+fn user_names(auth: &AuthState) -> Vec<String> {
+    auth.users.keys().cloned().collect()
 }
 
-/// Returns the commands that add this board's services again. Service checks are stored in a file in the data
-/// directory, not in the snapshot, so a board without that file has lost them.
-fn service_commands(outcome: &RestoreOutcome, saved: &SnapshotExtract, settings: &Settings) -> Vec<String> {
-    if outcome.has_services {
-        return Vec::new();
-    }
-    let own = saved.keys.values().filter_map(|record| {
-        let (service, board) = parse_key(&record.key)?;
-        let is_missing = board == outcome.name && !settings.services.services.contains_key(service);
-        let port = Instance::parse(&record.value)?.port;
-        is_missing.then(|| format!("  solder service add {service} --port {port}"))
-    });
-    own.collect()
+/// Formats the names that are not `excluded` as a sorted list. Returns `None` if there are none.
+fn list_except(names: Vec<String>, excluded: &[String]) -> Option<String> {
+    let names: BTreeSet<String> = names.into_iter().filter(|name| !excluded.contains(name)).collect();
+    (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
 }

@@ -144,8 +144,7 @@ fn convert(
     unit.stop()?;
     let dir = &settings.data_dir;
     let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
-    let are_current = true;
-    let tokens = tokens::select(choice, &all_tokens.unwrap_or_default(), are_current)?;
+    let tokens = tokens::select(choice, &all_tokens.unwrap_or_default())?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
         copy_dir(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };

@@ -6,9 +6,9 @@
 
 use std::path::{Path, PathBuf};
 
-use solder_base::types::{Bytes, ClusterId, MemberRow, hex};
+use solder_base::types::{Bytes, ClusterId, Index, hex};
 use solder_core::snapshot;
-use solder_node::member::{self, CaBackup};
+use solder_node::member::{self, CaBackup, ClusterSummary};
 
 use crate::{CliError, CliResult, print_line, support::systemd};
 
@@ -35,16 +35,18 @@ pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
 
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot. This compares member
 /// keys, because unrelated clusters can have the same cluster ID.
-pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> CliResult {
-    let Some(LocalCa { copy, member_key }) = local else { return Ok(()) };
-    let is_holder = |row: &[u8]| MemberRow::decode(row).is_ok_and(|row| row.key == *member_key);
-    if !snapshot::members(snapshot).map_err(CliError::other)?.iter().any(|(_, row)| is_holder(row)) {
+pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
+    let Some(LocalCa { mut copy, member_key }) = local else { return Ok(()) };
+    let cluster = read_cluster(snapshot, copy.cluster())?;
+    if !cluster.boards.iter().any(|board| board.key == member_key) {
         return Err(CliError::other(
             "the CA was not saved, because the data directory's key does not belong to a member of the \
              snapshot's cluster. Pass a member's data directory with --with-authority=DIR",
         ));
     }
+
     let path = path(snapshot);
+    copy.set_cluster_identity(cluster.identity());
     copy.write(&path).map_err(CliError::other)?;
     print_line(format!(
         "CA saved at {}. Keep this file secret: anyone with a copy can join the cluster",
@@ -52,8 +54,24 @@ pub(super) fn save(local: Option<&LocalCa>, snapshot: &Path) -> CliResult {
     ))
 }
 
-pub(crate) fn load(snapshot: &Path) -> CliResult<CaBackup> {
-    CaBackup::read(&path(snapshot)).map_err(CliError::other)
+/// Reads only the member rows of a snapshot, which are enough to identify its cluster.
+fn read_cluster(snapshot: &Path, id: ClusterId) -> CliResult<ClusterSummary> {
+    let rows = snapshot::members(snapshot).map_err(CliError::other)?;
+    Ok(ClusterSummary::new(id, Index::default(), &rows))
+}
+
+/// Reads the CA next to a snapshot of `cluster`. Fails if a backup of another cluster left it there.
+pub(crate) fn load(snapshot: &Path, cluster: &ClusterSummary) -> CliResult<CaBackup> {
+    let path = path(snapshot);
+    let copy = CaBackup::read(&path).map_err(CliError::other)?;
+    if !copy.belongs_to(cluster.id, &cluster.identity()) {
+        return Err(CliError::other(format!(
+            "{} contains the CA of another cluster. Use the CA file that was saved with the snapshot, or \
+             move this file away",
+            path.display()
+        )));
+    }
+    Ok(copy)
 }
 
 /// Prints the CA as part of a snapshot's status.
@@ -62,15 +80,13 @@ pub(super) fn print_status(snapshot: &Path, cluster: ClusterId) {
     if !path.exists() {
         return;
     }
-    match CaBackup::read(&path) {
-        Ok(copy) if copy.cluster() == cluster => {
-            errln!(
-                "{} contains the CA of the snapshot's cluster: SHA-256 {}",
-                path.display(),
-                hex(copy.ca_fingerprint())
-            );
-        }
-        Ok(copy) => errln!("{} contains the CA of another cluster, {}", path.display(), copy.cluster()),
-        Err(error) => errln!("{error}"),
+
+    match read_cluster(snapshot, cluster).and_then(|cluster| load(snapshot, &cluster)) {
+        Ok(copy) => errln!(
+            "{} contains the CA of the snapshot's cluster: SHA-256 {}",
+            path.display(),
+            hex(copy.ca_fingerprint())
+        ),
+        Err(error) => errln!("{}", error.reason()),
     }
 }

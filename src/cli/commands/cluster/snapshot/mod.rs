@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use ring::digest::{Context, SHA256};
 use solder_base::system::{create_private, rename_durably, with_suffix};
-use solder_base::types::{Bytes, is_private};
+use solder_base::types::{Bytes, ClusterId};
 use solder_client::rpc::SnapshotResponse;
 use solder_core::snapshot::{self, SnapshotScope};
 use solder_node::member::{self, InheritedTokens};
 use solder_server::{config, run::member_options};
 
+use super::restore::{access::Backup, next_steps::RestoreOutcome};
 use crate::{CliError, CliResult, Progress, Response, Session, Status, go, progress};
 
 /// A snapshot ends with the SHA-256 of all preceding bytes.
@@ -122,7 +123,7 @@ async fn save(args: SnapshotSaveArgs, session: &Session) -> CliResult {
         download(&file, ca_copy.as_ref().map(|local| local.copy.proof()), args.is_backup, session).await?;
     }
     outln!("Snapshot saved at {}", file.display());
-    ca_copy::save(ca_copy.as_ref(), &file)
+    ca_copy::save(ca_copy, &file)
 }
 
 fn restore(args: SnapshotRestoreArgs) -> CliResult {
@@ -135,24 +136,48 @@ fn restore(args: SnapshotRestoreArgs) -> CliResult {
         ("board", args.board),
     ]);
     // The settings that `serve` would use, including variables and a configuration file.
-    let options = member_options(&config::load(&flags).map_err(CliError::other)?);
-    let copy = args.with_authority.then(|| ca_copy::load(&args.file)).transpose()?;
+    let settings = config::load(&flags).map_err(CliError::other)?;
+    let options = member_options(&settings);
+
+    let backup = Backup::read(&args.file, args.skip_hash_check)?;
+    let copy = args.with_authority.then(|| ca_copy::load(&args.file, &backup.cluster)).transpose()?;
+
+    // Without the CA, tokens are deleted, because the new cluster may get the ID of their issuer. With
+    // the CA, they stay valid for one restore as they are. Rewriting them takes a revision.
+    let tokens = if copy.is_some() { backup.tokens.clone() } else { InheritedTokens::default() };
+    let rewrites_tokens = copy.is_none() || backup.cluster.restored_from != ClusterId(0);
+    let undecided_tokens = if tokens.token_names().is_empty() { backup.token_names() } else { Vec::new() };
+
     let restore_config = member::RestoreConfig {
         ca: copy.as_ref(),
+        inherited: rewrites_tokens.then_some(&tokens),
+        undecided_tokens: &undecided_tokens,
         bump_revision: args.bump_revision,
         mark_compacted: args.mark_compacted,
         skip_hash_check: args.skip_hash_check,
         ..member::RestoreConfig::default()
     };
-    let restored = progress::during("restoring", || member::restore(&args.file, &options, restore_config))
-        .map_err(CliError::other)?;
+    let restored = progress::during("restoring", || {
+        member::restore(&args.file, &backup.cluster, &options, restore_config)
+    })
+    .map_err(CliError::other)?;
     let directory = options.data_dir.display();
     outln!("restored the snapshot to {directory}, at revision {}", restored.revision.0);
-    warn_about_credentials(&args.file, copy.is_some());
+
+    let outcome = RestoreOutcome {
+        backup: &backup,
+        settings: &settings,
+        replaced: None,
+        name: options.name.clone(),
+        auth: backup.cluster.auth.clone(),
+        tokens,
+        kept_ca: copy.is_some(),
+        has_services: false,
+    };
+    outcome.print_next_steps();
     if copy.is_none() && ca_copy::path(&args.file).exists() {
         errln!(
-            "{} was not used, so the new cluster has a new CA and rejects the old cluster's boards and \
-             URLs. To keep the old CA, restore with --with-authority",
+            "{} was not used. To keep the old CA, restore with --with-authority",
             ca_copy::path(&args.file).display()
         );
     }
@@ -208,27 +233,4 @@ async fn receive(
         return Err("the snapshot is corrupt or incomplete (checksum mismatch). Try again".into());
     }
     output.flush().and_then(|()| output.get_ref().sync_all()).map_err(unwritable)
-}
-
-/// Lists the credentials that the restore makes valid again, even if they were revoked after the backup. These are the
-/// users and, if `has_ca`, the access tokens and invitations.
-fn warn_about_credentials(file: &Path, has_ca: bool) {
-    // The snapshot was just read, but this can still fail if it was restored with `--skip-hash-check`.
-    let Ok(contents) = snapshot::extract(file, is_private) else { return };
-    let tokens = if has_ca { InheritedTokens::from_snapshot(&contents) } else { InheritedTokens::default() };
-    let kinds = [
-        ("access tokens", tokens.token_names(), "solder access revoke NAME"),
-        ("invitations", tokens.invitations(), "solder invite remove ID"),
-        ("users", member::snapshot_users(&contents.members), "solder user delete NAME"),
-    ];
-    let valid = kinds.into_iter().filter(|(_, names, _)| !names.is_empty());
-    let lines: Vec<String> =
-        valid.map(|(kind, names, how)| format!("  {kind}: {}   (`{how}`)", names.join(", "))).collect();
-    if !lines.is_empty() {
-        errln!(
-            "These credentials from the backup are valid again. Remove any that you revoked or deleted \
-             after the backup:\n{}",
-            lines.join("\n")
-        );
-    }
 }

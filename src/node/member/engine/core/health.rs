@@ -1,8 +1,8 @@
 //! Decides whether this member's data is up to date, and collects its conditions (problems reported to operators).
 //!
-//! Three detectors live here: a stalled follower, a slow disk, and a cluster that `solder recover` has split. Recovery
-//! turns one board into a new cluster. The old cluster sees that board as a *departed member*, and the new cluster sees
-//! the old boards as *former peers*.
+//! Three detectors live here: a stalled follower, a slow disk, and a split cluster. A recovery or a
+//! restore turns one board into a new cluster. The old cluster sees that board as a *departed
+//! member*, and the new cluster sees the old boards as *former peers*.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -32,6 +32,16 @@ const SLOW_DISK_TTL: Duration = Duration::from_secs(600);
 const FORMER_PEER_TTL: Duration = Duration::from_secs(15);
 const FORMER_PEERS_MAX: usize = 16;
 
+/// How a member has left for a new cluster.
+#[derive(Clone, Copy, derive_more::Display)]
+pub(super) enum Departure {
+    #[display("recovered")]
+    Recovered,
+    /// A restored board cannot prove who it was, so it counts only while it keeps responding.
+    #[display("restored")]
+    Restored { seen_at: Instant },
+}
+
 #[derive(Default)]
 pub(crate) struct Health {
     /// Conditions that other components have reported, by code.
@@ -43,8 +53,8 @@ pub(crate) struct Health {
     /// Rises with each slow sync and falls with each fast one. See `SLOW_SCORE`.
     slow_score: u32,
     last_slow_sync: Option<(Instant, Duration)>,
-    /// A member that has been recovered into another cluster.
-    pub(super) departed_member: Option<NodeId>,
+    /// A member that has been recovered or restored into another cluster.
+    pub(super) departed_member: Option<(NodeId, Departure)>,
     /// Boards of the cluster that this one was recovered from: when each last connected, and whether it had a leader.
     former_peers: VecMap<IpAddr, (Instant, bool)>,
     pub(super) notices: Notices,
@@ -76,7 +86,7 @@ impl Health {
             "run `solder invite` here, then `sudo solder join --fresh` on each board of the old cluster";
         Some(if *has_leader {
             let details = format!(
-                "the cluster is split. The old cluster is running again at {address}, and both sides accept writes"
+                "the cluster is split. The old cluster is running at {address}, and both sides accept writes"
             );
             conditions::CLUSTER_SPLIT.with(details, format!("to keep this side's data, {fix}"))
         } else {
@@ -118,10 +128,16 @@ impl Core {
         let timeout = scaled_timeout(STALLED_AFTER);
         health.is_stalled = health.last_progress.is_some_and(|(_, since)| is_due(Some(since), timeout, now));
         health.former_peers.retain(|_, (at, _)| !is_due(Some(*at), FORMER_PEER_TTL, now));
+
+        if let Some((_, Departure::Restored { seen_at })) = health.departed_member
+            && is_due(Some(seen_at), FORMER_PEER_TTL, now)
+        {
+            health.departed_member = None;
+        }
     }
 
-    pub(super) fn record_departure(&mut self, id: NodeId) {
-        if self.health.departed_member.replace(id).is_none() {
+    pub(super) fn record_departure(&mut self, id: NodeId, departure: Departure) {
+        if self.health.departed_member.replace((id, departure)).is_none() {
             self.departure_condition().iter().for_each(|condition| log::error!("{condition}"));
         }
     }
@@ -139,9 +155,10 @@ impl Core {
         }
     }
 
-    /// Reports that a member of this cluster was recovered into a new one.
+    /// Reports that a member of this cluster was recovered or restored into a new one.
     pub(crate) fn departure_condition(&self) -> Option<Condition> {
-        let id = self.health.departed_member.filter(|id| self.membership().contains(*id))?;
+        let (id, departure) =
+            self.health.departed_member.filter(|(id, _)| self.membership().contains(*id))?;
         let name = self.display_name(id);
         let rejoin = if self.member_table.uses_board_keys() {
             format!(
@@ -154,12 +171,12 @@ impl Core {
         };
         Some(if self.leader().is_none() {
             let details = format!(
-                "{NO_LEADER}: this cluster was replaced. {name} was recovered, and continues without this board"
+                "{NO_LEADER}: this cluster was replaced. {name} was {departure}, and continues without this board"
             );
             conditions::CLUSTER_REPLACED.with(details, rejoin)
         } else {
             let details = format!(
-                "the cluster is split. {name} was recovered into a new cluster, and both sides accept writes"
+                "the cluster is split. {name} was {departure} into a new cluster, and both sides accept writes"
             );
             let fix = format!(
                 "to keep the data of {name}, {rejoin}. To keep this side's data, run `solder member remove {name}`, and let {name} join again"

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use solder_base::types::{NodeId, Revision};
 use solder_core::replica::{Event, PeerMessage, PeerResponse};
 
-use super::Core;
+use super::{Core, health::Departure};
 use crate::member::engine::event_loop::FatalError;
 use crate::peer::{MemberList, PeerEvent, PeerRejection, PeerTable, PeerUrl};
 
@@ -38,7 +38,7 @@ impl Core {
                 PeerEvent::MemoryReport { by, memory } => self.step(Event::Handshake { by, memory }),
                 PeerEvent::Connected(id) => {
                     self.peers.exited.remove(&id);
-                    self.health.departed_member.take_if(|left| *left == id);
+                    self.health.departed_member.take_if(|(left, _)| *left == id);
                     self.step(Event::PeerConnected(id));
                 }
                 PeerEvent::Disconnected(id) => {
@@ -54,7 +54,10 @@ impl Core {
                 PeerEvent::IncarnationMismatch { by, has_leader } => {
                     self.on_identity_dispute(by, has_leader)?
                 }
-                PeerEvent::LeftCluster(id) => self.record_departure(id),
+                PeerEvent::LeftCluster(id) => self.record_departure(id, Departure::Recovered),
+                PeerEvent::Restored(id) => {
+                    self.record_departure(id, Departure::Restored { seen_at: Instant::now() })
+                }
                 PeerEvent::FormerPeer { address, has_leader } => self.record_former_peer(address, has_leader),
             }
         }

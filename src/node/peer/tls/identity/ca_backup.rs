@@ -5,6 +5,7 @@
 //!
 //!   # Keep this file secret: anyone who has it can admit boards to the cluster.
 //!   cluster: 8e9e05c52164694d
+//!   identity: 5be0cd19137e2179 ..  the cluster's random numbers; absent before version 0.3
 //!   -----BEGIN CERTIFICATE-----    ca.crt
 //!   -----BEGIN PRIVATE KEY-----    ca.key
 //!   -----BEGIN CERTIFICATE-----    https-ca.crt, if there is one; version 0.1 reads only the first two
@@ -15,7 +16,7 @@
 //! belongs to. The CA is not in the snapshot itself, because a snapshot holds only the store, which every member has,
 //! including learners.
 
-use std::{fs, io, path::Path};
+use std::{collections::BTreeSet, fs, io, path::Path};
 
 use rcgen::KeyPair;
 use ring::hmac;
@@ -29,10 +30,13 @@ use super::{CA_CERTIFICATE, CA_KEY, HttpsAuthority, TlsIdentity, check_ca_key, f
 const HEADER: &str = "# Keep this file secret: anyone who has it can admit boards to the cluster.";
 
 const CLUSTER_PREFIX: &str = "cluster: ";
+const IDENTITY_PREFIX: &str = "identity: ";
 
 /// A backup of a cluster's CA certificates and keys.
 pub struct CaBackup {
     cluster: ClusterId,
+    /// Empty if unknown.
+    cluster_identity: BTreeSet<u64>,
     ca: CertificateDer<'static>,
     key: KeyPair,
     https: Option<HttpsAuthority>,
@@ -44,7 +48,9 @@ impl CaBackup {
     pub fn from_key_dir(dir: &Path, cluster: ClusterId) -> Result<(CaBackup, Bytes), String> {
         let identity = TlsIdentity::open(dir)?.filter(TlsIdentity::has_ca_key);
         match identity.map(|identity| (identity.key_hash(), identity.ca, identity.ca_key, identity.https)) {
-            Some((hash, Some(ca), Some(key), https)) => Ok((CaBackup { cluster, ca, key, https }, hash)),
+            Some((hash, Some(ca), Some(key), https)) => {
+                Ok((CaBackup { cluster, cluster_identity: BTreeSet::new(), ca, key, https }, hash))
+            }
             _ => Err(format!(
                 "{} has no CA key. Only the voters of a cluster that boards join by URL have the key",
                 dir.display()
@@ -70,6 +76,14 @@ impl CaBackup {
         let id = text.lines().find_map(|line| line.strip_prefix(CLUSTER_PREFIX));
         let id = id.and_then(|id| u64::from_str_radix(id.trim(), 16).ok());
         let cluster = ClusterId(id.ok_or("the cluster ID is missing")?);
+
+        let numbers = text.lines().find_map(|line| line.strip_prefix(IDENTITY_PREFIX)).unwrap_or_default();
+        let cluster_identity = numbers
+            .split_whitespace()
+            .map(|number| u64::from_str_radix(number, 16))
+            .collect::<Result<_, _>>()
+            .map_err(|error| format!("invalid cluster identity: {error}"))?;
+
         let ca =
             CertificateDer::from_pem_slice(bytes).map_err(|error| format!("invalid certificate: {error}"))?;
         let key = parse_key(PrivatePkcs8KeyDer::from_pem_slice(bytes));
@@ -81,14 +95,18 @@ impl CaBackup {
             let key = parse_key(key).map_err(|error| format!("invalid HTTPS CA key: {error}"))?;
             check_ca_key(&ca, &key).map(|()| HttpsAuthority { ca, key: Some(key) })
         });
-        Ok(CaBackup { cluster, ca, key, https: https.transpose()? })
+        Ok(CaBackup { cluster, cluster_identity, ca, key, https: https.transpose()? })
     }
 
     /// Writes the file atomically and durably, readable for this user alone.
     pub fn write(&self, path: &Path) -> Result<(), String> {
         let encode =
             |ca: &[u8], key: &KeyPair| pem("CERTIFICATE", ca) + &pem("PRIVATE KEY", key.serialized_der());
-        let mut text = format!("{HEADER}\n{CLUSTER_PREFIX}{}\n{}", self.cluster, encode(&self.ca, &self.key));
+        let numbers: Vec<String> = self.cluster_identity.iter().map(|number| format!("{number:x}")).collect();
+
+        let mut text = format!("{HEADER}\n{CLUSTER_PREFIX}{}\n", self.cluster);
+        text += &format!("{IDENTITY_PREFIX}{}\n", numbers.join(" "));
+        text += &encode(&self.ca, &self.key);
         if let Some(HttpsAuthority { ca, key: Some(key) }) = &self.https {
             text += &encode(ca, key);
         }
@@ -104,6 +122,17 @@ impl CaBackup {
     /// The cluster of this CA.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
+    }
+
+    /// Records the random numbers that tell this CA's cluster from other clusters with the same ID.
+    pub fn set_cluster_identity(&mut self, identity: BTreeSet<u64>) {
+        self.cluster_identity = identity;
+    }
+
+    /// Whether this is the CA of the cluster with this ID and identity.
+    pub fn belongs_to(&self, cluster: ClusterId, identity: &BTreeSet<u64>) -> bool {
+        let is_unknown = self.cluster_identity.is_empty() || identity.is_empty();
+        self.cluster == cluster && (is_unknown || !self.cluster_identity.is_disjoint(identity))
     }
 
     /// SHA-256 of the CA certificate, as in invitation URLs.
