@@ -30,7 +30,7 @@ use self::commands::edge::gpio::{fail_safe, run_device};
 pub use self::commands::keys::txn::parse as parse_txn;
 // The other modules import the most common of these items from here, as in `use crate::{Output, Session, go}`.
 use self::commands::cluster::{discovery, join, login, restore, snapshot};
-use self::commands::server::{check_config, serve, wal};
+use self::commands::server::{check_config, copy_config, serve, wal};
 use self::commands::{client, tools::demo};
 use self::output::print::{Format, Response};
 use self::output::{Output, go, help, print_line, progress, progress::Progress};
@@ -86,6 +86,11 @@ enum Command {
     ///
     /// Also shows where each value comes from.
     CheckConfig(config::Flags),
+    /// Save the configuration that the service starts with
+    ///
+    /// The systemd service runs this command as root before each start. Device programs and 'solder fail-safe' use the
+    /// copy, so that editing the config file cannot keep an output on.
+    CopyConfig(copy_config::CopyConfigArgs),
     /// Run the program configured for a device on this board
     ///
     /// The systemd service calls this command. Run it yourself to debug a device's program.
@@ -171,7 +176,7 @@ fn hide_global_flags(command: clap::Command) -> clap::Command {
     let globals = command.get_arguments().filter(|argument| argument.is_global_set());
     let hidden: Vec<clap::Arg> = globals.map(|argument| argument.clone().hide(true)).collect();
     let hide = |command: clap::Command| command.args(&hidden);
-    let setup = ["serve", "join", "restore", "recover", "login", "logout", "check-config"];
+    let setup = ["serve", "join", "restore", "recover", "login", "logout", "check-config", "copy-config"];
     let tools = ["demo", "wal", "completion", "man"];
     let devices = ["run-device", "fail-safe"].into_iter().filter(|_| cfg!(feature = "gpio"));
     let names = setup.into_iter().chain(tools).chain(devices);
@@ -193,6 +198,7 @@ fn run(args: Cli) -> CliResult {
         Command::Recover(args) => restore::recover::run(&args),
         Command::Login(login_args) => login::run(login_args, &args.globals),
         Command::Logout => login::logout(),
+        Command::CopyConfig(args) => copy_config::run(&args).map_err(CliError::daemon),
         Command::CheckConfig(flags) => check_config::run(&flags).map_err(CliError::daemon),
         #[cfg(feature = "gpio")]
         Command::RunDevice(args) => run_device::run(&args),

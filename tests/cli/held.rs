@@ -34,7 +34,7 @@ fn a_refused_board_waits_and_says_what_to_do() {
     let told = loop {
         let length = socket.recv(&mut buffer).expect("a message");
         let told = String::from_utf8_lossy(&buffer[..length]).into_owned();
-        if told.starts_with("READY=1\n") {
+        if told.starts_with("READY=1\n") && !told.contains("STATUS=waiting to join") {
             break told;
         }
     };

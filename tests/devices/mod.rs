@@ -4,6 +4,7 @@ mod alerts;
 mod automations;
 mod commands;
 mod costs;
+mod exits;
 mod mqtt;
 mod pigpio;
 mod recipes;

@@ -35,8 +35,8 @@ fn a_waiting_board_tells_clients_and_the_service_manager() {
     assert_eq!(hear(), "EXTEND_TIMEOUT_USEC=600000000\n", "before anything else");
     for _ in 0..2 {
         let said = hear();
-        let (time, status) = said.split_once('\n').expect("two lines");
-        assert_eq!(time, "EXTEND_TIMEOUT_USEC=600000000", "{said}");
+        let (state, status) = said.split_once('\n').expect("two lines");
+        assert_eq!(state, "READY=1", "the boot must not wait for the cluster: {said}");
         assert!(status.starts_with("STATUS=waiting to join the cluster: "), "{said}");
         assert!(status.contains("10.77.0.1:2380"), "{said}");
     }
@@ -59,5 +59,5 @@ fn a_waiting_board_tells_clients_and_the_service_manager() {
     site.boards[0].launch();
     site.wait_until_serving(1);
     is_one_cluster(&site, &site.all(), voters_of(2, VOTERS_MAX), &book);
-    while !hear().starts_with("READY=1\n") {}
+    while !hear().starts_with("READY=1\nSTATUS=serving clients") {}
 }

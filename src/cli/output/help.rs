@@ -18,7 +18,7 @@ pub(crate) const GET_STARTED: &str = "Get started:
 /// Every command must be in one of these groups, or the help omits its heading.
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Run a board", &["status", "serve", "join", "restore", "recover", "check-config", "discovery", "demo"]),
-    ("Devices and services", &["gpio", "service", "run-device", "fail-safe"]),
+    ("Devices and services", &["gpio", "service", "run-device", "fail-safe", "copy-config"]),
     ("Keys", &["get", "put", "del", "ls", "txn", "watch", "lease"]),
     ("Built on keys", &["lock", "elect", "render", "queue", "mirror"]),
     ("Cluster", &["invite", "member", "endpoint", "check", "cluster", "alarm", "move-leader"]),

@@ -49,6 +49,7 @@ type ReplySender = Sender<Result<CommandReply, CommandError>>;
 /// Runs until it is dropped. Outputs keep their levels until then.
 pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, requests: AgentInbox) {
     let mut agent = DeviceAgent::start(cluster, settings, data_dir).await;
+    requests.has_started.set(true);
     loop {
         agent.run_controller();
         agent.notify(&requests);
@@ -108,6 +109,8 @@ impl DeviceAgent {
         let files = StateFiles::new(&data_dir, &cluster.id().to_string());
         let (reader, names) = (files.clone(), plan.names);
         let ((local, durable), sensors) = unblock(move || {
+            // From now on, a crash can leave outputs on.
+            reader.mark_stopped(false);
             history::rename(&data_dir, &names);
             (reader.read(&names), sensor_names())
         })

@@ -1,4 +1,4 @@
-//! Drives outputs to their safe level after the server has died. The systemd unit runs this as `ExecStopPost`.
+//! Drives outputs to their safe level while no agent controls them, for example after a crash.
 //!
 //! An output's safe level is its `failsafe` level, or else "off". The server records the state of its outputs in the
 //! file `devices.live`, and marks that file as safe when it stops cleanly. In that case nothing is driven. Otherwise an
@@ -8,47 +8,84 @@
 //! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`. The exception is an output with
 //!    `run-at-startup = false` that is recorded at its safe level already.
 //!
-//! All other outputs are left alone. If the file is missing, only rule 2 can apply.
+//! All other outputs are left alone. After a power cut the file is missing, and a [`Marker`] tells
+//! whether rule 1 applies.
 
-use std::{path::Path, thread};
+use std::{collections::BTreeMap, path::Path, thread, time::Duration};
 
-use solder_base::collections::VecMap;
 use solder_control::device::Level;
 
 use super::settings::{DeviceConfig, DeviceSettings, HardwareKind};
-use super::{hardware::Hardware, state_files::StateFiles};
+use super::{hardware::Hardware, markers::Marker, state_files::StateFiles};
 use crate::programs::ProgramRunner;
 
-/// Returns each output that was driven, with its new level or the error. Blocks until all programs have ended.
-pub fn drive_to_safe_levels(
-    settings: &DeviceSettings,
-    data_dir: &Path,
-) -> Vec<(String, Result<Level, String>)> {
-    // `read_live` does not check which member wrote the file.
-    let any_member = "";
-    let recorded = StateFiles::new(data_dir, any_member).read_live().unwrap_or_default();
-    if recorded.is_safe {
-        return Vec::new();
+/// It does not matter here which member has written the state files.
+const ANY_MEMBER: &str = "";
+
+/// A removed program that hangs must not use up the 90 s in which the service has to start.
+const RETIRE_TIME_LIMIT: Duration = Duration::from_secs(45);
+
+/// Each output that was driven, with its new level or the error.
+type Results = Vec<(String, Result<Level, String>)>;
+
+/// Blocks until all programs have ended. After a success, further calls drive nothing until a server
+/// has controlled the outputs again.
+pub fn drive_to_safe_levels(settings: &DeviceSettings, data_dir: &Path) -> Results {
+    let results = drive_all(settings, &unsafe_outputs(settings, data_dir));
+    if !results.is_empty() && results.iter().all(|(_, result)| result.is_ok()) {
+        StateFiles::new(data_dir, ANY_MEMBER).mark_safe();
     }
-    let must_drive = |(name, device): &(&String, &DeviceConfig)| {
-        let saved = recorded.outputs.get(*name);
-        let is_timed = saved.is_some_and(|saved| saved.timed);
+    results
+}
+
+/// Like `drive_to_safe_levels`, but only for programs that `new` no longer has, and writes no file.
+/// Lines need no such step: a power cut resets them, and they may have been rewired since.
+pub fn retire_programs(old: &DeviceSettings, new: Option<&DeviceSettings>, data_dir: &Path) -> Results {
+    let mut retired = BTreeMap::new();
+    for (name, mut device) in unsafe_outputs(old, data_dir) {
+        let successor = new.and_then(|new| new.devices.get(&name));
+        if successor.is_some_and(|successor| successor.kind == device.kind) {
+            continue;
+        }
+
+        if let HardwareKind::Program(program) = &mut device.kind {
+            program.time_limit = program.time_limit.min(RETIRE_TIME_LIMIT);
+            retired.insert(name, device);
+        }
+    }
+    drive_all(old, &retired)
+}
+
+/// Applies the rules at the top of this file.
+fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String, DeviceConfig> {
+    let recorded = StateFiles::new(data_dir, ANY_MEMBER).read_live().unwrap_or_default();
+    if recorded.is_safe {
+        return BTreeMap::new();
+    }
+
+    // A recorded output that the config does not name is a *free line*: a GPIO line that a command
+    // has made an output. It has the default rules.
+    let free_lines = recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
+    let mut devices = BTreeMap::from_iter(free_lines);
+    devices.extend(settings.devices.clone());
+
+    devices.retain(|name, device| {
+        let saved = recorded.outputs.get(name);
+        let is_timed = saved.map_or_else(|| Marker::timed(data_dir, name).is_set(), |saved| saved.timed);
         let is_at_safe_level = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
         let is_exempt = !device.rules.runs_at_startup && is_at_safe_level;
-        is_timed || (device.rules.needs_supervision() && !is_exempt)
-    };
-    // A recorded output that the config does not name is a *free line*: a GPIO line that a command has made an output.
-    // It has the default rules. The config comes second, so it replaces the entries of the same name.
-    let free_lines = recorded.outputs.keys().map(|name| (name.clone(), DeviceConfig::free_line(name, None)));
-    let devices: VecMap<String, DeviceConfig> = free_lines.chain(settings.devices.clone()).collect();
-    let outputs = devices.iter().filter(|(_, device)| device.is_output()).filter(must_drive);
-    // One thread each, so that a program that hangs delays no other output.
+        device.is_output() && (is_timed || (device.rules.needs_supervision() && !is_exempt))
+    });
+    devices
+}
+
+/// Uses one thread for each output, so that a program that hangs delays no other output.
+fn drive_all(settings: &DeviceSettings, outputs: &BTreeMap<String, DeviceConfig>) -> Results {
     thread::scope(|scope| {
-        let start = |(name, device): (&String, &DeviceConfig)| {
-            let (name, device) = (name.clone(), device.clone());
-            scope.spawn(move || (name.clone(), drive(settings, &name, &device)))
-        };
-        let threads: Vec<_> = outputs.map(start).collect();
+        let threads: Vec<_> = outputs
+            .iter()
+            .map(|(name, device)| scope.spawn(move || (name.clone(), drive(settings, name, device))))
+            .collect();
         threads.into_iter().map(|thread| thread.join().expect("a panic aborts the process")).collect()
     })
 }

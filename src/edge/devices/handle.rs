@@ -131,19 +131,29 @@ pub struct ReportStats {
 pub struct AgentInbox {
     pub(super) receiver: Receiver<AgentRequest>,
     pub(super) reported: Rc<Cell<ReportStats>>,
+    pub(super) has_started: Rc<Cell<bool>>,
 }
 
 #[derive(Clone)]
 pub struct AgentHandle {
     requests: Sender<AgentRequest>,
     report_stats: Rc<Cell<ReportStats>>,
+    has_started: Rc<Cell<bool>>,
 }
 
 impl AgentHandle {
     pub fn new(bytes_per_day: u64) -> (AgentHandle, AgentInbox) {
         let (requests, receiver) = bounded(REQUESTS_MAX);
         let reported = Rc::new(Cell::new(ReportStats { bytes: 0, bytes_per_day }));
-        (AgentHandle { requests, report_stats: reported.clone() }, AgentInbox { receiver, reported })
+        let has_started = Rc::new(Cell::new(false));
+        let handle =
+            AgentHandle { requests, report_stats: reported.clone(), has_started: has_started.clone() };
+        (handle, AgentInbox { receiver, reported, has_started })
+    }
+
+    /// Until the agent has read the store, it drives no output and handles no request.
+    pub fn has_started(&self) -> bool {
+        self.has_started.get()
     }
 
     /// Executes a command for a device of this board, with or without a quorum. It succeeds once the hardware has the

@@ -21,6 +21,7 @@ mod history;
 mod key_migration;
 mod lines;
 mod locations;
+mod markers;
 mod names;
 mod pigpio_calls;
 mod pigpio_pwm;
@@ -34,13 +35,14 @@ pub use self::agent::run;
 pub use self::check::check_hardware;
 pub use self::cleanup::delete_published_keys;
 pub use self::command::{Command, IfOffline};
-pub use self::fail_safe::drive_to_safe_levels;
+pub use self::fail_safe::{drive_to_safe_levels, retire_programs};
 pub use self::handle::{
     AgentHandle, AgentInbox, CommandError, CommandReply, CommandSender, LevelMask, PinCall, PinError,
     ReportStats,
 };
 pub use self::hardware::{SensorConfig, SensorSource, sensor_names, unit_of_sensor};
 pub use self::history::{DeviceHistory, HistoryRecorder, Sample, StateChange, import_history};
+pub use self::markers::Marker;
 pub use self::names::{parse_device_name, parse_line_name, resolve_device, validate_name};
 pub use self::settings::{DeviceConfig, DeviceSettings, Drive, GpioBackend, HardwareKind, Pwm};
 pub use self::view::{Subscription, View};

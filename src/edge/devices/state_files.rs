@@ -16,14 +16,17 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::{env, os::unix::fs::OpenOptionsExt as _, sync::Once};
+use std::{env, sync::Once};
 
 use serde::{Deserialize, Serialize};
 use solder_base::collections::VecMap;
 use solder_base::system::write_atomic;
 use solder_control::device::controller::SavedOutputs;
 use solder_node::member::file;
+
+use super::markers::Marker;
 
 const DURABLE_FILE: &str = "devices.toml";
 const FORMAT_VERSION: u32 = 1;
@@ -43,7 +46,7 @@ struct DurableFile {
 pub(super) struct LiveFile {
     boot: String,
     member: String,
-    /// The server has stopped cleanly, and left all outputs safe.
+    /// The server has stopped, and all outputs that need it are at their safe level.
     pub(super) is_safe: bool,
     pub(super) outputs: SavedOutputs,
 }
@@ -105,7 +108,10 @@ impl StateFiles {
     /// Writes `all` to `devices.live`, and `durable` to `devices.toml` if it is given. An empty `durable` deletes that
     /// file. Only errors of `devices.toml` are returned.
     pub(super) fn write(&self, all: SavedOutputs, durable: Option<SavedOutputs>) -> Result<(), String> {
-        self.write_live(all, false);
+        let live = LiveFile { outputs: all, ..self.empty_live() };
+        self.write_live(&live, !live.outputs.is_empty());
+        self.mark_timed_outputs(&live.outputs);
+
         let Some(outputs) = durable else { return Ok(()) };
         let path = self.data_dir.join(DURABLE_FILE);
         let written = if outputs.is_empty() {
@@ -118,16 +124,39 @@ impl StateFiles {
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
+    /// Records whether the outputs are safe. If they are, `solder fail-safe` has nothing to do.
     pub(super) fn mark_stopped(&self, is_safe: bool) {
         if let Some(live) = self.read_live() {
-            self.write_live(live.outputs, is_safe);
+            self.write_live(&LiveFile { is_safe, ..live }, true);
         }
     }
 
-    fn write_live(&self, outputs: SavedOutputs, is_safe: bool) {
-        let is_needed = !outputs.is_empty();
-        let live = LiveFile { boot: self.boot.clone(), member: self.member.clone(), is_safe, outputs };
-        let line = serde_json::to_string(&live).expect("strings and numbers always serialize") + "\n";
+    /// Like `mark_stopped(true)`, but also works if no server has written the file since the boot.
+    pub(super) fn mark_safe(&self) {
+        // The server could not write to a file that `sudo solder fail-safe` has created.
+        let dir = self.live.parent().and_then(|dir| fs::metadata(dir).ok());
+        if dir.is_some_and(|dir| dir.uid() == rustix::process::geteuid().as_raw()) {
+            let live = self.read_live().unwrap_or_else(|| self.empty_live());
+            self.write_live(&LiveFile { is_safe: true, ..live }, true);
+        }
+    }
+
+    fn mark_timed_outputs(&self, outputs: &SavedOutputs) {
+        for (name, saved) in outputs.iter().filter(|(_, saved)| saved.timed || saved.level().is_on()) {
+            if let Err(error) = Marker::timed(&self.data_dir, name).set(saved.timed) {
+                static LOGGED: Once = Once::new();
+                LOGGED.call_once(|| log::warn!("cannot record whether {name} has a timer: {error}"));
+            }
+        }
+    }
+
+    fn empty_live(&self) -> LiveFile {
+        LiveFile { boot: self.boot.clone(), member: self.member.clone(), ..LiveFile::default() }
+    }
+
+    /// Creates the file only if it `is_needed`.
+    fn write_live(&self, live: &LiveFile, is_needed: bool) {
+        let line = serde_json::to_string(live).expect("strings and numbers always serialize") + "\n";
         // Truncating or renaming would make ext4 flush the file. Bytes after the first line are ignored.
         let file =
             OpenOptions::new().write(true).create(is_needed).truncate(false).mode(0o600).open(&self.live);

@@ -88,7 +88,7 @@ impl Key {
         }
     }
 
-    pub(super) fn find(name: &str) -> Option<&'static Key> {
+    pub fn find(name: &str) -> Option<&'static Key> {
         KEYS.iter().find(|key| key.names().any(|known| known.eq_ignore_ascii_case(name)))
     }
 }

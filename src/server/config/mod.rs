@@ -38,6 +38,7 @@ mod report;
 mod resolve;
 mod services;
 mod settings;
+mod sources;
 mod suggest;
 mod yaml;
 
@@ -48,6 +49,7 @@ pub use keys::{Handling, KEYS, Key, KeySpec};
 pub use profile::Profile;
 pub use quota::{DiskSpace, default_quota_bytes};
 pub use settings::{ClientTls, ResourceLimits, Settings};
+pub use sources::{ProgramSettings, Sources};
 
 /// Loads the settings of `solder serve` on this machine. An error is one line with the setting's source and the fix.
 pub fn load(flags: &Flags) -> Result<Settings, String> {

@@ -1,13 +1,14 @@
 //! Merges flags, environment variables, the config file and the board profile. The result is one unparsed value per
 //! key, with its source.
 
-use std::{fs, io::ErrorKind, path::PathBuf};
+use std::path::PathBuf;
 
 use solder_base::collections::VecMap;
 use solder_base::input;
 
 use super::file::{self, FileEntry, Section, TableKind};
 use super::keys::{KEYS, Key};
+use super::sources::{self, ConfigFile};
 use super::suggest::{nearest, suggestion};
 use super::{Flags, HostInfo, Profile};
 
@@ -78,15 +79,21 @@ pub(super) struct RawSettings {
 impl RawSettings {
     /// Reads and merges all sources. A source with higher precedence overrides the lower ones.
     pub(super) fn load(flags: &Flags, host: &HostInfo) -> Result<RawSettings, String> {
+        let mut raw = RawSettings::merge(flags, host, &sources::read_files(flags, host)?)?;
+        raw.add_profile(host)?;
+        Ok(raw)
+    }
+
+    /// Merges all sources except the board profile. Reads no file.
+    pub(super) fn merge(flags: &Flags, host: &HostInfo, files: &[ConfigFile]) -> Result<RawSettings, String> {
         let overrides = RawSettings::from_flags_and_env(flags, host);
         let warnings = variable_warnings(host);
         let mut raw =
             RawSettings { discovery_only: flags.discovery_only, warnings, ..RawSettings::default() };
-        if let Some(path) = config_file(&overrides, host)? {
-            raw.add_file(path)?;
+        for file in files {
+            raw.add_file(file)?;
         }
         raw.values.extend(overrides);
-        raw.add_profile(host)?;
         Ok(raw)
     }
 
@@ -111,15 +118,10 @@ impl RawSettings {
         overrides
     }
 
-    fn add_file(&mut self, path: PathBuf) -> Result<(), String> {
+    fn add_file(&mut self, ConfigFile { path, content }: &ConfigFile) -> Result<(), String> {
         let error = |message: String| format!("{}: {message}", path.display());
-        let file = fs::read(&path).map_err(|cause| {
-            let advice =
-                if cause.kind() == ErrorKind::PermissionDenied { ". Run this command with sudo" } else { "" };
-            error(format!("cannot read the config file: {cause}{advice}"))
-        })?;
         let (tables, settings): (Vec<FileEntry>, Vec<FileEntry>) =
-            file::parse_entries(&file).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
+            file::parse_entries(content).map_err(error)?.into_iter().partition(|entry| entry.table.is_some());
         for FileEntry { key: name, text, line, .. } in settings {
             let known = || KEYS.iter().flat_map(Key::names);
             let unknown = || format!("line {line}: unknown key `{name}`{}", suggestion(&name, known()));
@@ -130,12 +132,13 @@ impl RawSettings {
             let source = ValueSource::File { path: path.clone(), line };
             self.values.insert(key.name, RawValue::new(&text, source));
         }
-        (self.config_file, self.tables) = (path, tables);
+        self.config_file.clone_from(path);
+        self.tables = tables;
         Ok(())
     }
 
     /// Adds the profile's values for keys that were not set otherwise.
-    fn add_profile(&mut self, host: &HostInfo) -> Result<(), String> {
+    pub(super) fn add_profile(&mut self, host: &HostInfo) -> Result<(), String> {
         let Some(board) = self.values.get("board") else { return Ok(()) };
         let found = Profile::find(&board.text, host);
         self.profile = found.map_err(|error| format!("{}: {error}", board.source.error_prefix("board")))?;
@@ -178,15 +181,16 @@ impl RawSettings {
     }
 }
 
-/// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, if there is one.
-fn config_file(overrides: &VecMap<&str, RawValue>, host: &HostInfo) -> Result<Option<PathBuf>, String> {
+/// The file from the flag or variable; else the one in systemd's ConfigurationDirectory, which may not exist.
+pub(super) fn config_path(flags: &Flags, host: &HostInfo) -> Result<Option<PathBuf>, String> {
+    let overrides = RawSettings::from_flags_and_env(flags, host);
     if let Some(RawValue { text, source, .. }) = overrides.get("config-file") {
         let path = if text.is_empty() { Err("empty".to_owned()) } else { host.resolve_path(text) };
         return path.map(Some).map_err(|error| format!("{}: {error}", source.error_prefix("config-file")));
     }
     let directory = host.environment.get("CONFIGURATION_DIRECTORY");
     let directory = directory.and_then(|list| list.split(':').next()).filter(|first| !first.is_empty());
-    Ok(directory.map(|first| PathBuf::from(first).join("solder.toml")).filter(|path| path.exists()))
+    Ok(directory.map(|first| PathBuf::from(first).join("solder.toml")))
 }
 
 /// Warns about `SOLDER_` variables that look misspelled. This is not an error, because other programs may use them.

@@ -22,7 +22,7 @@ use solder_node::{member::join::JoinUrl, peer::TlsFiles};
 use super::quota::{QUOTA_DEFAULT_BYTES, default_quota_bytes, map_bytes_max};
 use super::raw::{RawSettings, ValueSource};
 use super::reader::{SettingsReader, SettingsReport, parse_bool, url_strings};
-use super::{ClientTls, HostInfo, ResourceLimits, Settings, compat};
+use super::{ClientTls, HostInfo, ProgramSettings, ResourceLimits, Settings, compat};
 use super::{file::TableKind, keys::Handling};
 
 /// etcd's default.
@@ -140,7 +140,7 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         board: profile_name(reader),
         card_endurance_bytes: super::endurance::settings(reader)?,
         services,
-        on_alert: reader.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))?,
+        on_alert: on_alert(reader)?,
         #[cfg(feature = "gpio")]
         devices: super::devices::settings(reader)?,
         #[cfg(feature = "gpio")]
@@ -153,6 +153,27 @@ pub(super) fn settings(raw: &RawSettings, host: &HostInfo) -> Result<(Settings, 
         data_dir,
     };
     Ok((settings, std::mem::take(&mut reader.report)))
+}
+
+/// Like `settings`, but resolves only the settings for programs and outputs.
+pub(super) fn program_settings(raw: &RawSettings, host: &HostInfo) -> Result<ProgramSettings, String> {
+    let reader = &mut SettingsReader { raw, host, report: SettingsReport::new(), warnings: Vec::new() };
+    let (name, _) = name(reader)?;
+    let data_dir = data_dir(reader, &name)?;
+    let joins_by_url = reader.is_explicit("discovery");
+
+    Ok(ProgramSettings {
+        data_dir: compat::legacy_dir(reader, &name, &data_dir).unwrap_or(data_dir),
+        name,
+        services: super::services::settings(reader, joins_by_url)?,
+        on_alert: on_alert(reader)?,
+        #[cfg(feature = "gpio")]
+        devices: super::devices::settings(reader)?,
+    })
+}
+
+fn on_alert(reader: &mut SettingsReader<'_>) -> Result<Option<Program>, String> {
+    reader.optional("on-alert", |text| Program::parse(text, alert::TIME_LIMIT))
 }
 
 /// Refuses settings that Solder does not support, and warns about each that it does not need.

@@ -5,8 +5,8 @@
 use std::net::TcpListener;
 
 use smol::Task;
-use solder_base::signal::SpawnBoxed as _;
-use solder_edge::devices::{self, AgentHandle, HistoryRecorder, View};
+use solder_base::signal::{SpawnBoxed as _, unblock};
+use solder_edge::devices::{self, AgentHandle, HistoryRecorder, Marker, View};
 use solder_edge::mqtt;
 use solder_edge::pigpio::{self, PinBackend, RemoteBoard};
 use solder_node::member::{Cluster, Member};
@@ -18,6 +18,38 @@ use crate::{api::Api, config::Settings};
 /// commands or wires to lose, so it does not count.
 pub(super) fn has_devices(settings: &Settings) -> bool {
     settings.devices.as_ref().is_some_and(|local| local.allows_free_lines || !local.devices.is_empty())
+}
+
+/// Drives the outputs that may have been left on to their safe level. The agent must not be running.
+/// Returns false if an output has failed.
+pub(super) async fn make_outputs_safe(settings: &Settings) -> bool {
+    let Some(local) = settings.devices.clone() else { return true };
+    let data_dir = settings.data_dir.clone();
+    let results = unblock(move || devices::drive_to_safe_levels(&local, &data_dir)).await;
+
+    for (name, result) in &results {
+        match result {
+            Ok(level) => log::info!("{name} is at its safe level: {level}"),
+            Err(error) => log::error!("cannot drive {name} to its safe level: {error}"),
+        }
+    }
+    results.iter().all(|(_, result)| result.is_ok())
+}
+
+/// Returns true if this board has devices, and its cluster has removed or rejected it.
+pub(super) fn was_rejected(member: &Member, settings: &Settings) -> bool {
+    has_devices(settings)
+        && (member.membership().was_removed(member.id()) || Marker::rejected(&settings.data_dir).is_set())
+}
+
+/// Records for later starts whether the cluster has rejected this board.
+pub(super) async fn set_rejected(settings: &Settings, is_rejected: bool) {
+    let marker = Marker::rejected(&settings.data_dir);
+    if has_devices(settings)
+        && let Err(error) = unblock(move || marker.set(is_rejected)).await
+    {
+        log::warn!("cannot record whether this board's outputs may resume at the next start: {error}");
+    }
 }
 
 /// The sockets and tasks that serve devices. Dropping this cancels the tasks.
@@ -80,10 +112,15 @@ impl DeviceTasks {
     }
 
     /// Drives the outputs that need it to their safe level, and saves the history.
-    pub(super) async fn stop(&self) {
-        if let Some(agent) = &self.agent {
+    pub(super) async fn stop(&mut self, settings: &Settings) {
+        let Some(agent) = &self.agent else { return };
+        if agent.has_started() {
             agent.stop().await;
             self.history.flush().await;
+        } else {
+            // The agent is still waiting for the store, which may have failed.
+            self.tasks.clear();
+            make_outputs_safe(settings).await;
         }
     }
 }

@@ -5,7 +5,7 @@
 //!            --> startup   (a board without data bootstraps or joins)
 //!            --> member    (locks the data directory, reads the WAL and the database)
 //!            --> serving   (the listeners are served on the main thread with the member's engine)
-//!   SIGTERM  --> listeners close, requests in flight finish --> the member flushes --> exit
+//!            --> shutdown  (after a stop signal or a fatal error)
 //! ```
 //!
 //! This module only connects the parts. The decisions are made in `config`, `member` and `api`.
@@ -14,6 +14,7 @@
 //! warnings and readiness.
 
 mod addresses;
+mod admission;
 mod bootstrap;
 #[cfg_attr(not(feature = "gpio"), path = "no_devices.rs")]
 mod devices;
@@ -24,7 +25,8 @@ pub mod notify;
 mod options;
 mod resources;
 mod services;
-mod signals;
+mod shutdown;
+pub mod signals;
 mod startup;
 mod storage;
 mod stray_data_dir;
@@ -39,9 +41,9 @@ use async_io::Timer;
 use futures_lite::future;
 use smol::{LocalExecutor, Task};
 use solder_base::collections::CompactSort as _;
-use solder_base::signal::{SpawnBoxed as _, unblock};
+use solder_base::signal::{SpawnBoxed as _, unblock, within};
 use solder_base::system::{is_own_address, local_server};
-use solder_base::{logging, signal::returning, types::Revision};
+use solder_base::{logging, types::Revision};
 use solder_client::rpc::{Condition, conditions};
 use solder_edge::{dns::DnsSockets, programs::ProgramRunner};
 use solder_node::mdns;
@@ -52,6 +54,7 @@ use solder_node::peer::{PeerListener, Peers};
 use self::devices::DeviceTasks;
 use self::needs_operator::ServeError;
 use self::resources::in_own_frame;
+use self::shutdown::{Cause, Shutdown};
 use self::signals::StopSignal;
 use self::startup::StartupPlan;
 use self::waiting::WaitingServer;
@@ -67,16 +70,27 @@ type Executor = Rc<LocalExecutor<'static>>;
 /// The startup timeout to request from the service manager. Startup includes reading the WAL and the database.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// How long a member that has opened its data may delay the boot. With a full disk, it may never be ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// The delay between checks of whether the member is ready to serve.
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Serves until a stop signal arrives. An error is one line with the problem, what it affects, and the fix.
 pub fn serve(settings: &Settings) -> Result<(), String> {
+    signals::init();
     logging::init(settings.log);
     if let Some((pause, reason)) = needs_operator::inherited_error() {
         return needs_operator::report_and_wait(settings, pause, &reason);
     }
-    try_serve(settings).map_err(ServeError::reexec_or_message)
+
+    let result = try_serve(settings);
+    // A startup error may follow a power cut that left outputs on. But a second server that was
+    // started by mistake must not touch the outputs of the first.
+    if result.is_err() && member::has_data(&settings.data_dir) && !member::is_in_use(&settings.data_dir) {
+        async_io::block_on(devices::make_outputs_safe(settings));
+    }
+    result.map_err(ServeError::reexec_or_message)
 }
 
 fn try_serve(settings: &Settings) -> Result<(), ServeError> {
@@ -109,20 +123,22 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let peers =
         Peers::start(options::peer_options(tls, &opened), listeners, executor.clone(), fastrand::Rng::new())?;
     let (member, engine) = opened.start(Some(peers));
+    let has_other_url = ignored_url.is_some();
     warnings.into_iter().chain(ignored_url).for_each(|condition| member.health().warn(condition));
     let mut engine = pin!(engine);
-    // With --replace, this board has joined under a temporary name, and must still take over the old member's name.
-    if member.joining().pending_replacement().is_some() {
-        // Everything that this board publishes contains its name, so it serves nothing until it has the new name.
-        let replaced =
-            || returning(member.joining().run_replacement(|reason| waiting.set_reason(reason)), None);
-        let exit = async { Some(engine.as_mut().await) };
-        // `Some` means that the engine exited before the replacement was complete.
-        if let Some(exit) = in_own_frame(|| waiting.serve_during(executor.run(future::or(exit, replaced()))))
-        {
-            return exit.map_err(ServeError::from);
+
+    if admission::is_pending(&member, settings) {
+        // Nothing stops the engine yet, so it can only end with an error.
+        let failed = async { engine.as_mut().await.map_err(ServeError::from) };
+        let admitted = || admission::wait(&member, settings, &waiting, has_other_url);
+        let result = in_own_frame(|| waiting.serve_during(executor.run(future::or(failed, admitted()))));
+        if result.is_err() {
+            async_io::block_on(devices::make_outputs_safe(settings));
+            return result;
         }
     }
+
+    let shutdown = Shutdown::new();
     let (advertising, tasks) = in_own_frame(|| {
         let mut tasks = vec![executor.spawn_boxed(addresses::watch(member.clone(), missing))];
         tasks.push(executor.spawn_boxed(wifi::watch(member.clone())));
@@ -134,11 +150,22 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
         );
         let advertising =
             executor.spawn_boxed(advertise_mdns(member.clone(), settings.clone(), is_first_start));
-        let serving = sockets.serve(member.clone(), cert, settings.clone(), executor.clone(), started_at);
+        let serving = sockets.serve(
+            member.clone(),
+            cert,
+            settings.clone(),
+            executor.clone(),
+            shutdown.clone(),
+            started_at,
+        );
         tasks.push(executor.spawn_boxed(serving));
         (advertising, tasks)
     });
     let exit = member.block_on(executor.run(engine));
+    if let Err(error) = &exit {
+        async_io::block_on(executor.run(shutdown.fail(error, settings)));
+    }
+
     // Cancelling the task withdraws this board's mDNS announcement.
     async_io::block_on(executor.run(advertising.cancel()));
     drop(tasks);
@@ -229,13 +256,14 @@ impl Listeners {
         self.clients.iter().chain(&self.metrics)
     }
 
-    /// Starts the API and the background tasks, serves until a stop signal arrives, and then shuts them down in order.
+    /// Starts the API and the background tasks, serves until the shutdown, and then shuts them down in order.
     async fn serve(
         self,
         member: Member,
         cert: Option<https::ProvidedCert>,
         settings: Settings,
         executor: Executor,
+        shutdown: Shutdown,
         started_at: Instant,
     ) {
         let urls = client_urls(&self.clients, &settings);
@@ -263,12 +291,24 @@ impl Listeners {
             executor.spawn_boxed(serving_metrics),
         ];
         let watchdog = executor.spawn_boxed(watchdog::run(member.clone()));
-        let announcement = executor.spawn_boxed(report_ready(member.clone(), settings, urls, started_at));
-        signals::wait_for_termination().await;
-        notify::stopping();
-        log::info!("stopping: finishing requests in progress");
+        let announcement =
+            executor.spawn_boxed(report_ready(member.clone(), settings.clone(), urls, started_at));
+
+        let cause = shutdown.requested().await;
+        match cause {
+            Cause::Signal => {
+                notify::stopping();
+                log::info!("stopping: finishing requests in progress");
+            }
+            // systemd is not told, because the process may go on to wait for the operator.
+            Cause::FatalError => stop.trigger(),
+        }
         drop((watchdog, announcement, https, wear, alerts));
-        devices.stop().await;
+        shutdown.stop_devices(&mut devices, &settings).await;
+        if cause == Cause::FatalError {
+            return;
+        }
+
         stop.trigger();
         for server_task in sockets {
             server_task.await;
@@ -346,7 +386,11 @@ async fn warn_of_nearby_cluster(member: &Member, port: u16) {
 
 /// Waits until the member is ready, then logs that and notifies the service manager.
 async fn report_ready(member: Member, settings: Settings, urls: Vec<String>, started_at: Instant) {
-    until_ready(&member).await;
+    if within(READY_TIMEOUT, until_ready(&member)).await.is_none() {
+        notify::waiting("serve: the store is not ready. See `journalctl -u solder`");
+        until_ready(&member).await;
+    }
+
     let audience = if settings.discovery_only { "discovery" } else { "clients" };
     let ready = if urls.is_empty() {
         format!("waiting for a listen address to become available before serving {audience}")

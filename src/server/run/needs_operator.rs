@@ -12,8 +12,6 @@
 
 use std::{env, os::unix::process::CommandExt as _, process::Command, time::Duration};
 
-use async_io::Timer;
-use futures_lite::future;
 use solder_base::signal::within;
 use solder_node::member::FatalError;
 
@@ -91,16 +89,7 @@ pub(super) fn report_and_wait(settings: &Settings, pause: Duration, message: &st
     notify::needs_operator(message);
     let minutes = pause.as_secs() / 60;
     log::error!("{message}. Solder retries in {minutes} min. To retry now, run `systemctl restart solder`");
-    waiting.serve_during(within(pause, future::or(signals::wait_for_termination(), ping_watchdog())));
+    waiting.respond_during(within(pause, signals::wait_for_termination()));
     notify::stopping();
     Ok(())
-}
-
-/// Pings the systemd watchdog unconditionally, because nothing is running that could hang.
-async fn ping_watchdog() {
-    let Some(interval) = notify::watchdog_interval() else { return future::pending().await };
-    loop {
-        notify::ping_watchdog();
-        Timer::after(interval).await;
-    }
 }

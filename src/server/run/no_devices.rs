@@ -9,6 +9,16 @@ pub(super) fn has_devices(_: &Settings) -> bool {
     false
 }
 
+pub(super) async fn make_outputs_safe(_: &Settings) -> bool {
+    true
+}
+
+pub(super) fn was_rejected(_: &Member, _: &Settings) -> bool {
+    false
+}
+
+pub(super) async fn set_rejected(_: &Settings, _: bool) {}
+
 pub(super) struct DeviceTasks;
 
 impl DeviceTasks {
@@ -20,5 +30,5 @@ impl DeviceTasks {
         api
     }
 
-    pub(super) async fn stop(&self) {}
+    pub(super) async fn stop(&mut self, _: &Settings) {}
 }

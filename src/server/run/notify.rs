@@ -9,6 +9,10 @@ use sd_notify::NotifyState;
 /// The status prefix of a board that is waiting for its operator. Released versions match this text.
 pub const NOT_SERVING_PREFIX: &str = "does not serve: ";
 
+/// The status prefix of a board that has let the boot continue, but does not serve yet. `solder join`
+/// and the package's scripts match this text.
+pub const WAITING_PREFIX: &str = "waiting to ";
+
 /// Is there a service manager?
 pub fn has_service_manager() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty())
@@ -40,10 +44,10 @@ pub fn extend_startup(within: Duration) {
     send(&[NotifyState::ExtendTimeoutUsec(micros)]);
 }
 
-/// Like `extend_startup`, but also sets the status line. During a long wait, call it again before `within` has passed.
-pub fn waiting(status: &str, within: Duration) {
-    let micros = u32::try_from(within.as_micros()).unwrap_or(u32::MAX);
-    send(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status(status)]);
+/// Ends the startup although the board does not serve yet, because the boot waits for the startup.
+/// `goal` continues `WAITING_PREFIX`. The watchdog is active from now on.
+pub fn waiting(goal: &str) {
+    send(&[NotifyState::Ready, NotifyState::Status(&format!("{WAITING_PREFIX}{goal}"))]);
 }
 
 /// How often to call `ping_watchdog`: half of the manager's timeout, as `sd_watchdog_enabled(3)` advises. `None`: it

@@ -1,8 +1,94 @@
-//! Waits for a termination signal, and tells tasks to stop.
+//! Handles the signals that would end the server, and tells tasks to stop.
+//!
+//! SIGHUP does not end the server. Every other such signal acts like SIGTERM, unless it reports a
+//! crash. `solder serve` has a separate handler for crashes.
+
+#![allow(unsafe_code)]
+
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::{ffi::c_int, mem, ptr};
 
 use async_signal::{Signal, Signals};
 use futures_lite::StreamExt as _;
 use smol::channel::{Receiver, Sender, bounded};
+
+/// The last signal that was turned into SIGTERM, or 0.
+static FORWARDED: AtomicI32 = AtomicI32::new(0);
+
+/// The signals besides SIGTERM and SIGINT that stop the server.
+fn other_stop_signals() -> impl Iterator<Item = c_int> {
+    let named = [
+        libc::SIGQUIT,
+        libc::SIGUSR1,
+        libc::SIGUSR2,
+        libc::SIGALRM,
+        libc::SIGSTKFLT,
+        libc::SIGXCPU,
+        libc::SIGXFSZ,
+        libc::SIGVTALRM,
+        libc::SIGPROF,
+        libc::SIGIO,
+        libc::SIGPWR,
+    ];
+    named.into_iter().chain(libc::SIGRTMIN()..=libc::SIGRTMAX())
+}
+
+/// Installs the handlers. Until `wait_for_termination` runs, SIGTERM ends the process immediately.
+pub(super) fn init() {
+    if has_default_action(libc::SIGHUP) {
+        // SAFETY: the handler does nothing.
+        unsafe { set_handler(libc::SIGHUP, discard) };
+    }
+
+    for signal in other_stop_signals() {
+        // Ignored signals stay ignored, except SIGQUIT, which shells ignore in all background jobs.
+        if signal == libc::SIGQUIT || has_default_action(signal) {
+            // SAFETY: the handler only calls async-signal-safe functions.
+            unsafe { set_handler(signal, forward_as_sigterm) };
+        }
+    }
+}
+
+/// Keeps stop signals from interrupting this process. Its children are not affected.
+pub fn discard_stop_signals() {
+    for signal in other_stop_signals().chain([libc::SIGTERM, libc::SIGINT, libc::SIGHUP]) {
+        // SAFETY: the handler does nothing.
+        unsafe { set_handler(signal, discard) };
+    }
+}
+
+extern "C" fn discard(_: c_int) {}
+
+extern "C" fn forward_as_sigterm(signal: c_int) {
+    FORWARDED.store(signal, Ordering::SeqCst);
+    // SAFETY: these calls take no pointers. They cannot fail, so they leave `errno` unchanged.
+    unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
+}
+
+/// Installs a handler, which runs with all signals blocked, and even after a stack overflow.
+///
+/// # Safety
+///
+/// The handler must be async-signal-safe.
+pub unsafe fn set_handler(signal: c_int, handler: extern "C" fn(c_int)) {
+    // SAFETY: all zeros are a valid `sigaction`, and the old action may be null.
+    unsafe {
+        let mut action: libc::sigaction = mem::zeroed();
+        action.sa_sigaction = handler as libc::sighandler_t;
+        action.sa_flags = libc::SA_RESTART | libc::SA_ONSTACK;
+        libc::sigfillset(&raw mut action.sa_mask);
+        // This fails only for a signal that an emulator reserves for itself.
+        libc::sigaction(signal, &raw const action, ptr::null_mut());
+    }
+}
+
+fn has_default_action(signal: c_int) -> bool {
+    // SAFETY: all zeros are a valid `sigaction`. Without a new action, the call changes nothing.
+    unsafe {
+        let mut action: libc::sigaction = mem::zeroed();
+        libc::sigaction(signal, ptr::null(), &raw mut action) == 0 && action.sa_sigaction == libc::SIG_DFL
+    }
+}
 
 /// Returns when the process is asked to end: SIGTERM, or SIGINT from a terminal.
 pub(super) async fn wait_for_termination() {
@@ -15,8 +101,9 @@ pub(super) async fn wait_for_termination() {
             std::future::pending().await
         }
     };
-    if let Some(Ok(signal)) = signal {
-        log::debug!("signal {signal:?}");
+    match FORWARDED.load(Ordering::SeqCst) {
+        0 => log::debug!("signal {signal:?}"),
+        number => log::warn!("stopping because of signal {number}"),
     }
 }
 

@@ -1,17 +1,23 @@
-//! Reports to clients why this board is waiting to join, and keeps extending the service manager's startup timeout.
+//! Runs while this board cannot serve: tells clients and the service manager why, and makes sure that
+//! no output is left on.
 
-use std::time::{Duration, Instant};
-use std::{cell::Cell, rc::Rc};
+use std::{cell::RefCell, rc::Rc, time::Duration};
 
+use async_io::Timer;
+use futures_lite::future;
 use smol::LocalExecutor;
-use solder_base::signal::SpawnBoxed as _;
+use solder_base::signal::{SpawnBoxed as _, within};
 
-use super::{Listeners, START_TIMEOUT, notify, options, signals::StopSignal};
+use super::{Listeners, START_TIMEOUT, devices, notify, options, signals::StopSignal, watchdog};
 use crate::http::{self, Listener};
 use crate::{api, config::Settings};
 
-/// The minimum interval between status updates to the service manager. The reason may change with every attempt.
-const STATUS_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a wait may delay the boot. Most joins are faster, so `systemctl start` still waits for
+/// them. This is also the interval between status updates.
+const STATUS_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The longest delay between two attempts to drive an output to its safe level.
+const OUTPUT_RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The grace period for responses that are in flight when the wait ends.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -21,18 +27,34 @@ pub(super) struct WaitingServer<'a> {
     sockets: &'a Listeners,
     settings: &'a Settings,
     handler: Rc<api::WaitingHandler>,
-    notified_at: Cell<Option<Instant>>,
+    reason: RefCell<String>,
 }
 
 impl<'a> WaitingServer<'a> {
     pub(super) fn new(sockets: &'a Listeners, settings: &'a Settings) -> WaitingServer<'a> {
         let names = [settings.name.clone()].into_iter().chain(settings.advertise_client_urls.iter().cloned());
         let handler = Rc::new(api::WaitingHandler::new(names.collect()));
-        WaitingServer { sockets, settings, handler, notified_at: Cell::default() }
+        let reason = RefCell::new("contacting the other boards".to_owned());
+        WaitingServer { sockets, settings, handler, reason }
+    }
+
+    /// Like `respond_during`, but also tells the service manager that the board is waiting to join.
+    pub(super) fn serve_during<T>(&self, work: impl Future<Output = T>) -> T {
+        let report_status = async {
+            loop {
+                Timer::after(STATUS_INTERVAL).await;
+                notify::waiting(&format!("join the cluster: {}", self.reason.borrow()));
+            }
+        };
+        let result = self.respond_during(future::or(work, report_status));
+
+        // This also extends the watchdog's timeout, while the store is being opened.
+        notify::extend_startup(START_TIMEOUT);
+        result
     }
 
     /// Blocks on `work`, and responds to clients while it runs. The listeners stay open afterwards.
-    pub(super) fn serve_during<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) fn respond_during<T>(&self, work: impl Future<Output = T>) -> T {
         let executor = Rc::new(LocalExecutor::new());
         let stop = StopSignal::new();
         let sockets = self.sockets.http().map(Listener::try_clone).collect::<Result<Vec<_>, _>>();
@@ -45,12 +67,18 @@ impl<'a> WaitingServer<'a> {
         let serving =
             http::serve(sockets, config, self.handler.clone(), executor.clone(), stop.clone().triggered());
         let serving = executor.spawn_boxed(serving);
-        let result = async_io::block_on(executor.run(async {
+        let watchdog = executor.spawn_boxed(watchdog::run_while_waiting());
+
+        let work = async {
             let result = work.await;
             stop.trigger();
             serving.await;
             result
-        }));
+        };
+        let outputs = self.make_outputs_safe(stop.clone());
+        let (result, ()) = async_io::block_on(executor.run(future::zip(work, outputs)));
+        drop(watchdog);
+
         // The executor drops a cancelled task only when it runs it again. Such tasks hold sockets and the executor.
         while executor.try_tick() {}
         result
@@ -59,9 +87,17 @@ impl<'a> WaitingServer<'a> {
     /// Sets the reason that clients and `systemctl status` show.
     pub(super) fn set_reason(&self, reason: &str) {
         self.handler.set_reason(reason);
-        if self.notified_at.get().is_none_or(|at| at.elapsed() >= STATUS_INTERVAL) {
-            self.notified_at.set(Some(Instant::now()));
-            notify::waiting(&format!("waiting to join the cluster: {reason}"), START_TIMEOUT);
+        self.reason.replace(reason.to_owned());
+    }
+
+    /// Retries until all outputs are safe. An attempt always finishes, so it cannot race the agent.
+    async fn make_outputs_safe(&self, stop: StopSignal) {
+        let mut delay = STATUS_INTERVAL;
+        while within(delay, stop.clone().triggered()).await.is_none() {
+            if devices::make_outputs_safe(self.settings).await {
+                return;
+            }
+            delay = (delay * 2).min(OUTPUT_RETRY_DELAY_MAX);
         }
     }
 }

@@ -20,6 +20,15 @@ pub(super) async fn run(member: Member) {
     }
 }
 
+/// Pings as long as the main thread is responsive. This is for a board that does not serve.
+pub(super) async fn run_while_waiting() {
+    let Some(interval) = notify::watchdog_interval() else { return };
+    loop {
+        notify::ping_watchdog();
+        Timer::after(interval).await;
+    }
+}
+
 /// How long a thread may show no progress. A worn SD card can stall for seconds, so this is two thirds of the watchdog
 /// timeout, counted from when the thread was last probed.
 fn stall_limit(interval: Duration) -> Duration {

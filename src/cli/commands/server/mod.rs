@@ -1,5 +1,8 @@
 //! Commands that run or inspect the server on this board.
 
 pub(crate) mod check_config;
+pub(crate) mod copy_config;
+#[cfg(feature = "gpio")]
+pub(crate) mod crash;
 pub(crate) mod serve;
 pub(crate) mod wal;

@@ -1,7 +1,10 @@
 //! `solder serve`: runs the server on this board until it is stopped.
 
 use solder_base::logging::hide_secrets;
-use solder_server::{config, run};
+use solder_server::config::{self, HostInfo, Settings, Sources};
+use solder_server::run;
+
+use crate::support::systemd::config_copy::{self, ConfigCopy};
 
 /// The environment variable that gives a demo member the PID of the demo process. The member exits with that process.
 pub(crate) const PARENT_PID_VAR: &str = "SOLDER_DEMO_PROCESS";
@@ -11,7 +14,28 @@ pub(crate) fn run(flags: &config::Flags) -> Result<(), String> {
         crate::child::exit_with_parent(parent.parse().unwrap_or(-1))
             .map_err(|error| format!("parent process {parent} has exited: {error}"))?;
     }
-    let served = config::load(flags).and_then(|settings| run::serve(&settings));
+    let served = prepare(flags).and_then(|settings| run::serve(&settings));
     // Report the error to systemd, so that `systemctl status` and `solder join` can show it.
     served.inspect_err(|error| run::notify::status(&hide_secrets(error)))
+}
+
+/// Loads the settings, and makes sure that whatever acts for this server has the same configuration.
+fn prepare(flags: &config::Flags) -> Result<Settings, String> {
+    let sources = Sources::read(flags, &HostInfo::detect()?, None)?;
+    let settings = sources.settings()?;
+
+    if config_copy::own_invocation().is_some()
+        && let Some(copy) = ConfigCopy::current()
+        && let Some(path) = sources.conflict_with(&copy.sources)
+    {
+        return Err(format!("{} changed while the service was starting. systemd will retry", path.display()));
+    }
+
+    #[cfg(feature = "gpio")]
+    if settings.devices.is_some()
+        && let Err(error) = super::crash::install_handler(&sources)
+    {
+        errln!("Warning: cannot install the crash handler: {error}. Run `solder fail-safe` after a crash.");
+    }
+    Ok(settings)
 }

@@ -1,7 +1,9 @@
 //! Queries and controls this board's `solder.service` through `systemctl`. The submodules load the service's settings,
 //! and wait for it after a restart.
 
+pub(crate) mod config_copy;
 mod deadline;
+pub(crate) mod exec_start;
 pub(crate) mod poll;
 pub(crate) mod settings;
 
@@ -61,7 +63,7 @@ impl Unit {
         self.properties.get(name).map_or("", String::as_str)
     }
 
-    /// Restarts the service without waiting. systemd would block for as long as the board waits for its cluster.
+    /// Restarts the service without waiting. `poll_state` tells when the server is ready.
     pub(crate) fn restart(&self) -> Result<Restart, String> {
         let old_invocation = show_properties()?.remove("InvocationID").unwrap_or_default();
         systemctl(&["restart", "--no-block", UNIT])?;
@@ -115,6 +117,9 @@ fn parse_state(properties: &VecMap<String, String>, old_invocation: &str) -> Uni
     let status_text = || property("StatusText").to_owned();
     match (property("ActiveState"), property("SubState")) {
         _ if property("InvocationID") == old_invocation => UnitState::Restarting,
+        ("active", _) if property("StatusText").starts_with(notify::WAITING_PREFIX) => {
+            UnitState::Starting(status_text())
+        }
         ("active", _) => match property("StatusText").strip_prefix(notify::NOT_SERVING_PREFIX) {
             Some(reason) => UnitState::Failed(reason.to_owned()),
             None => UnitState::Ready,
@@ -158,6 +163,8 @@ mod tests {
         assert_eq!(state("2", "activating", "start", "why"), UnitState::Starting("why".into()));
         assert_eq!(state("2", "activating", "auto-restart", "why"), UnitState::Failed("why".into()));
         assert_eq!(state("2", "active", "running", "why"), UnitState::Ready);
+        let waiting = "waiting to join the cluster: no member responds";
+        assert_eq!(state("2", "active", "running", waiting), UnitState::Starting(waiting.into()));
         let held = format!("{}it was removed", notify::NOT_SERVING_PREFIX);
         assert_eq!(state("2", "active", "running", &held), UnitState::Failed("it was removed".into()));
     }

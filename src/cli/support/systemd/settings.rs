@@ -6,9 +6,10 @@ use std::{fs, os::unix::fs::MetadataExt as _};
 use solder_base::collections::VecMap;
 use solder_base::input;
 use solder_base::system::if_exists;
+use solder_node::member::is_in_use;
 use solder_server::config::{self, Flags, HostInfo, Settings};
 
-use super::Unit;
+use super::{Unit, config_copy::ConfigCopy};
 
 /// The unit's `EnvironmentFile=`.
 pub(crate) const ENVIRONMENT_FILE: &str = "/etc/default/solder";
@@ -29,6 +30,16 @@ pub(crate) fn config_context(flags: &Flags) -> Result<HostInfo, String> {
 /// The data directory of this board's server.
 pub(crate) fn data_dir() -> Result<PathBuf, String> {
     let flags = Flags::default();
+
+    // The config file may have been edited since the service started.
+    if !config::has_explicit_settings(&flags, &HostInfo::detect()?)
+        && let Some(copy) = ConfigCopy::current()
+        && let Ok(running) = copy.sources.program_settings()
+        && is_in_use(&running.data_dir)
+    {
+        return Ok(running.data_dir);
+    }
+
     config::resolve(&flags, &config_context(&flags)?).map(|settings| settings.data_dir)
 }
 

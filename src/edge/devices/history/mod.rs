@@ -24,7 +24,7 @@ use solder_base::collections::VecMap;
 use solder_base::signal::{unblock, within};
 
 /// The name of the history directory inside the data directory.
-const HISTORY_DIR: &str = "past";
+pub(super) const HISTORY_DIR: &str = "past";
 
 /// The history has one entry per sensor for each interval of this length.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15 * 60);

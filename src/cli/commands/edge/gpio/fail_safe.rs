@@ -3,8 +3,11 @@
 use clap::Args;
 use solder_edge::devices::drive_to_safe_levels;
 use solder_node::member::is_in_use;
+use solder_server::config::{self, Flags, HostInfo, ProgramSettings};
 
 use super::run_device::service_settings;
+use crate::commands::server::crash;
+use crate::support::systemd::config_copy::{self, ConfigCopy};
 use crate::{CliError, CliResult};
 
 #[derive(Args)]
@@ -15,15 +18,31 @@ pub(crate) struct FailSafeArgs {
     /// The server's data directory, if the config file does not set it.
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
+    /// Continue the server's crash handler.
+    #[arg(long, hide = true, value_parser = clap::value_parser!(i32).range(1..32))]
+    after_signal: Option<i32>,
 }
 
 pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
-    let settings = service_settings([
-        ("config-file", args.config_file.clone()),
-        ("data-dir", args.data_dir.clone()),
-    ])
-    .inspect_err(|_| errln!("Warning: no output was switched, so some may still be on. Correct the config file, and run this again."))?;
-    let Some(devices) = &settings.devices else { return Ok(()) };
+    if let Some(signal) = args.after_signal {
+        if let Err(error) = finish_crash()
+            && let Some(message) = &error.message
+        {
+            errln!("{message}");
+        }
+        crash::die_of(signal);
+    }
+
+    let settings = load_settings(args).inspect_err(|_| {
+        errln!(
+            "Warning: no output was switched, so some may still be on. Correct the config file, and run this \
+             again."
+        )
+    })?;
+    if settings.devices.is_none() {
+        return Ok(());
+    }
+
     let data_dir = settings.data_dir.display();
     if is_in_use(&settings.data_dir) {
         return Err(CliError::other(format!(
@@ -35,6 +54,24 @@ pub(crate) fn run(args: &FailSafeArgs) -> CliResult {
             "Warning: {data_dir} does not exist, so running timers are not known. Pass the server's --data-dir."
         );
     }
+    drive_outputs(&settings)
+}
+
+fn finish_crash() -> CliResult {
+    let sources = crash::resume().map_err(|error| format!("cannot read the server's settings: {error}"))?;
+    drive_outputs(&sources.program_settings()?)
+}
+
+fn load_settings(args: &FailSafeArgs) -> CliResult<ProgramSettings> {
+    let flags =
+        Flags::from_pairs([("config-file", args.config_file.clone()), ("data-dir", args.data_dir.clone())]);
+    let acts_for_service = config_copy::own_invocation().is_some()
+        || !config::has_explicit_settings(&flags, &HostInfo::detect()?);
+    service_settings(&flags, ConfigCopy::current().as_ref(), acts_for_service)
+}
+
+fn drive_outputs(settings: &ProgramSettings) -> CliResult {
+    let Some(devices) = &settings.devices else { return Ok(()) };
     let mut failed = Vec::new();
     for (name, result) in drive_to_safe_levels(devices, &settings.data_dir) {
         match result {

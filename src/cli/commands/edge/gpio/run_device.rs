@@ -2,6 +2,8 @@
 //! `solder-command@.service`, or by hand for debugging.
 
 use std::io::{self, BufRead as _, Read as _};
+use std::os::{fd::AsFd as _, unix::net::UnixStream};
+use std::path::PathBuf;
 
 use clap::Args;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -10,8 +12,9 @@ use rustix::io::retry_on_intr;
 use solder_edge::devices::{HardwareKind, SensorSource, level};
 use solder_edge::programs::{self, Program, alert, encode_response};
 use solder_edge::services::HealthCheck;
-use solder_server::config::{self, Flags, HostInfo, Settings};
+use solder_server::config::{Flags, HostInfo, ProgramSettings, Sources};
 
+use crate::support::systemd::config_copy::ConfigCopy;
 use crate::{CliError, CliResult, print_line};
 
 /// The longest request on standard input: a name and a level, or an alert.
@@ -30,21 +33,37 @@ pub(crate) struct RunDeviceArgs {
     config_file: Option<String>,
 }
 
-/// Reads the settings as the systemd service does, also when the command is run by hand.
-pub(crate) fn service_settings<const N: usize>(
-    flags: [(&'static str, Option<String>); N],
-) -> CliResult<Settings> {
+/// Returns the settings in `copy` if the caller `acts_for_service`. Otherwise reads the settings as the
+/// service would, but still prefers the config file's content in `copy`.
+pub(crate) fn service_settings(
+    flags: &Flags,
+    copy: Option<&ConfigCopy>,
+    acts_for_service: bool,
+) -> CliResult<ProgramSettings> {
+    if let Some(copy) = copy.filter(|copy| acts_for_service && copy.is_complete) {
+        return copy.sources.program_settings().map_err(CliError::daemon);
+    }
+
     let mut context = HostInfo::detect().map_err(CliError::daemon)?;
     let directory = context.environment.entry("CONFIGURATION_DIRECTORY".to_owned());
     directory.or_insert_with(|| "/etc/solder".to_owned());
-    config::resolve(&Flags::from_pairs(flags), &context).map_err(CliError::daemon)
+    Sources::read(flags, &context, copy.map(|copy| &copy.sources))
+        .and_then(|sources| sources.program_settings())
+        .map_err(CliError::daemon)
 }
 
 pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
-    let settings = service_settings([("config-file", args.config_file.clone())])?;
+    let flags = Flags::from_pairs([("config-file", args.config_file.clone())]);
     if args.device != "-" {
+        // By hand, this command tests the config file as it is now.
+        let settings = service_settings(&flags, None, false)?;
         return print_line(run_program(&settings, &args.device, args.level.as_deref())?);
     }
+
+    let copy = ConfigCopy::current();
+    let acts_for_service = args.config_file.is_none() && copy.as_ref().is_some_and(is_called_by_service);
+    let settings = service_settings(&flags, copy.as_ref(), acts_for_service)?;
+
     let mut request = String::new();
     let read = io::stdin().lock().take(REQUEST_BYTES_MAX).read_line(&mut request);
     read.map_err(|error| format!("cannot read standard input: {error}"))?;
@@ -55,6 +74,18 @@ pub(crate) fn run(args: &RunDeviceArgs) -> CliResult {
         errln!("{device}: {error}");
     }
     print_line(encode_response(&result).trim_end())
+}
+
+/// Returns true if standard input is the service's command socket. A second server has its own socket.
+fn is_called_by_service(copy: &ConfigCopy) -> bool {
+    let socket = copy.sources.program_settings().ok().and_then(|settings| settings.services.command_socket);
+    let socket = socket.and_then(|path| path.canonicalize().ok());
+    socket.is_some() && socket == stdin_socket_path()
+}
+
+fn stdin_socket_path() -> Option<PathBuf> {
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned().ok()?);
+    socket.local_addr().ok()?.as_pathname()?.canonicalize().ok()
 }
 
 /// Exits if the server closes the socket on standard input, for example because it has crashed. That kills the program.
@@ -72,7 +103,7 @@ fn exit_with_server() {
 /// The prefix that distinguishes a service from a device of the same name.
 const SERVICE_PREFIX: &str = "service/";
 
-fn run_program(settings: &Settings, name: &str, argument: Option<&str>) -> Result<String, String> {
+fn run_program(settings: &ProgramSettings, name: &str, argument: Option<&str>) -> Result<String, String> {
     if name == alert::NAME {
         let program = settings.on_alert.as_ref().ok_or("this board's config file has no `on-alert`")?;
         let test = serde_json::json!({

@@ -1,0 +1,83 @@
+//! Root's copy of the configuration that `solder.service` is running.
+//!
+//! Device programs and `fail-safe` run outside the server, and must not depend on a config file that
+//! someone is editing. The server cannot hand them its configuration, because its user must not be
+//! able to choose which program runs. So root writes a [`ConfigCopy`] as JSON before each start:
+//!
+//! ```text
+//!   /run/solder-config.json        root:solder 0640   in use; needs no free disk space
+//!   /etc/solder/.last-start.json   root:root   0600   survives a power cut; written if it changes
+//! ```
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{PermissionsExt as _, fchown};
+use std::{env, path::Path};
+
+use serde::{Deserialize, Serialize};
+use solder_base::system::{create_private, if_exists, with_suffix, write_atomic};
+use solder_server::config::Sources;
+
+pub(crate) const RUNTIME_FILE: &str = "/run/solder-config.json";
+pub(crate) const DURABLE_FILE: &str = "/etc/solder/.last-start.json";
+
+/// systemd points this link at the invocation ID, from `ExecStartPre=` until after `ExecStopPost=`.
+const INVOCATION_LINK: &str = "/run/systemd/units/invocation:solder.service";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ConfigCopy {
+    /// systemd's ID of the start that this copy is for. It is empty in the durable file.
+    invocation: String,
+    /// False if a wrapper starts the server, so that its flags and environment are not known.
+    pub(crate) is_complete: bool,
+    pub(crate) sources: Sources,
+}
+
+impl ConfigCopy {
+    pub(crate) fn new(sources: Sources, is_complete: bool) -> ConfigCopy {
+        ConfigCopy { invocation: String::new(), is_complete, sources }
+    }
+
+    /// Returns the copy for the latest start. Unit files of older versions do not make a copy.
+    pub(crate) fn current() -> Option<ConfigCopy> {
+        let copy = read(RUNTIME_FILE)?;
+        let is_stale = fs::read_link(INVOCATION_LINK).is_ok_and(|id| id != Path::new(&copy.invocation));
+        (!is_stale).then_some(copy)
+    }
+
+    /// Returns the last copy that was made, which may be from before a reboot.
+    pub(crate) fn previous() -> Option<ConfigCopy> {
+        read(RUNTIME_FILE).or_else(|| read(DURABLE_FILE))
+    }
+
+    /// Makes this the current copy, which the group `gid` may read.
+    pub(crate) fn activate(&self, invocation: &str, gid: Option<u32>) -> io::Result<()> {
+        let copy = ConfigCopy { invocation: invocation.to_owned(), ..self.clone() };
+        let temporary = with_suffix(Path::new(RUNTIME_FILE), ".new");
+
+        let mut file = create_private(&temporary)?;
+        file.write_all(&serde_json::to_vec(&copy)?)?;
+        fchown(&file, None, gid)?;
+        file.set_permissions(Permissions::from_mode(0o640))?;
+        fs::rename(temporary, RUNTIME_FILE)
+    }
+
+    /// Saves this copy for the next boot.
+    pub(crate) fn persist(&self) -> io::Result<()> {
+        let json = serde_json::to_string(self)?;
+        if if_exists(fs::read(DURABLE_FILE))?.is_some_and(|saved| saved == json.as_bytes()) {
+            return Ok(());
+        }
+        write_atomic(Path::new(DURABLE_FILE), &json)
+    }
+}
+
+/// Returns the invocation ID of `solder.service`, if this process is part of that unit.
+pub(crate) fn own_invocation() -> Option<String> {
+    let own = env::var("INVOCATION_ID").ok()?;
+    (fs::read_link(INVOCATION_LINK).ok()? == Path::new(&own)).then_some(own)
+}
+
+fn read(path: &str) -> Option<ConfigCopy> {
+    serde_json::from_slice(&fs::read(path).ok()?).ok()
+}

@@ -1,0 +1,113 @@
+//! Finds the flags that the unit's `ExecStart=` passes to the server.
+
+use std::{collections::BTreeMap, env, path::Path};
+
+use solder_node::member::join::JoinUrl;
+use solder_server::config::{Flags, Key};
+
+use super::{UNIT, systemctl};
+
+/// Returns `None` if the flags are unknown, for example because a script starts the server. The
+/// caller must have the unit's environment.
+pub(crate) fn flags() -> Option<Flags> {
+    let property = systemctl(&["show", "--property=ExecStart", UNIT]).ok()?;
+    let environment = env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+
+    let flags = parse(&property, &environment)?;
+    Some(Flags::from_pairs(flags.into_iter().map(|(name, value)| (name, Some(value)))))
+}
+
+/// Parses `ExecStart={ path=... ; argv[]=/usr/bin/solder serve --name x ; ignore_errors=...`.
+/// systemd prints the arguments without quotes, so a value extends to the next flag.
+fn parse(property: &str, environment: &BTreeMap<String, String>) -> Option<BTreeMap<&'static str, String>> {
+    let (_, rest) = property.split_once("argv[]=")?;
+    let (command_line, _) = rest.split_once(" ; ignore_errors=")?;
+    let words = expand_variables(command_line, environment)?;
+
+    let mut words = words.iter().map(String::as_str).peekable();
+    if !Path::new(words.next()?).ends_with("solder") {
+        return None;
+    }
+    words.next_if_eq(&"serve");
+
+    let mut flags = BTreeMap::new();
+    while let Some(word) = words.next() {
+        if JoinUrl::looks_like_url(word) {
+            flags.insert("discovery", word.to_owned());
+            continue;
+        }
+
+        let (key, inline_value) = parse_flag(word)?;
+        let mut value = Vec::from_iter(inline_value.or_else(|| words.next_if(|_| !key.switch)));
+        // A URL after a value is the join URL, unless it is an argument of the alert program.
+        let continues_value = |word: &&str| {
+            parse_flag(word).is_none() && (key.name == "on-alert" || !JoinUrl::looks_like_url(word))
+        };
+        while let Some(word) = words.next_if(continues_value) {
+            value.push(word);
+        }
+        flags.insert(key.name, if value.is_empty() { "true".to_owned() } else { value.join(" ") });
+    }
+    Some(flags)
+}
+
+fn parse_flag(word: &str) -> Option<(&'static Key, Option<&str>)> {
+    let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
+    let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+    Some((Key::find(name)?, value))
+}
+
+/// Splits the command line, and expands `$NAME` and `${NAME}` as systemd.service(5) describes.
+fn expand_variables(command_line: &str, environment: &BTreeMap<String, String>) -> Option<Vec<String>> {
+    let value = |name: &str| environment.get(name).map_or("", String::as_str);
+    let mut words = Vec::new();
+    for mut word in command_line.split(' ') {
+        if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with(['{', '$'])) {
+            words.extend(shlex::split(value(name))?);
+            continue;
+        }
+
+        let mut expanded = String::new();
+        while let Some((before, rest)) = word.split_once("${") {
+            let (name, after) = rest.split_once('}')?;
+            expanded.extend([before, value(name)]);
+            word = after;
+        }
+        words.push(expanded + word);
+    }
+    Some(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flags_of(command_line: &str) -> Option<String> {
+        let environment = [("OPTIONS", "--name 'the hall'"), ("DIR", "/mnt")];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let property = format!("ExecStart={{ path=x ; argv[]={command_line} ; ignore_errors=no ; pid=0 }}");
+        let flags = parse(&property, &environment)?;
+        Some(Vec::from_iter(flags.iter().map(|(name, value)| format!("{name}={value}"))).join(","))
+    }
+
+    #[test]
+    fn finds_the_flags_of_the_server() {
+        for (arguments, expected) in [
+            ("serve", ""),
+            ("serve --config-file /a b.toml --gpio-all", "config-file=/a b.toml,gpio-all=true"),
+            ("-name=a --name b --gpio-all no", "gpio-all=no,name=b"),
+            ("serve $OPTIONS $UNSET --data-dir=${DIR}/x", "data-dir=/mnt/x,name=the hall"),
+            ("serve --name a https://b/join/c", "discovery=https://b/join/c,name=a"),
+            ("serve --on-alert /bin/curl -s https://b/c", "on-alert=/bin/curl -s https://b/c"),
+        ] {
+            assert_eq!(flags_of(&format!("/usr/bin/solder {arguments}")).as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn the_flags_of_a_wrapper_are_unknown() {
+        assert_eq!(flags_of("/bin/sh -c exec solder serve"), None);
+    }
+}

@@ -1,0 +1,52 @@
+//! Delays serving while a running member's place in its cluster is undecided.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use solder_node::member::Member;
+
+use super::{devices, needs_operator::ServeError, waiting::WaitingServer};
+use crate::config::Settings;
+
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// How long a rejected board waits for its old cluster if it has the URL of another cluster.
+/// `solder join` may be waiting for the result.
+const OLD_CLUSTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// `solder join` (also in released versions) matches "was removed from the cluster".
+const REJECTED: &str = "this board was removed from the cluster or rejected by it, so its devices stay \
+     stopped. To join again, run `sudo solder join --fresh`";
+
+pub(super) fn is_pending(member: &Member, settings: &Settings) -> bool {
+    member.joining().pending_replacement().is_some() || devices::was_rejected(member, settings)
+}
+
+/// Returns once the member may serve.
+pub(super) async fn wait(
+    member: &Member,
+    settings: &Settings,
+    waiting: &WaitingServer<'_>,
+    has_other_url: bool,
+) -> Result<(), ServeError> {
+    // With --replace, this board has joined under a temporary name. Everything that it publishes
+    // contains its name, so it must first take over the old member's name.
+    if member.joining().pending_replacement().is_some() {
+        member.joining().run_replacement(|reason| waiting.set_reason(reason)).await;
+    }
+
+    // Outputs normally resume without a quorum. On a removed board, they would come on at each start.
+    if devices::was_rejected(member, settings) {
+        let started_at = Instant::now();
+        waiting.set_reason("checking whether this board is still a member");
+        while member.read_barrier().await.is_err() {
+            if has_other_url && started_at.elapsed() >= OLD_CLUSTER_TIMEOUT {
+                return Err(ServeError::unknown_member(REJECTED.to_owned()));
+            }
+            waiting.set_reason(REJECTED);
+            Timer::after(RETRY_DELAY).await;
+        }
+        devices::set_rejected(settings, false).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! The one way in which a serving member ends, whether it is asked to stop or has failed.
+//!
+//! ```text
+//!   stop signal --+                          +--> requests finish --> the member flushes --> exit
+//!                 +--> outputs become safe --+
+//!   fatal error --+                          +--> exit, or wait for the operator
+//! ```
+//!
+//! A process that has crashed cannot run this code. It executes `solder fail-safe` instead.
+
+use futures_lite::future;
+use solder_base::signal::returning;
+use solder_node::member::FatalError;
+
+use super::devices::{self, DeviceTasks};
+use super::signals::{self, StopSignal};
+use crate::config::Settings;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Signal,
+    /// The engine has ended, so no request can finish.
+    FatalError,
+}
+
+/// Connects the task that owns the devices with the caller of the engine.
+#[derive(Clone)]
+pub(super) struct Shutdown {
+    engine_failed: StopSignal,
+    devices_stopped: StopSignal,
+}
+
+impl Shutdown {
+    pub(super) fn new() -> Shutdown {
+        Shutdown { engine_failed: StopSignal::new(), devices_stopped: StopSignal::new() }
+    }
+
+    /// Waits until the server must end. The caller must then call `stop_devices`.
+    pub(super) async fn requested(&self) -> Cause {
+        let signal = returning(signals::wait_for_termination(), Cause::Signal);
+        let failure = returning(self.engine_failed.clone().triggered(), Cause::FatalError);
+        future::or(signal, failure).await
+    }
+
+    pub(super) async fn stop_devices(&self, devices: &mut DeviceTasks, settings: &Settings) {
+        devices.stop(settings).await;
+        self.devices_stopped.trigger();
+    }
+
+    /// Reports that the engine has failed, and waits until the devices have stopped.
+    pub(super) async fn fail(&self, error: &FatalError, settings: &Settings) {
+        self.engine_failed.trigger();
+        if error.is_permanent {
+            devices::set_rejected(settings, true).await;
+        }
+        self.devices_stopped.clone().triggered().await;
+    }
+}

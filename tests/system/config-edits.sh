@@ -1,0 +1,124 @@
+#!/usr/bin/env bash
+# Tests that editing the configuration never leaves an output on, and that a waiting board finishes booting.
+#
+# Usage: tests/system/config-edits.sh PACKAGE.deb [OLD_PACKAGE.deb]
+#
+# With a package of version 0.2.0, it also tests a downgrade and an upgrade.
+# Requires root. The machine is a container run by tests/tools/debian-host.
+# shellcheck disable=SC2016 # the machine expands the variables in single quotes
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+old_package=${2:+$(realpath "$2")}
+cd "$(dirname "$0")/../.."
+require_root
+# shellcheck source=tests/system/machines.sh
+source tests/system/machines.sh
+cellar=edit-cellar
+boards=("$cellar")
+config=/etc/solder/solder.toml
+drop_ins=/etc/systemd/system/solder.service.d
+trap '"$host" rm $cellar >/dev/null 2>&1' EXIT
+
+run() { on $cellar sh -ec "$1" || fail "$1"; }
+add_typo() { run "echo 'directon = \"output\"' >>$config"; }
+expect_safe() { soon 'off off on' $cellar sh -c 'cd /var/lib/relay && cat heater pump lamp | xargs'; }
+power_cut() { "$host" kill $cellar && "$host" up $cellar >/dev/null; }
+
+# scenario DESCRIPTION: restarts the service with a valid config file, and switches all outputs on.
+scenario() {
+    say "== $1"
+    run "cp /root/valid.toml $config; systemctl daemon-reload; systemctl restart solder"
+    soon 'is on' $cellar solder gpio set cellar/pump on --for 1h
+    run 'solder gpio set cellar/heater on; solder gpio set cellar/lamp on'
+}
+
+"$host" rm $cellar >/dev/null 2>&1 || true
+"$host" up $cellar >/dev/null
+"$host" push $cellar "$package" /root/solder.deb
+install $cellar
+on $cellar sh -e <<'SETUP'
+install -d -m 777 /var/lib/relay
+mkdir -p /etc/systemd/system/solder.service.d
+printf '#!/bin/sh\necho "$2" >/var/lib/relay/$1\n' >/usr/local/bin/relay
+chmod 755 /usr/local/bin/relay
+cat >/root/valid.toml <<END
+name = "cellar"
+[service.web]
+port = 80
+check-command = "/usr/local/bin/relay check ran"
+interval = "3s"
+[devices.lamp]
+command = "/usr/local/bin/relay lamp"
+[devices.pump]
+command = "/usr/local/bin/relay pump"
+[devices.heater]
+command = "/usr/local/bin/relay heater"
+failsafe = "off"
+END
+chmod 644 /root/valid.toml
+SETUP
+
+scenario 'a typo, then kill -9'
+add_typo
+expect 'is off' $cellar solder gpio set cellar/heater off
+run 'solder gpio set cellar/heater on; rm -f /var/lib/relay/check'
+soon ran $cellar cat /var/lib/relay/check
+expect 'root:solder 640' $cellar stat -c '%U:%G %a' /run/solder-config.json
+run 'kill -9 $(systemctl show --value --property MainPID solder)'
+expect_safe
+soon directon $cellar systemctl show --property StatusText solder
+
+scenario 'a deleted file and a wrong variable, then a stop'
+run "rm $config; echo SOLDER_CONFIG_FILE=/missing >/etc/default/solder; systemctl stop solder; rm /etc/default/solder"
+expect_safe
+
+scenario 'a typo, then a power cut'
+add_typo
+power_cut
+expect_safe
+
+scenario 'removed devices, then a power cut'
+run "sed -i '/devices.pump/,\$d' $config"
+power_cut
+expect_safe
+
+config=/etc/other.toml
+run "printf '[Service]\nExecStart=\nExecStart=/usr/bin/solder serve --config-file $config\n' >$drop_ins/path.conf"
+run 'mount --bind -o ro /etc/solder /etc/solder'
+scenario "another config path, an unwritable disk and a renamed device, then the watchdog's signal"
+run "sed -i s/devices.heater/devices.stove/ $config; systemctl kill --signal ABRT solder"
+expect_safe
+soon 'is on' $cellar solder gpio set cellar/stove on
+run "rm $drop_ins/path.conf; umount /etc/solder"
+config=/etc/solder/solder.toml
+
+run "grep -v copy-config /usr/lib/systemd/system/solder.service.d/gpio.conf >$drop_ins/gpio.conf"
+scenario 'a unit file that makes no copy'
+run "systemctl stop solder; rm $drop_ins/gpio.conf"
+expect_safe
+
+if [ -n "$old_package" ]; then
+    "$host" push $cellar "$old_package" /root/old.deb
+    scenario 'a typo, then a downgrade'
+    add_typo
+    run 'dpkg -i /root/old.deb >/dev/null'
+    expect_safe
+
+    scenario 'an upgrade'
+    run 'dpkg -i /root/solder.deb >/dev/null; solder copy-config --check'
+    expect off $cellar cat /var/lib/relay/pump
+fi
+
+say '== a board that waits for its cluster'
+run "printf '[Service]\nWatchdogSec=10\n' >$drop_ins/watchdog.conf"
+run 'url=$(solder invite 2>/dev/null); systemctl stop solder; rm -r /var/lib/solder; mkdir -p /boot/firmware
+    echo "discovery = \"$url\"" >/boot/firmware/solder.toml'
+power_cut
+soon ActiveState=active $cellar systemctl show --property ActiveState multi-user.target
+soon 'has not joined the cluster yet' $cellar cat /boot/firmware/solder-status.txt
+run '! sh /usr/share/solder/wait-ready 12'
+expect NRestarts=0 $cellar systemctl show --property NRestarts solder
+expect 'has not joined the cluster yet' $cellar cat /boot/firmware/solder-status.txt
+say passed
