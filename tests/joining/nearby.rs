@@ -32,7 +32,7 @@ fn boards_find_each_other_by_multicast() {
     // Two boards have a default route, as behind a router. The other two have none, as on a switch.
     [0, 1].into_iter().for_each(|place| site.net().route_by_default(place));
     let mut book = Book::new();
-    let url = first_board(&mut site, &[], &mut book);
+    let url = first_board(&mut site, &["--no-mdns"], &mut book);
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     let url = format!("mdns:///join/{rest}");
     // The first board does not answer by mDNS until it is started with the URL, too. Until then, the others wait.
@@ -49,7 +49,7 @@ fn boards_find_each_other_by_multicast() {
 fn a_neighbour_of_another_cluster_is_not_joined() {
     let Some(mut site) = Site::build(3) else { return };
     let mut book = Book::new();
-    let url = first_board(&mut site, &[], &mut book);
+    let url = first_board(&mut site, &["--no-mdns"], &mut book);
     site.serve(1, &[]);
     site.wait_until_serving(1);
     let (theirs, _) = (site.invite(1, &[]), site.boards[1].kill());

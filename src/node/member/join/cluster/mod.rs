@@ -3,6 +3,7 @@
 
 pub(crate) mod address_changes;
 pub(crate) mod admission;
+mod announcement;
 pub(crate) mod formation;
 pub(crate) mod invitations;
 pub(crate) mod replacement;

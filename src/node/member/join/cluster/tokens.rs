@@ -168,6 +168,14 @@ impl JoiningHandle<'_> {
         self.read_tokens(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await
     }
 
+    /// Returns whether a token can still admit a board. This needs no quorum, because voters that
+    /// have all moved must find each other too.
+    pub(super) async fn has_open_token(self) -> Result<bool, Error> {
+        let rows = self.member.read_hidden(KeyRange::prefix(TOKEN_PREFIX.as_bytes())).await?;
+        let mut tokens = rows.iter().filter_map(|row| serde_json::from_slice::<JoinToken>(&row.value).ok());
+        Ok(tokens.any(|token| self.is_ours(&token) && (token.uses == 0 || token.used < token.uses)))
+    }
+
     async fn read_tokens(self, range: KeyRange) -> Result<Vec<StoredToken>, Error> {
         let reader = self.member.range_with_hidden(RangeRequest { range, ..RangeRequest::default() }).await?;
         // Keys that do not hold a token are skipped.

@@ -3,13 +3,15 @@
 //!
 //! The join URL selects how each attempt finds members: through a discovery service, at the hosts that the URL lists,
 //! or by mDNS. In the second case the board also tries the *callers*: hosts that connect to its peer port, as members
-//! do if this board was a member and has lost its data.
+//! do if this board was a member and has lost its data. If none of these hosts is a member, DHCP may
+//! have moved the members, so the board falls back to mDNS.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use solder_base::logging::Reminder;
+use solder_base::types::scaled_timeout;
 use solder_core::autopilot::span;
 
 use super::search::{Candidate, SearchErrors};
@@ -24,6 +26,10 @@ use crate::peer::{JoinClient, PeerUrl, TlsIdentity};
 /// cluster quickly.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// How long to search by mDNS before giving up, if the URL's addresses belong to another cluster.
+/// A member needs several seconds to announce a new address.
+const MOVED_SEARCH_TIME: Duration = Duration::from_secs(20);
 
 /// A board that wants to become a member.
 pub struct JoinOptions<'a> {
@@ -64,8 +70,10 @@ pub async fn join_cluster(
         Discovery::Members { .. } => CallerListener::bind(options.network),
         _ => CallerListener::default(),
     };
-    let mut state = JoinState { service, client: JoinClient::new()?, options: &options, origin, callers };
-    let (started_at, mut reminder) = (Instant::now(), Reminder::after(RETRY_DELAY));
+    let started_at = Instant::now();
+    let mut state =
+        JoinState { service, client: JoinClient::new()?, options: &options, origin, callers, started_at };
+    let mut reminder = Reminder::after(RETRY_DELAY);
     loop {
         let (reason, message) = match state.attempt(identity).await? {
             AttemptResult::Done(outcome) => return Ok(outcome),
@@ -94,6 +102,7 @@ pub(super) struct JoinState<'a> {
     pub(super) client: JoinClient,
     pub(super) origin: KeyOrigin,
     callers: CallerListener,
+    started_at: Instant,
 }
 
 /// The result of one attempt.
@@ -133,7 +142,12 @@ impl JoinState<'_> {
                 } else {
                     "Check that the cluster's boards are running and on this network"
                 };
-                Ok(match self.join_candidates(candidates, identity).await? {
+                let result = if hosts.iter().all(PeerUrl::is_loopback) {
+                    self.join_candidates(candidates, identity).await?
+                } else {
+                    self.join_listed_or_moved(candidates, identity).await?
+                };
+                Ok(match result {
                     AttemptResult::Retry(reason, message) => {
                         AttemptResult::Retry(reason, format!("{message}. {advice}"))
                     }
@@ -143,6 +157,36 @@ impl JoinState<'_> {
             Discovery::Mdns { .. } => self.join_by_mdns(identity).await,
             Discovery::AnnounceOnly => Err("--discovery=mdns does not specify a cluster to join".into()),
         }
+    }
+
+    /// Tries the listed candidates, and then the members that respond to mDNS.
+    async fn join_listed_or_moved(
+        &self,
+        listed: Vec<Candidate>,
+        identity: &mut TlsIdentity,
+    ) -> Result<AttemptResult, String> {
+        let errors = match self.search(listed, identity).await? {
+            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
+            Err(errors) if errors.has_reached_cluster() => return errors.into_attempt(),
+            Err(errors) => errors,
+        };
+
+        let found = mdns::browse(&mdns_source_addresses()).await.unwrap_or_else(|error| {
+            log::debug!("cannot search the local network by mDNS: {error}");
+            Vec::new()
+        });
+        let nearby = found.into_iter().map(PeerUrl::from_address).map(Candidate::guessed).collect();
+        let message = match self.search(nearby, identity).await? {
+            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
+            Err(SearchErrors { rejection: Some(message), .. }) => message,
+            Err(nearby) if nearby.has_reached_cluster() => nearby.transient.join("; "),
+            // The errors of other clusters on this network would only confuse the user.
+            Err(_) => match errors.into_attempt() {
+                Err(message) if self.started_at.elapsed() < scaled_timeout(MOVED_SEARCH_TIME) => message,
+                result => return result,
+            },
+        };
+        Ok(AttemptResult::Retry(WaitReason::Members, message))
     }
 
     async fn join_by_mdns(&self, identity: &mut TlsIdentity) -> Result<AttemptResult, String> {
@@ -162,19 +206,25 @@ impl JoinState<'_> {
         Ok(AttemptResult::Retry(reason, message))
     }
 
-    /// Asks the candidates to admit this board, and decides whether a failure is worth another attempt. A *trust error*
-    /// means that a host whose URL was given, not guessed, was reached but the join protocol failed with it.
+    /// Asks the candidates to admit this board.
     pub(super) async fn join_candidates(
         &self,
         candidates: Vec<Candidate>,
         identity: &mut TlsIdentity,
     ) -> Result<AttemptResult, String> {
-        let errors = match self.search(candidates, identity).await? {
-            Ok(outcome) => return Ok(AttemptResult::Done(outcome)),
-            Err(errors) => errors,
-        };
-        let no_other_errors = errors.transient.is_empty() && errors.untrusted_guesses.is_empty();
-        match errors {
+        match self.search(candidates, identity).await? {
+            Ok(outcome) => Ok(AttemptResult::Done(outcome)),
+            Err(errors) => errors.into_attempt(),
+        }
+    }
+}
+
+impl SearchErrors {
+    /// Decides whether a failed search is worth another attempt. A *trust error* means that a host
+    /// whose URL was given, not guessed, was reached but the join protocol failed with it.
+    fn into_attempt(self) -> Result<AttemptResult, String> {
+        let no_other_errors = self.transient.is_empty() && self.untrusted_guesses.is_empty();
+        match self {
             // A trust error is fatal only if no other candidate could still admit this board.
             SearchErrors { trust_error: Some(message), .. } if no_other_errors => Err(message),
             errors => {

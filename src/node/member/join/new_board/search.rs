@@ -66,6 +66,8 @@ pub(super) struct SearchErrors {
     pub(super) untrusted_guesses: Vec<String>,
     /// The first trust error of a peer whose URL was given. The peer may be an impostor, or a member that lags behind.
     pub(super) trust_error: Option<String>,
+    /// The first rejection by a peer that has the URL's CA, if the URL names a CA.
+    pub(super) rejection: Option<String>,
     /// A member redirected this board to other members.
     was_redirected: bool,
     /// A member may admit the board later.
@@ -214,6 +216,9 @@ impl SearchErrors {
     /// Files an error by its kind and by whether the URL was guessed. Any error other than `Unreachable` counts as a
     /// trust error.
     fn record(&mut self, candidate: &Candidate, error: &JoinError) {
+        if matches!(error, JoinError::Refused(_) | JoinError::BadProof(_)) {
+            self.rejection.get_or_insert_with(|| error.to_string());
+        }
         match error {
             JoinError::Unreachable(_) if candidate.is_guess => log::debug!("join request failed: {error}"),
             JoinError::Unreachable(_) => self.transient.push(error.to_string()),
@@ -222,6 +227,11 @@ impl SearchErrors {
             _ if self.trust_error.is_none() => self.trust_error = Some(error.to_string()),
             _ => {}
         }
+    }
+
+    /// Returns whether a member of the URL's cluster has rejected or postponed the request.
+    pub(super) fn has_reached_cluster(&self) -> bool {
+        self.can_retry || self.rejection.is_some()
     }
 
     /// Joins all errors into one line. The line is empty if there were no candidates.

@@ -1,0 +1,45 @@
+//! Announces voters by mDNS while an invitation is open. An invitation lists addresses, and DHCP may
+//! change them before the invited board boots.
+
+use std::time::Duration;
+
+use async_io::Timer;
+use futures_lite::future::or;
+
+use crate::mdns::{self, MdnsService};
+use crate::member::engine::handle::JoiningHandle;
+
+/// How often to look for invitations. The store is read only if it has changed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+impl JoiningHandle<'_> {
+    /// Announces the service whenever this board could admit an invited board. Never returns.
+    pub async fn announce_while_inviting(self, service: &MdnsService) {
+        loop {
+            self.wait_inviting(true).await;
+            or(self.wait_inviting(false), mdns::announce(service)).await;
+        }
+    }
+
+    async fn wait_inviting(self, expected: bool) {
+        let mut read_at = None;
+        let mut has_invitation = !expected;
+        loop {
+            let me = self.member.id();
+            let can_admit = self.engine.has_ca() && self.engine.with_core(|core| core.is_voter(me));
+            let revision = Some(self.member.header().revision);
+            if can_admit
+                && read_at != revision
+                && let Ok(found) = self.has_open_token().await
+            {
+                has_invitation = found;
+                read_at = revision;
+            }
+
+            if (can_admit && has_invitation) == expected {
+                return;
+            }
+            Timer::after(CHECK_INTERVAL).await;
+        }
+    }
+}
