@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# Checks that a board that was set up from an SD card gets its board profile, at the import or at an upgrade.
+#
+# Usage: tests/system/profiles.sh PACKAGE.deb
+#
+# Requires root. The machine is a container run by tests/tools/debian-host. It has a Pi Zero's memory size.
+set -euo pipefail
+source "$(dirname "$0")/../tools/common.sh"
+[ $# -ge 1 ] || usage
+package=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+require_root
+source tests/system/machines.sh
+boards=(profile)
+config=/etc/solder/solder.toml
+"$host" rm profile
+trap '"$host" rm profile >/dev/null' EXIT
+
+import_card() { on profile sh -c "echo '$1' >/boot/firmware/solder.toml && systemctl restart solder"; }
+
+# upgrade_with LINE: upgrades a board whose config file has this line and no profile.
+upgrade_with() {
+    on profile sh -c "printf '%s\n' 'gpio = \"auto\"' '$1' >$config && /var/lib/dpkg/info/solder.postinst configure 0.2.0"
+}
+
+has_setting() { expect "$1" profile solder check-config; }
+has_no_warning() { expect '' profile sh -c 'solder get key && ! solder status -w json | grep no-profile'; }
+
+"$host" up profile 210 >/dev/null
+"$host" push profile "$package" /root/solder.deb
+on profile sh -c 'mkdir -p /boot/firmware && echo "MemTotal: 437052 kB" >/run/meminfo && mount --bind /run/meminfo /proc/meminfo'
+install profile
+expect OK profile solder put key precious
+
+say "a config file that is not from a card stays as it is"
+upgrade_with ''
+has_setting 'board = "none"'
+has_no_warning
+
+say "an import adds the profile, and respects explicit settings"
+import_card 'auto-compaction-retention = "5h"'
+has_setting 'board = "rpi-zero-2w"'
+has_setting 'auto-compaction-retention = "5h"'
+import_card 'board = "none"'
+has_setting 'board = "none"'
+has_no_warning
+import_card 'auto-compaction-mode = "revision"'
+soon 'conflicts with its settings' profile solder status
+
+say "an upgrade repairs a board with little data"
+upgrade_with ''
+has_setting 'board = "rpi-zero-2w"'
+expect 'root:solder 640' profile stat -c '%U:%G %a' $config
+has_no_warning
+
+say "an upgrade reports a board with much data, unless its quota is explicit"
+on profile sh -c 'systemctl stop solder && truncate -s 200M /var/lib/solder/db/data.mdb'
+upgrade_with ''
+has_setting 'board = "none"'
+soon no-profile profile solder status -w json
+on profile sh -c 'echo SOLDER_QUOTA_BACKEND_BYTES=300MiB >/etc/default/solder'
+upgrade_with ''
+has_setting 'board = "rpi-zero-2w"'
+has_no_warning
+expect precious profile solder get key
+say "passed"
