@@ -41,7 +41,7 @@ part_setup() {
         # Building. libFuzzer needs g++.
         gcc g++ libc6-dev make git
         # cargo test
-        avahi-daemon btrfs-progs chromium curl dbus e2fsprogs iproute2 mosquitto mount procps strace systemd util-linux
+        avahi-daemon btrfs-progs chromium curl dbus e2fsprogs faketime iproute2 mosquitto mount procps strace systemd util-linux
         # tests/system and tests/clients
         bind9-dnsutils caddy dnsmasq-base haproxy nginx openssl
         # Packages, and the Debian machine that installs them

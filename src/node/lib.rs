@@ -2,6 +2,7 @@
 //! may change at any time.
 
 pub mod auth;
+pub mod clock;
 pub mod mdns;
 pub mod member;
 pub mod peer;

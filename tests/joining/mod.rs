@@ -9,6 +9,8 @@
 //!   voters    how many boards vote, and from when on
 //!   losses    voters that die, come back, come back without their data; boards that were off for long
 //!   moves     addresses change: of one board, of the leader, of all
+//!   dhcp      addresses change between an invitation and its use
+//!   clocks    clocks are corrected after the boot
 //!   again     boards that come back with their keys and without their data
 //!   renamed   boards and devices with other names than before
 //!   replaced  boards that take the place of a dead one
@@ -40,7 +42,9 @@
 
 mod admission;
 mod again;
+mod clocks;
 mod crowd;
+mod dhcp;
 mod discovery;
 mod distrust;
 mod etcds;

@@ -16,7 +16,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ),
     ("client", &[&["types", "tls"], &["rpc"], &["client"]]),
     ("core", &[&["raft", "lease", "watch", "autopilot"], &["wal", "store"], &["replica", "snapshot"]]),
-    ("node", &[&["auth"], &["peer", "mdns"], &["member"], &["recipes"]]),
+    ("node", &[&["clock"], &["auth"], &["peer", "mdns"], &["member"], &["recipes"]]),
     ("node/peer", &[&["protocol"], &["tls"], &["link"], &["exchange"]]),
     (
         "node/member",

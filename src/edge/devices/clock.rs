@@ -1,17 +1,13 @@
 //! Decides whether schedules may trust the system clock.
-//!
-//! A board without a real-time clock (RTC) starts with the time of its last shutdown, which looks plausible and may be
-//! days old. So the clock counts only once NTP has synchronized it, or if an RTC shows the same time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use std::{fs, path::Path};
 
 use jiff::tz::TimeZone;
-use solder_base::dbus::{Body, Bus, Method};
 use solder_base::signal::unblock;
 use solder_base::{logging, types::scaled_timeout};
 use solder_client::rpc::conditions::CLOCK_NOT_SET;
 use solder_control::device::{Calendar, Location, controller::WallClock};
+use solder_node::clock;
 use solder_node::member::Cluster;
 
 use super::settings::DeviceSettings;
@@ -19,11 +15,6 @@ use super::settings::DeviceSettings;
 /// The checks notice a jump of the clock, another time zone, and the first synchronization.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const UNTRUSTED_INTERVAL: Duration = Duration::from_secs(10);
-
-const RTC_DIFFERENCE_MAX_S: u64 = 120;
-
-/// The kernel's error estimate has this value while nothing synchronizes the clock.
-const UNSYNCHRONIZED_ERROR_US: i32 = 16_000_000;
 
 /// Whether the clock can be trusted, and the time zone.
 type ClockCheck = (bool, TimeZone);
@@ -70,9 +61,8 @@ impl ClockMonitor {
         self.check_at.take_if(|at| *at <= now)?;
         let is_trusted = self.is_trusted;
         Some(async move {
-            let (is_confirmed, zone) =
-                unblock(move || (is_trusted || is_confirmed(Path::new("/")), TimeZone::system())).await;
-            (is_confirmed || is_synchronized().await, zone)
+            let zone = unblock(TimeZone::system).await;
+            (is_trusted || clock::confirm().await, zone)
         })
     }
 
@@ -102,71 +92,6 @@ impl ClockMonitor {
         if self.zone.take().is_some() {
             self.check_at = self.check_at.and(Some(Duration::ZERO));
             cluster.clear(CLOCK_NOT_SET);
-        }
-    }
-}
-
-/// Looks for systemd-timesyncd's marker file, or for an RTC that agrees with the system clock. An RTC that has lost
-/// power is unreadable, or restarts in 1970 or 2000.
-fn is_confirmed(root: &Path) -> bool {
-    let agrees = |rtc: fs::DirEntry| {
-        let rtc_s: u64 = fs::read_to_string(rtc.path().join("since_epoch")).ok()?.trim().parse().ok()?;
-        Some(rtc_s.abs_diff(logging::now_s()?) <= RTC_DIFFERENCE_MAX_S)
-    };
-    let mut rtcs = fs::read_dir(root.join("sys/class/rtc")).into_iter().flatten().flatten();
-    root.join("run/systemd/timesync/synchronized").exists() || rtcs.any(|rtc| agrees(rtc) == Some(true))
-}
-
-/// Queries the kernel's synchronization status, which chrony and ntpd also set. The packaged systemd unit forbids that
-/// system call, so the fallback is to query systemd-timedated.
-async fn is_synchronized() -> bool {
-    let query_systemd = async {
-        let service = "org.freedesktop.timedate1";
-        let method = Method::get_property(service, "/org/freedesktop/timedate1");
-        let body = Body::default().text(service).text("NTPSynchronized");
-        let mut bus = Bus::connect().await.ok()?;
-        bus.start_service(service).await.ok()?;
-        bus.call(method, body).await.ok()?.body().variant_bool().ok()
-    };
-    match kernel_is_synchronized() {
-        Some(is_synchronized) => is_synchronized,
-        None => query_systemd.await == Some(true),
-    }
-}
-
-#[allow(unsafe_code)]
-fn kernel_is_synchronized() -> Option<bool> {
-    // SAFETY: `timex` consists of integers. With `modes` zero, the call only fills it.
-    let (result, state) = unsafe {
-        let mut state: libc::timex = std::mem::zeroed();
-        (libc::adjtimex(&raw mut state), state)
-    };
-    (result >= 0).then(|| state.maxerror < UNSYNCHRONIZED_ERROR_US.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn is_confirmed_by(file: &str, text: &str) -> bool {
-        let root = tempfile::TempDir::new().expect("a temporary directory");
-        let path = root.path().join(file);
-        fs::create_dir_all(path.parent().expect("it has one"))
-            .and_then(|()| fs::write(path, text))
-            .expect("free space");
-        is_confirmed(root.path())
-    }
-
-    #[test]
-    fn only_ntp_and_a_running_rtc_confirm_the_clock() {
-        let (now_s, rtc) = (logging::now_s().expect("the clock is set"), "sys/class/rtc/rtc1/since_epoch");
-        assert!(is_confirmed_by("run/systemd/timesync/synchronized", ""));
-        assert!(is_confirmed_by(rtc, &format!("{now_s}\n")));
-        for text in ["", "14\n", "946684814\n", &(now_s - 3600).to_string()] {
-            assert!(!is_confirmed_by(rtc, text), "{text}");
-        }
-        for saved_time in ["etc/fake-hwclock.data", "var/lib/systemd/timesync/clock"] {
-            assert!(!is_confirmed_by(saved_time, &logging::format_utc(now_s)));
         }
     }
 }

@@ -27,6 +27,7 @@ use solder_base::collections::VecMap;
 use solder_base::logging;
 use solder_base::signal::{SpawnBoxed as _, returning, sleep_until, unblock};
 use solder_client::rpc::conditions::SERVICES_MISSING;
+use solder_node::clock;
 use solder_node::mdns::Network;
 use solder_node::member::{Cluster, networks, primary_address};
 
@@ -57,9 +58,9 @@ struct LocalService {
     running_check: Option<Task<Result<(), String>>>,
     /// A heartbeat has arrived since the last check.
     has_heartbeat: bool,
-    /// When the service became unhealthy. It stays fixed while the service is failing, because every change would be
-    /// written to all boards' disks.
-    failing_since: String,
+    /// The uptime at which the service became unhealthy. It stays fixed while the service is failing,
+    /// because every change would be written to all boards' disks.
+    failing_since: Option<Duration>,
 }
 
 enum AgentEvent {
@@ -94,6 +95,8 @@ struct ServiceAgent {
     primary_ip: Option<IpAddr>,
     networks: Vec<Network>,
     addresses_read_at: Duration,
+    /// The Unix time of the boot, from which the published times count.
+    booted_at_s: u64,
     /// The keys that should be in the store. `publisher` writes the differences.
     desired: ServiceValues,
     publisher: ServicePublisher,
@@ -125,6 +128,7 @@ pub async fn run(
         primary_ip: None,
         networks: Vec::new(),
         addresses_read_at: Duration::ZERO,
+        booted_at_s: clock::booted_at_s(),
         desired,
         publisher,
         has_leader: false,
@@ -155,7 +159,7 @@ impl ServiceAgent {
             next_check,
             running_check: None,
             has_heartbeat: false,
-            failing_since: String::new(),
+            failing_since: None,
         };
         self.services.insert(name, local);
         (self.next_scan, self.is_changed) = (Duration::ZERO, true);
@@ -233,6 +237,10 @@ impl ServiceAgent {
         if now < self.next_scan || self.services.is_empty() {
             return;
         }
+        if clock::is_step(self.booted_at_s, clock::booted_at_s()) {
+            self.booted_at_s = clock::booted_at_s();
+            self.is_changed = true;
+        }
         if self.primary_ip.is_none() || now >= self.addresses_read_at + ADDRESS_POLL_INTERVAL {
             // Fall back to localhost, so that programs on this board find each other without a network.
             let (primary_ip, networks) = (primary_address().or(Some(Ipv4Addr::LOCALHOST.into())), networks());
@@ -294,7 +302,13 @@ impl ServiceAgent {
                 HealthState::Healthy => String::new(),
                 HealthState::Failing(error) => error.clone(),
             };
-            let (healthy, since) = (error.is_empty(), failing_since.clone());
+            let healthy = error.is_empty();
+            let since = match failing_since {
+                Some(uptime) if logging::now_s().is_some() => {
+                    logging::format_utc(self.booted_at_s + uptime.as_secs())
+                }
+                _ => String::new(),
+            };
             let mut instance = Instance { healthy, error, since, ..service.instance.clone() };
             if instance.addresses.is_empty() {
                 instance.addresses = self.addresses();
@@ -418,11 +432,11 @@ impl LocalService {
         match &self.health.state {
             state if state == previous => return false,
             HealthState::Failing(error) => {
-                self.failing_since = logging::now_utc().unwrap_or_default();
+                self.failing_since = Some(clock::uptime());
                 log::warn!("the service {name} is not healthy: {error}");
             }
             HealthState::Healthy => {
-                self.failing_since.clear();
+                self.failing_since = None;
                 log::info!("the service {name} is healthy");
             }
             HealthState::Unknown => {}

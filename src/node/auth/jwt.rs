@@ -1,15 +1,18 @@
 //! JSON Web Tokens with etcd's claims: `{"username":"alice","revision":7,"exp":1793500000}`. Any member that has the
-//! key can verify a token, so tokens are not stored.
+//! key can verify a token, so tokens are not stored. The additional claim `solder_ends` lets the issuing
+//! board tell the age of a token after its clock has been corrected.
 //!
 //! A token is `HEADER.CLAIMS.SIGNATURE`, each part in base64url (RFC 7515). The settings choose the signature algorithm,
 //! never the token, and nothing in a token is parsed before `ring` has verified its signature.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use ring::signature::{self as sig, EcdsaKeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey};
 use ring::{hmac, rand::SystemRandom};
 use serde::{Deserialize, Serialize};
+
+use crate::clock::{self, BootInstant};
 
 /// The configuration for signing and verifying tokens.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
@@ -48,6 +51,16 @@ struct Claims {
     revision: u64,
     /// Unix seconds.
     exp: u64,
+    #[serde(default)]
+    solder_ends: Option<BootInstant>,
+}
+
+/// The claims of a token with a valid signature. The token may have expired.
+#[derive(Clone, Debug)]
+pub struct VerifiedJwt {
+    pub user: String,
+    pub auth_revision: u64,
+    pub ends_at_uptime: Duration,
 }
 
 impl Jwt {
@@ -68,11 +81,10 @@ impl Jwt {
         };
         let jwt = Jwt { keys: keys.clone(), method, verifying_key };
         if private.is_some() {
-            let far_future = Duration::from_secs(u64::from(u32::MAX));
             let token = jwt
-                .issue("", 0, far_future)
+                .issue("", 0, Duration::ZERO)
                 .map_err(|error| format!("cannot sign with priv-key: {error}"))?;
-            jwt.verify(&token).ok_or("priv-key and pub-key do not match")?;
+            jwt.verify(&token, Duration::ZERO).ok_or("priv-key and pub-key do not match")?;
         }
         Ok(jwt)
     }
@@ -81,7 +93,12 @@ impl Jwt {
     pub fn issue(&self, user: &str, revision: u64, now: Duration) -> Result<String, String> {
         let key = self.keys.private.as_ref();
         let key = key.ok_or("this board has no priv-key to sign tokens. Log in to another member")?;
-        let claims = Claims { username: user.to_owned(), revision, exp: (now + self.keys.ttl).as_secs() };
+        let claims = Claims {
+            username: user.to_owned(),
+            revision,
+            exp: (now + self.keys.ttl).as_secs(),
+            solder_ends: Some(BootInstant::after(self.keys.ttl)),
+        };
         let claims = serde_json::to_vec(&claims).map_err(|error| error.to_string())?;
         let header = format!(r#"{{"typ":"JWT","alg":"{}"}}"#, self.keys.method);
         let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
@@ -89,19 +106,18 @@ impl Jwt {
         Ok(format!("{message}.{}", BASE64.encode(signature)))
     }
 
-    /// Verifies a token and returns its user and auth revision. Returns `None` if it is invalid or has expired.
-    pub fn verify(&self, token: &str) -> Option<(String, u64)> {
+    /// Verifies a token's signature and returns its claims. `now` is the Unix time.
+    pub fn verify(&self, token: &str, now: Duration) -> Option<VerifiedJwt> {
         let (message, signature) = token.rsplit_once('.')?;
         self.method.verify(&self.verifying_key, message.as_bytes(), &BASE64.decode(signature).ok()?).ok()?;
-        Jwt::decode_verified(token, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default())
-    }
 
-    /// Like `verify`, but skips the signature check, which takes a small board milliseconds.
-    /// Use it only for a token that `verify` has already verified.
-    pub fn decode_verified(token: &str, now: Duration) -> Option<(String, u64)> {
-        let (_header, claims) = token.rsplit_once('.')?.0.split_once('.')?;
+        let (_header, claims) = message.split_once('.')?;
         let claims: Claims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
-        (claims.exp > now.as_secs()).then_some((claims.username, claims.revision))
+        let ends_at_uptime = match claims.solder_ends.and_then(|ends| ends.uptime()) {
+            Some(uptime) => uptime,
+            None => clock::uptime().saturating_add(Duration::from_secs(claims.exp)).saturating_sub(now),
+        };
+        Some(VerifiedJwt { user: claims.username, auth_revision: claims.revision, ends_at_uptime })
     }
 }
 
@@ -181,7 +197,18 @@ fn ecdsa_key_pair(method: &'static sig::EcdsaSigningAlgorithm, key: &[u8]) -> Re
 mod tests {
     use super::*;
 
-    const NOW: Duration = Duration::from_secs(4_000_000_000);
+    const NOW: Duration = Duration::from_secs(3_999_999_000);
+
+    impl Jwt {
+        fn login_at(&self, token: &str, now: Duration) -> Option<(String, u64)> {
+            let verified = self.verify(token, now)?;
+            (verified.ends_at_uptime > clock::uptime()).then_some((verified.user, verified.auth_revision))
+        }
+
+        fn login(&self, token: &str) -> Option<(String, u64)> {
+            self.login_at(token, NOW)
+        }
+    }
 
     fn keys(method: &str, private: Option<&[u8]>, public: Option<Vec<u8>>) -> JwtKeys {
         let private = private.map(<[u8]>::to_vec);
@@ -197,25 +224,25 @@ mod tests {
         let token = issuer.issue("alice", 7, NOW).expect("a token");
         let public = issuer.method.public_key(&private).expect("it follows");
         let verifier = Jwt::new(&keys("ES256", None, Some(public))).expect("a good key");
-        assert_eq!(verifier.verify(&token), Some(("alice".into(), 7)));
+        assert_eq!(verifier.login(&token), Some(("alice".into(), 7)));
         assert!(verifier.issue("alice", 7, NOW).is_err(), "it has no private key");
-        let expired = issuer.issue("alice", 7, Duration::ZERO).expect("a token");
-        assert_eq!(verifier.verify(&expired), None, "it has expired");
+        let brief = Jwt::new(&JwtKeys { ttl: Duration::ZERO, ..issuer.keys }).expect("a good key");
+        let expired = brief.issue("alice", 7, NOW * 2).expect("a token");
+        assert_eq!(verifier.login(&expired), None, "it has expired");
         let (body, _) = token.rsplit_once('.').expect("three parts");
-        assert_eq!(verifier.verify(&format!("{body}.AAAA")), None);
-        assert_eq!(verifier.verify(""), None);
-        assert_eq!(Jwt::decode_verified(&token, NOW), Some(("alice".into(), 7)));
-        assert_eq!(Jwt::decode_verified(&token, NOW + Duration::from_secs(60)), None);
+        assert_eq!(verifier.login(&format!("{body}.AAAA")), None);
+        assert_eq!(verifier.login(""), None);
+        assert!(verifier.login_at(&token, NOW * 2).is_some(), "the issuing board ignores its clock");
     }
 
     #[test]
     fn a_secret_shared_by_all_members() {
         let jwt = Jwt::new(&keys("HS256", Some(b"secret"), None)).expect("a secret");
-        assert_eq!(jwt.verify(&jwt.issue("a", 1, NOW).expect("a token")), Some(("a".into(), 1)));
+        assert_eq!(jwt.login(&jwt.issue("a", 1, NOW).expect("a token")), Some(("a".into(), 1)));
         let other = Jwt::new(&keys("HS256", Some(b"other"), None)).expect("a secret");
-        assert_eq!(other.verify(&jwt.issue("a", 1, NOW).expect("a token")), None);
+        assert_eq!(other.login(&jwt.issue("a", 1, NOW).expect("a token")), None);
         let more = Jwt::new(&keys("HS512", Some(b"secret"), None)).expect("a secret");
-        assert_eq!(more.verify(&jwt.issue("a", 1, NOW).expect("a token")), None, "another method");
+        assert_eq!(more.login(&jwt.issue("a", 1, NOW).expect("a token")), None, "another method");
     }
 
     /// PyJWT issued this token.
@@ -225,16 +252,17 @@ mod tests {
         let header = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
         let claims = "eyJleHAiOjQwMDAwMDAwMDAsInJldmlzaW9uIjo3LCJ1c2VybmFtZSI6ImFsaWNlIn0";
         let token = format!("{header}.{claims}.zZkOhntXpsSD-EGqARdfTSr7WQpwgeesIEGap1woZJM");
-        assert_eq!(jwt.verify(&token), Some(("alice".into(), 7)));
+        assert_eq!(jwt.login(&token), Some(("alice".into(), 7)));
+        assert_eq!(jwt.login_at(&token, Duration::from_secs(4_000_000_000)), None, "it has expired");
         for at in 0..token.len() {
             let (before, after) = (&token[..at], &token[at + 1..]);
-            assert_eq!(jwt.verify(before), None, "cut at {at}");
+            assert_eq!(jwt.login(before), None, "cut at {at}");
             for other in ["", ".", "A", "N"].map(|other| format!("{before}{other}{after}")) {
-                assert!(other == token || jwt.verify(&other).is_none(), "{other}");
+                assert!(other == token || jwt.login(&other).is_none(), "{other}");
             }
         }
         let unsigned = format!("{}.{claims}.", BASE64.encode(r#"{"alg":"none"}"#));
-        assert_eq!(jwt.verify(&unsigned), None);
+        assert_eq!(jwt.login(&unsigned), None);
     }
 
     #[test]

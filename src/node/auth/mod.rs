@@ -14,6 +14,7 @@
 
 mod credential;
 mod jwt;
+mod jwt_cache;
 mod login_limiter;
 pub mod password;
 mod password_cache;
@@ -24,7 +25,8 @@ use std::time::Duration;
 pub use self::credential::{
     BROWSER_PREFIX, Credential, SECRET_BYTES, Secret, is_basic, parse_basic, parse_bearer,
 };
-pub use self::jwt::{Jwt, JwtKeys};
+pub use self::jwt::{Jwt, JwtKeys, VerifiedJwt};
+pub use self::jwt_cache::JwtCache;
 pub use self::login_limiter::{LoginLimiter, client_network};
 pub use self::password_cache::PasswordCache;
 pub use self::rights::{AccessToken, MIRROR_PREFIX, Need, Rights};

@@ -7,15 +7,27 @@
 //!
 //! The lowest and highest value are omitted if both equal the last value. Readers skip invalid lines, because a power
 //! cut may truncate the last line or fill it with zeros.
+//!
+//! Each write starts with an empty line. If the clock is not confirmed, a header follows, so that
+//! the entries up to the next empty line can be moved when the clock is corrected:
+//!
+//! ```text
+//!   {"boot":"9f86d081884c7d65","booted_at_s":1766590000}
+//! ```
+//!
+//! Moved entries stay in their file, which makes the correction atomic. So a file's name does not
+//! always tell the age of its entries.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use solder_base::collections::{CompactSort as _, VecMap};
 use solder_base::{logging, system::write_atomic};
+use solder_node::clock;
 
 use super::buffer::{HistoryEntry, HistoryEvent};
 use super::{DeviceHistory, Sample, StateChange};
@@ -26,7 +38,44 @@ const DAYS_MAX: usize = 8;
 /// Enough for eight days of twenty devices. With more devices, fewer days are kept.
 const BYTES_MAX: u64 = 8 * 96 * 1024;
 
+/// The state of the clock that dated some entries.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClockHeader {
+    boot: String,
+    booted_at_s: u64,
+}
+
+impl ClockHeader {
+    pub(super) fn current() -> ClockHeader {
+        ClockHeader { boot: clock::boot_id().to_owned(), booted_at_s: clock::booted_at_s() }
+    }
+
+    fn parse(line: &str) -> Option<ClockHeader> {
+        if line.starts_with('{') { serde_json::from_str(line).ok() } else { None }
+    }
+
+    fn line(&self) -> String {
+        serde_json::to_string(self).expect("a header serializes") + "\n"
+    }
+
+    /// How far the clock has been set forward since `earlier`, if it has been set in the same boot.
+    fn step_since_s(&self, earlier: &ClockHeader) -> Option<i64> {
+        let has_stepped = self.boot == earlier.boot && clock::is_step(earlier.booted_at_s, self.booted_at_s);
+        has_stepped.then_some(self.booted_at_s.wrapping_sub(earlier.booted_at_s) as i64)
+    }
+}
+
+/// Appends entries whose times are final.
 pub(super) fn append(folder: &Path, points: &[HistoryEntry]) -> io::Result<()> {
+    append_with_header(folder, points, None)
+}
+
+pub(super) fn append_with_header(
+    folder: &Path,
+    points: &[HistoryEntry],
+    header: Option<&ClockHeader>,
+) -> io::Result<()> {
+    let header = header.map(ClockHeader::line).unwrap_or_default();
     let mut days: VecMap<String, String> = VecMap::new();
     for point in points {
         let Ok(at_s) = u64::try_from(point.at_s) else { continue };
@@ -36,12 +85,55 @@ pub(super) fn append(folder: &Path, points: &[HistoryEntry]) -> io::Result<()> {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let written: Vec<String> = days.keys().cloned().collect();
     for (day, text) in days {
         let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(folder.join(day))?;
-        // Start a new line, because the previous line may be truncated.
-        file.write_all(format!("\n{text}").as_bytes())?;
+        // Start a new line, because the previous line may be truncated. Then add the empty line.
+        file.write_all(format!("\n\n{header}{text}").as_bytes())?;
     }
-    prune(folder)
+    prune(folder, &written)
+}
+
+/// Moves the entries that were dated earlier in this boot, before the clock was corrected.
+pub(super) fn correct_times(folder: &Path, current: &ClockHeader) -> io::Result<()> {
+    if !folder.exists() {
+        return Ok(());
+    }
+
+    // One unreadable file must not keep the others from being corrected.
+    let mut result = Ok(());
+    for day in days(folder)?.into_keys() {
+        result = result.and(correct_file(&folder.join(day), current));
+    }
+    result
+}
+
+fn correct_file(path: &Path, current: &ClockHeader) -> io::Result<()> {
+    let mut step_s = None;
+    rewrite(path, |text| {
+        if text.trim().is_empty() {
+            step_s = None;
+        } else if let Some(header) = ClockHeader::parse(text) {
+            step_s = current.step_since_s(&header);
+            return step_s.map(|_| current.line());
+        }
+
+        let step_s = step_s?;
+        let entry = point(text.as_bytes())?;
+        Some(line(&HistoryEntry { at_s: entry.at_s.saturating_add(step_s), ..entry }))
+    })
+}
+
+/// Replaces each line for which `edit` returns a text. Writes the file only if it changes.
+fn rewrite(path: &Path, mut edit: impl FnMut(&str) -> Option<String>) -> io::Result<()> {
+    let bytes = fs::read(path)?;
+    let old = String::from_utf8_lossy(&bytes);
+
+    let mut new = String::with_capacity(old.len());
+    for text in old.split_inclusive('\n') {
+        new.push_str(edit(text).as_deref().unwrap_or(text));
+    }
+    if new == old { Ok(()) } else { write_atomic(path, &new) }
 }
 
 /// Returns the names and sizes of the history files, oldest first. Ignores all other files.
@@ -58,11 +150,27 @@ fn days(folder: &Path) -> io::Result<VecMap<String, u64>> {
     Ok(days)
 }
 
-/// Deletes the oldest days until both limits hold. The newest day always stays.
-fn prune(folder: &Path) -> io::Result<()> {
-    let mut days = days(folder)?;
-    while days.len() > DAYS_MAX || days.len() > 1 && days.values().sum::<u64>() > BYTES_MAX {
-        fs::remove_file(folder.join(days.pop_first().expect("more than one day is left").0))?;
+/// Deletes the files with the oldest entries until both limits hold. The files in `written` stay,
+/// because they look oldest if the clock is behind.
+fn prune(folder: &Path, written: &[String]) -> io::Result<()> {
+    let mut sizes = days(folder)?;
+    let fits =
+        |sizes: &VecMap<String, u64>| sizes.len() <= DAYS_MAX && sizes.values().sum::<u64>() <= BYTES_MAX;
+    if fits(&sizes) {
+        return Ok(());
+    }
+
+    let mut candidates: Vec<String> = sizes.keys().filter(|day| !written.contains(day)).cloned().collect();
+    candidates.sort_by_cached_key(|day| {
+        let text = fs::read(folder.join(day)).unwrap_or_default();
+        text.rsplit(|byte| *byte == b'\n').find_map(point).map(|entry| entry.at_s)
+    });
+    for day in candidates {
+        if fits(&sizes) {
+            break;
+        }
+        fs::remove_file(folder.join(&day))?;
+        sizes.remove(&day);
     }
     Ok(())
 }
@@ -88,17 +196,24 @@ pub(super) fn rename(folder: &Path, names: &VecMap<String, String>) -> io::Resul
         return Ok(());
     }
     for day in days(folder)?.into_keys() {
-        let text = fs::read(folder.join(&day))?;
-        let points: Vec<HistoryEntry> = text.split(|byte| *byte == b'\n').filter_map(point).collect();
-        if !points.iter().any(|point| names.contains_key(&point.device)) {
+        let path = folder.join(day);
+        let bytes = fs::read(&path)?;
+        if !bytes
+            .split(|byte| *byte == b'\n')
+            .filter_map(point)
+            .any(|entry| names.contains_key(&entry.device))
+        {
             continue;
         }
-        // Drop old entries under the new name, because they belong to a different device.
-        let renamed = points.into_iter().filter_map(|point| match names.get(&point.device) {
-            Some(new) => Some(HistoryEntry { device: new.clone(), ..point }),
-            None => names.values().all(|new| *new != point.device).then_some(point),
-        });
-        write_atomic(&folder.join(&day), &String::from_iter(renamed.map(|point| line(&point))))?;
+
+        rewrite(&path, |text| {
+            let entry = point(text.as_bytes())?;
+            match names.get(&entry.device) {
+                Some(new) => Some(line(&HistoryEntry { device: new.clone(), ..entry })),
+                // Drop old entries under the new name, because they belong to a different device.
+                None => names.values().any(|new| *new == entry.device).then(String::new),
+            }
+        })?;
     }
     Ok(())
 }

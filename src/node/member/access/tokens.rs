@@ -12,7 +12,7 @@
 //!
 //! A token is a key under `ACCESS_PREFIX`, with a lease if it expires. It comes with a single-use *code* that logs a
 //! browser in to the web UI (see `browser_login`). Each board also has its own token, whose name starts with
-//! `BOARD_PREFIX`. This file contains the background tasks that publish that token and revoke expired tokens, and the
+//! `BOARD_PREFIX`. This file contains the background task that publishes that token, and the
 //! parser for the URL.
 
 use std::time::Duration;
@@ -47,9 +47,6 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delay after each attempt to publish this board's own access token.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-
-/// How often the leader checks for expired access tokens.
-const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Hosts in one URL. The client learns the others from the first that answers.
 const HOSTS_MAX: usize = 4;
@@ -156,11 +153,7 @@ impl AuthHandle<'_> {
         for (name, token) in tokens.into_iter().filter(|(name, _)| !name.starts_with(BOARD_PREFIX)) {
             let remaining_s = match token.lease {
                 LeaseId::NONE => None,
-                lease => {
-                    let lease_ttl_s = self.member.leases().remaining_s(lease).await?;
-                    let clock_ttl_s = token.remaining_s().and_then(|seconds| i64::try_from(seconds).ok());
-                    Some(clock_ttl_s.map_or(lease_ttl_s, |seconds| seconds.min(lease_ttl_s)))
-                }
+                _ => Some(self.token_remaining_s(&token).await?),
             };
             infos.push(AccessTokenInfo { name, rights: token.access.rights, remaining_s });
         }
@@ -223,22 +216,6 @@ impl AuthHandle<'_> {
         Some(Credential { name: format!("{BOARD_PREFIX}{}", self.member.id()), secret })
     }
 
-    /// Revokes access tokens that have expired by the wall clock. Their leases last longer if the boards were powered
-    /// off in between.
-    async fn revoke_expired_tokens(self) {
-        let expired = self.engine.with_core(|core| {
-            let expired = core.tokens.tokens().iter().filter(|(name, token)| {
-                core.is_leader() && !name.starts_with(BOARD_PREFIX) && token.is_expired()
-            });
-            expired.map(|(name, _)| name.clone()).collect::<Vec<_>>()
-        });
-        for name in expired {
-            if let Err(error) = self.revoke_token(&name).await {
-                log::debug!("cannot remove the expired access token {name}: {error}");
-            }
-        }
-    }
-
     /// Checkpoints the remaining lifetimes of access tokens before the leader stops. Boards without a clock resume
     /// counting from the checkpoint.
     pub(crate) async fn checkpoint_token_leases(self) {
@@ -281,15 +258,6 @@ impl AuthHandle<'_> {
                 }
             }
             Timer::after(RETRY_DELAY).await;
-        }
-    }
-
-    /// Background task that revokes expired access tokens.
-    pub(crate) async fn expire_tokens<T>(self) -> T {
-        loop {
-            self.wait_client_tokens(true).await;
-            self.revoke_expired_tokens().await;
-            Timer::after(EXPIRY_CHECK_INTERVAL).await;
         }
     }
 

@@ -17,6 +17,7 @@ pub(super) mod peer_rpc;
 pub(super) mod quota;
 pub(super) mod replica_options;
 pub(super) mod revision_times;
+pub(super) mod role_times;
 pub(super) mod timeout_advice;
 pub(super) mod token_cache;
 pub(super) mod watches;

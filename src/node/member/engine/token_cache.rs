@@ -6,19 +6,23 @@
 //! - `~MEMBER_ID`: a board's own token, with which its local commands reach the other boards.
 //! - `~browser.laptop`: a browser's secret, which has the rights of the token `laptop`.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, Waker};
-use std::{cell::Cell, future::poll_fn, time::SystemTime};
+use std::{cell::Cell, future::poll_fn, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use solder_base::collections::VecMap;
-use solder_base::tls::Clock;
 use solder_base::types::{Bytes, ClusterId, LeaseId, NodeId, from_hex, hex};
 
 use super::core::Core;
 use super::handle::AuthHandle;
 use super::https_ca::{HttpsCa, decode_hex};
 use crate::auth::{AccessToken, BROWSER_PREFIX, Credential, Rights};
+use crate::clock::{self, BootInstant};
 use crate::member::threads::token_feed::TokenRow;
+
+/// The number of expired tokens to remember: as many as can exist at one time.
+const EXPIRED_MAX: usize = 1000;
 
 /// An access token as it is stored under its key.
 ///
@@ -37,11 +41,16 @@ pub(crate) struct TokenRecord {
     /// The cluster that issued the token. Tokens that were copied along with another cluster's data are ignored, so
     /// that one secret never opens two clusters.
     cluster: String,
-    /// The expiry time in Unix seconds. The token's lease also expires it, but a lease does not count down while all
-    /// boards are off, and a new leader extends it. 0 means that the token never expires, or that the issuing board's
-    /// clock was not set.
+    /// The expiry time in Unix seconds. 0 means that the token never expires, or that no board has
+    /// had a confirmed clock yet. `access::expiry` explains this limit and the next two.
     #[serde(default, skip_serializing_if = "is_zero")]
     until_s: u64,
+    /// The whole lifetime. 0 means that the token never expires, or is from an older version.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    ttl_s: u64,
+    /// The expiry time by the uptime of the issuing board.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ends: Option<BootInstant>,
     /// Only in a board's own token: the SHA-256 of the board's HTTPS key. Clients accept only boards with such a key.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     https_key: String,
@@ -64,8 +73,28 @@ impl TokenRecord {
 
     /// Sets the expiry time. A `ttl_s` of 0 means that the token never expires.
     pub(crate) fn with_ttl(self, ttl_s: i64) -> TokenRecord {
-        let until_s = now_s().filter(|_| ttl_s > 0).map_or(0, |now| now.saturating_add_signed(ttl_s));
+        let Ok(ttl_s @ 1..) = u64::try_from(ttl_s) else { return self };
+        let ttl = Duration::from_secs(ttl_s);
+        let record = TokenRecord { ttl_s, ends: Some(BootInstant::after(ttl)), ..self };
+        if clock::is_confirmed() { record.with_date(ttl) } else { record }
+    }
+
+    /// Sets the expiry date by this board's clock, which must be confirmed.
+    pub(crate) fn with_date(self, remaining: Duration) -> TokenRecord {
+        let until_s = clock::unix_time().saturating_add(remaining).as_secs().saturating_add(1);
         TokenRecord { until_s, ..self }
+    }
+
+    /// The uptime at which the token ends, if this board has issued it since it booted.
+    pub(crate) fn exact_deadline(&self) -> Option<Duration> {
+        self.ends.as_ref()?.uptime()
+    }
+
+    /// The uptime by which the token has certainly ended.
+    fn latest_deadline(&self) -> Option<Duration> {
+        let whole_ttl =
+            (self.ttl_s > 0).then(|| clock::uptime().saturating_add(Duration::from_secs(self.ttl_s)));
+        self.exact_deadline().or(whole_ttl)
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -76,11 +105,6 @@ impl TokenRecord {
         let rights = Rights { read_only: self.read_only, prefix: decode_hex(&self.prefix)?.into() };
         Some(AccessToken { hash: from_hex(&self.hash)?, rights })
     }
-}
-
-/// The Unix time in seconds, or `None` if this board's clock is not set.
-fn now_s() -> Option<u64> {
-    Clock(SystemTime::now).plausible_time().map(|now| now.as_secs())
 }
 
 /// The name prefix of the boards' own tokens. It is reserved: a client's token cannot have such a name.
@@ -94,24 +118,55 @@ pub(crate) const BOARD_PREFIX: &str = "~";
 /// ```
 pub(crate) const RENEWAL_PREFIX: &str = "~renew.";
 
+/// The name prefix of corrections to the times of role changes. Older versions skip these rows.
+///
+/// ```text
+///   /_solder/access/~since.1798300000      1798559200, the time that the rows with 1798300000 mean
+/// ```
+pub(crate) const ROLE_TIME_PREFIX: &str = "~since.";
+
 /// A decoded access token, with its lease and expiry time.
 #[derive(Clone, Debug)]
 pub(crate) struct CachedToken {
     pub(crate) access: AccessToken,
     pub(crate) lease: LeaseId,
-    expires_at_s: u64,
-    https_key: String,
+    pub(crate) record: TokenRecord,
+    /// The bytes of `record` in the store.
+    pub(crate) stored: Bytes,
+    /// The uptime from which this board rejects the token.
+    deadline: Option<Duration>,
 }
 
 impl CachedToken {
-    /// The seconds until expiry, or `None` if the token never expires or this board's clock is not set.
-    pub(crate) fn remaining_s(&self) -> Option<u64> {
-        let now_s = now_s().filter(|_| self.expires_at_s > 0)?;
-        Some(self.expires_at_s.saturating_sub(now_s))
+    /// The longest time that the token can have left, or `None` if this board knows no limit.
+    pub(crate) fn remaining(&self) -> Option<Duration> {
+        let by_uptime = self.deadline.map(|deadline| deadline.saturating_sub(clock::uptime()));
+        let by_date = match self.record.until_s {
+            0 => None,
+            until_s => {
+                clock::earliest_now_s().map(|now_s| Duration::from_secs(until_s.saturating_sub(now_s)))
+            }
+        };
+        by_uptime.into_iter().chain(by_date).min()
     }
 
     pub(crate) fn is_expired(&self) -> bool {
-        self.remaining_s() == Some(0)
+        self.remaining() == Some(Duration::ZERO)
+    }
+
+    /// Returns whether this board should store an expiry date for a token that has a lease.
+    pub(crate) fn needs_date(&self) -> bool {
+        let Some(earliest_now_s) = clock::earliest_now_s() else { return false };
+        let until_s = self.record.until_s;
+        if until_s == 0 {
+            return true;
+        }
+
+        // An RTC may have confirmed a clock that was behind. The date is then too early.
+        let Some(deadline) = self.record.exact_deadline() else { return false };
+        let exact_s = clock::booted_at_s().saturating_add(deadline.as_secs());
+        let has_stepped = clock::is_step(earliest_now_s, clock::unix_time().as_secs());
+        has_stepped && exact_s > until_s && clock::is_step(until_s, exact_s)
     }
 }
 
@@ -121,6 +176,10 @@ pub(crate) struct TokenCache {
     tokens: VecMap<String, CachedToken>,
     /// See `RENEWAL_PREFIX`.
     renewals: VecMap<String, Bytes>,
+    /// See `ROLE_TIME_PREFIX`.
+    role_times: BTreeMap<u64, u64>,
+    /// The hashes of the tokens that this board has found expired, oldest first.
+    expired: VecDeque<[u8; 32]>,
     https_ca: HttpsCa,
     /// Tasks that are waiting for a change, by waiter id.
     waiters: VecMap<u64, Waker>,
@@ -135,15 +194,46 @@ impl TokenCache {
         let (renewals, stored): (Vec<_>, Vec<_>) =
             stored.into_iter().partition(|row| row.name.starts_with(RENEWAL_PREFIX));
         self.renewals = renewals.into_iter().map(|row| (row.name, row.value)).collect();
+        self.role_times = stored.iter().filter_map(parse_role_time).collect();
+
         let tokens = stored.into_iter().filter_map(|TokenRow { name, value, lease }| {
             let record: TokenRecord = serde_json::from_slice(&value).ok()?;
             let is_ours = cluster_ids.iter().any(|cluster| cluster.to_string() == record.cluster);
             let access = record.access().filter(|_| is_ours)?;
-            let TokenRecord { until_s: expires_at_s, https_key, .. } = record;
-            Some((name, CachedToken { access, lease, expires_at_s, https_key }))
+
+            let deadline = match self.tokens.get(&name) {
+                Some(known) if known.access.hash == access.hash => known.deadline,
+                _ if self.expired.contains(&access.hash) => Some(Duration::ZERO),
+                _ => record.latest_deadline(),
+            };
+            Some((name, CachedToken { access, lease, record, stored: value, deadline }))
         });
         self.tokens = tokens.collect();
         self.wake();
+    }
+
+    /// Rejects the tokens with these hashes from now on. Returns whether any hash is new.
+    pub(crate) fn mark_expired(&mut self, mut hashes: Vec<[u8; 32]>) -> bool {
+        hashes.retain(|hash| !self.expired.contains(hash));
+        if hashes.is_empty() {
+            return false;
+        }
+
+        for token in self.tokens.values_mut().filter(|token| hashes.contains(&token.access.hash)) {
+            token.deadline = Some(Duration::ZERO);
+        }
+        self.expired.extend(hashes);
+        self.expired.drain(..self.expired.len().saturating_sub(EXPIRED_MAX));
+        self.wake();
+        true
+    }
+
+    pub(crate) fn expired(&self) -> impl Iterator<Item = &[u8; 32]> {
+        self.expired.iter()
+    }
+
+    pub(crate) fn role_times(&self) -> &BTreeMap<u64, u64> {
+        &self.role_times
     }
 
     /// Wakes all waiting tasks, because a credential's rights may have changed.
@@ -166,7 +256,7 @@ impl TokenCache {
 
     /// The hash of the HTTPS key that `member` has published, or an empty string if it has published none.
     pub(crate) fn https_key(&self, member: NodeId) -> &str {
-        self.tokens.get(&format!("{BOARD_PREFIX}{member}")).map_or("", |token| &token.https_key)
+        self.tokens.get(&format!("{BOARD_PREFIX}{member}")).map_or("", |token| &token.record.https_key)
     }
 
     pub(crate) fn tokens(&self) -> &VecMap<String, CachedToken> {
@@ -179,6 +269,12 @@ impl TokenCache {
         let token = self.tokens.get(&credential.name).filter(|token| !token.is_expired())?;
         (token.access.hash == credential.secret.hash()).then_some(&token.access.rights)
     }
+}
+
+fn parse_role_time(row: &TokenRow) -> Option<(u64, u64)> {
+    let issued_s = row.name.strip_prefix(ROLE_TIME_PREFIX)?.parse().ok()?;
+    let corrected_s = str::from_utf8(&row.value).ok()?.parse().ok()?;
+    Some((issued_s, corrected_s))
 }
 
 impl Core {
@@ -269,19 +365,19 @@ mod tests {
         assert_eq!(cache.tokens()["a"].access, access);
     }
 
-    /// This test needs a clock that is set.
     #[test]
     fn an_access_is_over_whatever_its_lease_says() {
-        let (secret, mut cache) = (Secret([5; 16]), TokenCache::default());
+        let secret = Secret([5; 16]);
         let access = AccessToken { hash: secret.hash(), rights: Rights::default() };
-        let mut is_good = |value: TokenRecord| {
+        let is_good = |value: TokenRecord| {
+            let mut cache = TokenCache::default();
             let value = value.encode();
             cache.update(vec![TokenRow { name: "a".into(), value, lease: LeaseId(1) }], [ClusterId(7); 2]);
             cache.rights(&Credential { name: "a".into(), secret }).is_some()
         };
         let value = TokenRecord::new(&access, ClusterId(7));
         assert!(is_good(value.clone()) && is_good(value.clone().with_ttl(60)));
-        assert!(!is_good(TokenRecord { until_s: now_s().expect("a clock") - 1, ..value }));
+        assert!(!is_good(TokenRecord { ends: Some(BootInstant::after(Duration::ZERO)), ..value }));
     }
 
     #[test]

@@ -25,6 +25,7 @@ use crate::member::board::ids::derive_id;
 use crate::member::engine::core::{Core, autopilot};
 use crate::member::engine::event_loop::{EngineRequest, Proposer};
 use crate::member::engine::handle::{MemberInfo, MembershipHandle};
+use crate::member::engine::role_times::issue_stamp;
 use crate::peer::PeerUrl;
 
 impl MembershipHandle<'_> {
@@ -87,8 +88,7 @@ impl MembershipHandle<'_> {
         let PeerResponse::Roles(reasons) = self.member.call_leader(PeerRequest::Roles).await? else {
             return Err(Error::NotReady);
         };
-        let since_s =
-            |id| self.engine.with_core(|core| core.member_table.row(id).map_or(0, |row| row.since_s));
+        let since_s = |id| self.engine.with_core(|core| core.role_since_s(id));
         let role = |(id, why): (NodeId, String)| {
             let (since_s, contact) = (since_s(id), Contact::from_reason(&why));
             MemberRole { id, since_s, contact, why: with_member_names(why) }
@@ -174,7 +174,7 @@ impl MembershipHandle<'_> {
 
     /// The current Unix time, or 0 if some members cannot read rows that contain a time.
     pub(crate) fn role_timestamp(self) -> u64 {
-        if self.cluster_level() >= autopilot::LEVEL { autopilot::now_s() } else { 0 }
+        if self.cluster_level() >= autopilot::LEVEL { issue_stamp() } else { 0 }
     }
 
     /// The metadata to attach to a log entry that changes a member's role.

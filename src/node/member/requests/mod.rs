@@ -16,6 +16,7 @@ pub(super) mod quorum_loss;
 pub(super) mod range;
 pub(super) mod reachability;
 mod replication;
+pub(super) mod role_times;
 pub(super) mod settings;
 pub(super) mod users;
 pub(super) mod watches;

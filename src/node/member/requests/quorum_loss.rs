@@ -128,7 +128,7 @@ impl HealthHandle<'_> {
                     Some(_) => (Contact::Reachable, "connected to this board".to_owned()),
                     None => (Contact::Unreachable, UNREACHABLE.to_owned()),
                 };
-                let since_s = core.member_table.row(id).map_or(0, |row| row.since_s);
+                let since_s = core.role_since_s(id);
                 MemberRole { id, since_s, contact, why: format!("{role}: {status}") }
             };
             membership.members().map(role).collect()

@@ -16,7 +16,8 @@ use async_io::Timer;
 use smol::channel::{Receiver, Sender, TrySendError, bounded};
 use solder_base::types::{AuthError, PasswordHash};
 use solder_base::{system, tls::Clock};
-use solder_node::auth::{self, Jwt, LoginLimiter, PasswordCache, password};
+use solder_node::auth::{self, Jwt, JwtCache, LoginLimiter, PasswordCache, password};
+use solder_node::clock;
 use solder_node::member::{Login, random_secret};
 
 use crate::api::Api;
@@ -36,6 +37,7 @@ pub(crate) struct PasswordChecker {
     options: auth::Options,
     /// `None` if the server issues simple tokens instead of JWTs.
     jwt: Option<Arc<Jwt>>,
+    verified_jwts: RefCell<JwtCache>,
     attempts: RefCell<LoginLimiter>,
     cache: RefCell<PasswordCache>,
     /// The queue of the hashing thread, which is started on first use.
@@ -48,6 +50,7 @@ impl PasswordChecker {
         PasswordChecker {
             options,
             jwt: jwt.map(Arc::new),
+            verified_jwts: RefCell::default(),
             attempts: RefCell::default(),
             cache: RefCell::new(PasswordCache::new(random_secret())),
             jobs: OnceCell::new(),
@@ -121,16 +124,10 @@ impl Api {
     }
 
     fn verify_jwt(&self, jwt: &Jwt, token: &str, now: Duration) -> Option<Login> {
-        // Verified JWTs share the password cache under the empty name, which no user can have.
-        const TOKENS: &str = "";
-        let (revision, passwords) = (self.member.auth().users().revision, &self.passwords);
-        let is_cached = passwords.cache.borrow().contains(TOKENS, token, revision, Instant::now());
-        let (user, auth_revision) =
-            if is_cached { Jwt::decode_verified(token, now)? } else { jwt.verify(token)? };
-        if !is_cached {
-            passwords.cache.borrow_mut().insert(TOKENS, token, revision, Instant::now());
-        }
-        Some(Login { user, auth_revision })
+        let verified =
+            self.passwords.verified_jwts.borrow_mut().get_or_verify(token, || jwt.verify(token, now))?;
+        let is_current = clock::uptime() < verified.ends_at_uptime;
+        is_current.then_some(Login { user: verified.user, auth_revision: verified.auth_revision })
     }
 
     /// Verifies a password, and returns the auth revision at which it was correct.

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeSet;
 use std::iter;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use solder_base::collections::VecMap;
 use solder_base::types::notes::WAITING_FOR;
@@ -28,6 +28,7 @@ use solder_core::autopilot::{
 use solder_core::replica::{Event, RequestResult};
 
 use super::{Append, Core, RequestWaiter, is_due};
+use crate::member::engine::role_times::issue_stamp;
 
 /// How often the leader checks the members. Boards fail on longer timescales, and each check costs CPU time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -265,7 +266,7 @@ impl Core {
 
     fn propose_step(&mut self, step: MembershipStep, why: String) {
         let change = step.change();
-        let info = RoleChange { since_s: now_s(), why: why.clone() }.encode();
+        let info = RoleChange { since_s: issue_stamp(), why: why.clone() }.encode();
         let event = |request| Event::ChangeMembers { request, change, info };
         self.submit(RequestWaiter::Autopilot(step, why), event);
     }
@@ -414,7 +415,7 @@ impl Core {
     }
 }
 
-/// Seconds since 1970 by this board's clock. Only for display.
+/// The time for a role that begins now.
 pub(crate) fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+    issue_stamp()
 }

@@ -1,0 +1,167 @@
+//! Finds out whether NTP or an RTC has confirmed the clock. A confirmed clock stays confirmed.
+
+use std::fs;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use solder_base::dbus::{Body, Bus, Method};
+use solder_base::logging;
+use solder_base::signal::{unblock, within};
+
+use super::{booted_at_s, is_step, test_root, uptime};
+
+const RTC_DIFFERENCE_MAX_S: u64 = 120;
+
+/// The kernel's error estimate has this value while nothing synchronizes the clock.
+const UNSYNCHRONIZED_ERROR_US: i32 = 16_000_000;
+
+/// Each query starts systemd-timedated and writes to the journal, so a board that never gets NTP
+/// asks less and less often.
+const QUERY_PAUSE_MIN: Duration = Duration::from_secs(5);
+const QUERY_PAUSE_MAX: Duration = Duration::from_secs(6 * 3600);
+
+/// Enough for a slow board to start systemd-timedated.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The earliest boot time that the clock has shown since it was confirmed. `None`: not confirmed.
+static CONFIRMED_BOOT_S: Mutex<Option<u64>> = Mutex::new(None);
+
+static LAST_QUERY: Mutex<Option<Query>> = Mutex::new(None);
+
+#[derive(Clone, Copy)]
+struct Query {
+    uptime: Duration,
+    booted_at_s: u64,
+    /// The time until the next query.
+    pause: Duration,
+}
+
+/// Returns whether an earlier check has confirmed the clock.
+pub fn is_confirmed() -> bool {
+    lock(&CONFIRMED_BOOT_S).is_some()
+}
+
+/// The Unix time if the clock is confirmed. It ignores forward steps since the confirmation, which
+/// show that the clock was wrong either before or after the step.
+pub(crate) fn earliest_now_s() -> Option<u64> {
+    let mut confirmed = lock(&CONFIRMED_BOOT_S);
+    let earliest_s = confirmed.as_mut()?;
+    *earliest_s = booted_at_s().min(*earliest_s);
+    Some(*earliest_s + uptime().as_secs())
+}
+
+/// Checks the clock, and returns whether it is confirmed.
+pub async fn confirm() -> bool {
+    check(|| true).await
+}
+
+/// Like [`confirm`], but cheap enough to call regularly on a board that never gets NTP.
+pub(crate) async fn confirm_with_backoff() -> bool {
+    check(start_query).await
+}
+
+async fn check(may_query: fn() -> bool) -> bool {
+    if is_confirmed() {
+        return true;
+    }
+
+    let is_unknown = unblock(confirm_locally).await.is_none();
+    if is_unknown && may_query() && within(QUERY_TIMEOUT, query_timedated()).await.flatten() == Some(true) {
+        set_confirmed();
+    }
+    is_confirmed()
+}
+
+/// Checks the clock without asking another process. Returns `None` if that is not enough, as under
+/// the packaged unit, which forbids the system call that reports what chrony or ntpd has done.
+pub fn confirm_locally() -> Option<bool> {
+    let is_confirmed = match test_root() {
+        Some(root) => files_confirm(&root),
+        None => files_confirm(Path::new("/")) || kernel_is_synchronized()?,
+    };
+    if is_confirmed {
+        set_confirmed();
+    }
+    Some(is_confirmed)
+}
+
+fn set_confirmed() {
+    if logging::now_s().is_some() {
+        lock(&CONFIRMED_BOOT_S).get_or_insert_with(booted_at_s);
+    }
+}
+
+/// Returns whether a query is due, and schedules the next. A step of the clock resets the backoff.
+fn start_query() -> bool {
+    let mut last_query = lock(&LAST_QUERY);
+    let pause = match last_query.filter(|last| !is_step(last.booted_at_s, booted_at_s())) {
+        Some(last) if uptime() < last.uptime + last.pause => return false,
+        Some(last) => QUERY_PAUSE_MAX.min(last.pause * 2),
+        None => QUERY_PAUSE_MIN,
+    };
+    *last_query = Some(Query { uptime: uptime(), booted_at_s: booted_at_s(), pause });
+    true
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn query_timedated() -> Option<bool> {
+    let service = "org.freedesktop.timedate1";
+    let method = Method::get_property(service, "/org/freedesktop/timedate1");
+    let body = Body::default().text(service).text("NTPSynchronized");
+
+    let mut bus = Bus::connect().await.ok()?;
+    bus.start_service(service).await.ok()?;
+    bus.call(method, body).await.ok()?.body().variant_bool().ok()
+}
+
+/// Looks for systemd-timesyncd's marker file, or for an RTC that agrees with the system clock. An RTC that has lost
+/// power is unreadable, or restarts in 1970 or 2000.
+fn files_confirm(root: &Path) -> bool {
+    let agrees = |rtc: fs::DirEntry| {
+        let rtc_s: u64 = fs::read_to_string(rtc.path().join("since_epoch")).ok()?.trim().parse().ok()?;
+        Some(rtc_s.abs_diff(logging::now_s()?) <= RTC_DIFFERENCE_MAX_S)
+    };
+    let mut rtcs = fs::read_dir(root.join("sys/class/rtc")).into_iter().flatten().flatten();
+    root.join("run/systemd/timesync/synchronized").exists() || rtcs.any(|rtc| agrees(rtc) == Some(true))
+}
+
+#[allow(unsafe_code)]
+fn kernel_is_synchronized() -> Option<bool> {
+    // SAFETY: `timex` consists of integers. With `modes` zero, the call only fills it.
+    let (result, state) = unsafe {
+        let mut state: libc::timex = std::mem::zeroed();
+        (libc::adjtimex(&raw mut state), state)
+    };
+    (result >= 0).then(|| state.maxerror < UNSYNCHRONIZED_ERROR_US.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_confirmed_by(file: &str, text: &str) -> bool {
+        let root = tempfile::TempDir::new().expect("a temporary directory");
+        let path = root.path().join(file);
+        fs::create_dir_all(path.parent().expect("it has one"))
+            .and_then(|()| fs::write(path, text))
+            .expect("free space");
+        files_confirm(root.path())
+    }
+
+    #[test]
+    fn only_ntp_and_a_running_rtc_confirm_the_clock() {
+        let (now_s, rtc) = (logging::now_s().expect("the clock is set"), "sys/class/rtc/rtc1/since_epoch");
+        assert!(is_confirmed_by("run/systemd/timesync/synchronized", ""));
+        assert!(is_confirmed_by(rtc, &format!("{now_s}\n")));
+        for text in ["", "14\n", "946684814\n", &(now_s - 3600).to_string()] {
+            assert!(!is_confirmed_by(rtc, text), "{text}");
+        }
+        for saved_time in ["etc/fake-hwclock.data", "var/lib/systemd/timesync/clock"] {
+            assert!(!is_confirmed_by(saved_time, &logging::format_utc(now_s)));
+        }
+    }
+}
