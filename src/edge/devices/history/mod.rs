@@ -12,13 +12,17 @@ mod buffer;
 mod files;
 
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{cell::RefCell, io, rc::Rc};
 
 use async_io::Timer;
+use futures_lite::future::or;
+use solder_node::clock;
 
 use self::buffer::{HistoryBuffer, HistoryEntry, HistoryEvent};
 pub use self::buffer::{Sample, StateChange};
+use self::files::ClockHeader;
 use super::{agent::unix_time_of_zero, handle::AgentHandle};
 use solder_base::collections::VecMap;
 use solder_base::signal::{unblock, within};
@@ -35,6 +39,9 @@ const SAMPLES_PER_FLUSH: u32 = 4;
 /// Changes that arrive within this time are processed as one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
 
+/// How often to look for a correction of the clock, until the clock is confirmed.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The number of changes kept per device. Users rarely read more.
 const CHANGES_MAX: usize = 20;
 
@@ -50,20 +57,92 @@ pub struct DeviceHistory {
 pub struct HistoryRecorder(Rc<RecorderState>);
 
 struct RecorderState {
-    dir: PathBuf,
+    files: Arc<Mutex<HistoryFiles>>,
     started: Instant,
     buffer: RefCell<HistoryBuffer>,
+}
+
+/// The history directory. All its methods block.
+struct HistoryFiles {
+    dir: PathBuf,
+    /// The Unix time of the boot when the files were last corrected.
+    booted_at_s: Option<u64>,
+}
+
+impl HistoryFiles {
+    /// Moves the saved entries if the clock has been corrected.
+    fn follow_clock(&mut self) {
+        let booted_at_s = clock::booted_at_s();
+        if self.booted_at_s.is_some_and(|before_s| !clock::is_step(before_s, booted_at_s)) {
+            return;
+        }
+        match files::correct_times(&self.dir, &ClockHeader::current()) {
+            Ok(()) => self.booted_at_s = Some(booted_at_s),
+            Err(error) => log::debug!("cannot correct the times in {} yet: {error}", self.dir.display()),
+        }
+    }
+}
+
+impl RecorderState {
+    /// Takes the buffered entries, and returns the blocking work that saves them. They stay in memory
+    /// until the system clock has been set.
+    fn prepare_flush(&self) -> Option<impl FnOnce(&mut HistoryFiles) + Send + use<>> {
+        let header = (!clock::is_confirmed()).then(ClockHeader::current);
+        let zero_s = unix_time_of_zero(self.started.elapsed())?;
+        let entries = self.buffer.borrow_mut().take(zero_s);
+
+        Some(move |history: &mut HistoryFiles| {
+            if let Err(error) = files::append_with_header(&history.dir, &entries, header.as_ref()) {
+                log::warn!("cannot save the device history in {}: {error}", history.dir.display());
+            }
+            history.follow_clock();
+        })
+    }
 }
 
 impl HistoryRecorder {
     /// `dir` is the data directory.
     pub fn new(dir: &Path) -> HistoryRecorder {
-        let dir = dir.join(HISTORY_DIR);
-        HistoryRecorder(Rc::new(RecorderState { dir, started: Instant::now(), buffer: RefCell::default() }))
+        let files = Arc::new(Mutex::new(HistoryFiles { dir: dir.join(HISTORY_DIR), booted_at_s: None }));
+        HistoryRecorder(Rc::new(RecorderState { files, started: Instant::now(), buffer: RefCell::default() }))
     }
 
     /// Records this board's devices until the agent stops.
     pub async fn run(self, agent: AgentHandle) {
+        or(self.record(agent), self.watch_clock()).await;
+    }
+
+    /// Corrects the files soon after the clock, because that is no longer possible after a power cut.
+    async fn watch_clock(&self) {
+        loop {
+            // Not worth starting systemd-timedated: an unconfirmed clock only costs a header per write.
+            unblock(clock::confirm_locally).await;
+            let is_confirmed = clock::is_confirmed();
+            self.with_files(HistoryFiles::follow_clock).await;
+            if is_confirmed {
+                return std::future::pending().await;
+            }
+
+            // Until the clock is set, an occasional check is enough.
+            let booted_at_s = clock::booted_at_s();
+            let stepped = async {
+                while !clock::is_step(booted_at_s, clock::booted_at_s()) {
+                    Timer::after(CLOCK_CHECK_INTERVAL).await;
+                }
+            };
+            within(SAMPLE_INTERVAL, stepped).await;
+        }
+    }
+
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut HistoryFiles) -> T + Send + 'static,
+    ) -> T {
+        let files = self.0.files.clone();
+        unblock(move || work(&mut files.lock().unwrap_or_else(PoisonError::into_inner))).await
+    }
+
+    async fn record(&self, agent: AgentHandle) {
         let changes = agent.subscribe().await;
         let (mut intervals, mut next) = (0, SAMPLE_INTERVAL);
         loop {
@@ -97,18 +176,19 @@ impl HistoryRecorder {
 
     /// Appends the buffered entries to the files. They stay in memory until the system clock has been set.
     pub async fn flush(&self) {
-        let Some(zero_s) = unix_time_of_zero(self.now()) else { return };
-        let points = self.0.buffer.borrow_mut().take(zero_s);
-        let dir = self.0.dir.clone();
-        if let Err(error) = unblock(move || files::append(&dir, &points)).await {
-            log::warn!("cannot save the device history in {}: {error}", self.0.dir.display());
+        if let Some(save) = self.0.prepare_flush() {
+            self.with_files(save).await;
         }
     }
 
     /// Returns the history of one of this board's devices. Sensor values are limited to the last `max_age_s` seconds.
     pub async fn query(&self, device: &str, max_age_s: i64) -> DeviceHistory {
-        let (dir, name) = (self.0.dir.clone(), device.to_owned());
-        let mut history = unblock(move || files::read(&dir, &name)).await;
+        let name = device.to_owned();
+        let read = move |history: &mut HistoryFiles| {
+            history.follow_clock();
+            files::read(&history.dir, &name)
+        };
+        let mut history = self.with_files(read).await;
         if let Some(zero_s) = unix_time_of_zero(self.now()) {
             self.0.buffer.borrow().copy_into(device, zero_s, &mut history);
             let now_s = zero_s + i64::try_from(self.now().as_secs()).unwrap_or_default();
@@ -123,10 +203,8 @@ impl HistoryRecorder {
 /// the process exits, so an orderly stop calls `flush`.
 impl Drop for RecorderState {
     fn drop(&mut self) {
-        let Some(zero_s) = unix_time_of_zero(self.started.elapsed()) else { return };
-        let points = self.buffer.borrow_mut().take(zero_s);
-        if let Err(error) = files::append(&self.dir, &points) {
-            log::warn!("cannot save the last hour of the device history: {error}");
+        if let Some(save) = self.prepare_flush() {
+            save(&mut self.files.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 }

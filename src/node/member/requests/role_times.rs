@@ -22,32 +22,34 @@ use crate::member::threads::token_feed::ACCESS_PREFIX;
 /// How often to look for a step of the clock. The check does no I/O.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Background task that saves this board's timestamps and publishes their corrections.
-pub(crate) async fn correct_role_times<T>(member: Member) -> T {
-    let path = env::var_os("RUNTIME_DIRECTORY").map(|dir| PathBuf::from(dir).join("role-times"));
-    let text = path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
-    let mut saved: Vec<RoleStamp> = serde_json::from_slice(&text).unwrap_or_default();
-    stamps().splice(..0, saved.iter().cloned());
+impl Member {
+    /// Background task that saves this board's timestamps and publishes their corrections.
+    pub async fn correct_role_times(self) {
+        let path = env::var_os("RUNTIME_DIRECTORY").map(|dir| PathBuf::from(dir).join("role-times"));
+        let text = path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
+        let mut saved: Vec<RoleStamp> = serde_json::from_slice(&text).unwrap_or_default();
+        stamps().splice(..0, saved.iter().cloned());
 
-    loop {
-        let current = stamps().clone();
-        if let Some(path) = path.clone().filter(|_| current != saved) {
-            let text = serde_json::to_string(&current).expect("timestamps serialize");
-            match unblock(move || write_atomic(&path, &text)).await {
-                Ok(()) => saved.clone_from(&current),
-                Err(error) => log::debug!("cannot save the times of role changes: {error}"),
+        loop {
+            let current = stamps().clone();
+            if let Some(path) = path.clone().filter(|_| current != saved) {
+                let text = serde_json::to_string(&current).expect("timestamps serialize");
+                match unblock(move || write_atomic(&path, &text)).await {
+                    Ok(()) => saved.clone_from(&current),
+                    Err(error) => log::debug!("cannot save the times of role changes: {error}"),
+                }
             }
-        }
 
-        for stamp in current {
-            let Some(corrected_s) = stamp.correction_s() else { continue };
-            correct_founding_time(&member, stamp.issued_s, corrected_s);
-            if let Err(error) = publish(&member, stamp.issued_s, corrected_s).await {
-                log::debug!("cannot correct the time of a role change yet: {error}");
-                break;
+            for stamp in current {
+                let Some(corrected_s) = stamp.correction_s() else { continue };
+                correct_founding_time(&self, stamp.issued_s, corrected_s);
+                if let Err(error) = publish(&self, stamp.issued_s, corrected_s).await {
+                    log::debug!("cannot correct the time of a role change yet: {error}");
+                    break;
+                }
             }
+            Timer::after(CHECK_INTERVAL).await;
         }
-        Timer::after(CHECK_INTERVAL).await;
     }
 }
 
