@@ -100,6 +100,7 @@ codes! {
         HTTP_OPEN = "http-open",
         HTTPS_NO_CERTIFICATE = "https-no-certificate",
         HTTPS_NOT_LISTENING = "https-not-listening",
+        NO_PROFILE = "no-profile",
         CLOCK_NOT_SET = "clock-not-set",
         AUTOMATION_BROKEN = "automation-broken",
         ALERT_FAILED = "alert-failed",

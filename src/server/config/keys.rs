@@ -208,7 +208,7 @@ pub const KEYS: &[Key] = table! {
         Services "dns" "ADDRESSES" = "":
             "Addresses that serve DNS for names such as web.solder.internal, or 'off'; default: 127.0.0.1:8600 on boards that joined by \
              URL, have a profile, or have services in the config file";
-        Services "no-mdns" "BOOL" = "false", switch(): "Do not publish healthy services as names like web.local";
+        Services "no-mdns" "BOOL" = "false", switch(): "Do not publish healthy services as names like web.local, or this board while an invitation is open";
         Services "on-alert" "PROGRAM" = "":
             "Run this program when a problem from `solder status` has lasted a minute, and again when it is resolved";
     }

@@ -23,6 +23,7 @@ mod https;
 mod needs_operator;
 pub mod notify;
 mod options;
+mod profile;
 mod resources;
 mod services;
 mod shutdown;
@@ -142,6 +143,7 @@ fn try_serve(settings: &Settings) -> Result<(), ServeError> {
     let (advertising, tasks) = in_own_frame(|| {
         let mut tasks = vec![executor.spawn_boxed(addresses::watch(member.clone(), missing))];
         tasks.push(executor.spawn_boxed(wifi::watch(member.clone())));
+        tasks.push(executor.spawn_boxed(member.clone().correct_role_times()));
         let warning = plain_http_warning(settings);
         tasks
             .extend(warning.map(|text| executor.spawn_boxed(warn_while_auth_disabled(member.clone(), text))));
@@ -182,7 +184,10 @@ fn startup_warnings(settings: &Settings, start: &Bootstrap) -> Vec<Condition> {
             .with(details, "remove the setting, then run `sudo systemctl restart solder`")
     });
     let other_data = || starts_alone.then(|| stray_data_dir::warning(settings)).flatten();
-    [storage::warning(&settings.data_dir), other_data(), forced].into_iter().flatten().collect()
+    [storage::warning(&settings.data_dir), other_data(), profile::warning(settings), forced]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Returns a warning if other machines can reach this board over plain HTTP.
@@ -350,11 +355,19 @@ async fn until_ready(member: &Member) {
     }
 }
 
-/// Announces this member by mDNS, if the discovery URL asks for it.
+/// Announces this member by mDNS: always if the discovery URL asks for it, and otherwise while an
+/// invitation is open.
 async fn advertise_mdns(member: Member, settings: Settings, is_first_start: bool) {
-    let Some(url) = settings.discovery.as_ref().filter(|url| JoinUrl::uses_mdns(url)) else { return };
     let port = settings.network.as_ref().map_or(0, PeerNetwork::port);
     let service = mdns::MdnsService::new(&member.name(), &member.id().to_string(), port);
+    let Some(url) = settings.discovery.as_ref().filter(|url| JoinUrl::uses_mdns(url)) else {
+        let can_move = settings.network.as_ref().is_some_and(|network| !network.has_fixed_urls());
+        if can_move && settings.services.mdns_enabled {
+            member.joining().announce_while_inviting(&service).await;
+        }
+        return;
+    };
+
     let announcement = mdns::announce(&service);
     if is_first_start && url.discovery == Discovery::AnnounceOnly {
         future::zip(announcement, warn_of_nearby_cluster(&member, port)).await.0

@@ -10,13 +10,16 @@ use crate::config::Settings;
 const REASON_FILE: &str = "/etc/solder/no-profile";
 
 pub(super) fn warning(settings: &Settings) -> Option<Condition> {
-    if settings.has_explicit_board || !super::notify::has_service_manager() {
+    if settings.board.is_some() || !super::notify::has_service_manager() {
         return None;
     }
 
     let reason = fs::read_to_string(REASON_FILE).ok()?;
     Some(NO_PROFILE.with(
-        format!("this board has no board profile and uses defaults for a large server, because {}", reason.trim()),
+        format!(
+            "this board has no board profile and uses defaults for a large server, because {}",
+            reason.trim()
+        ),
         "add `board = \"auto\"` at the top of /etc/solder/solder.toml, run `sudo solder check-config`, and \
          restart Solder. If the database is large, first shrink it with `solder compaction` and `solder \
          defrag`, or set `quota-backend-bytes`. To keep the defaults, set `board = \"none\"`",
