@@ -21,6 +21,17 @@ pub(crate) fn path(snapshot: &Path) -> PathBuf {
 pub(super) struct LocalCa {
     pub(super) copy: CaBackup,
     member_key: Bytes,
+    incarnation: Option<u64>,
+}
+
+impl LocalCa {
+    fn is_held_by_member_of(&self, cluster: &ClusterSummary) -> bool {
+        // A restored board registers its key a few seconds after it has started to serve.
+        if cluster.boards.iter().all(|board| board.key.is_empty()) {
+            return self.incarnation.is_some_and(|own| cluster.identity().contains(&own));
+        }
+        cluster.boards.iter().any(|board| board.key == self.member_key)
+    }
 }
 
 /// Reads the CA from the data directory `dir`. The default is the directory of the service or of `solder serve`.
@@ -30,15 +41,15 @@ pub(super) fn read_local(dir: Option<&Path>) -> CliResult<LocalCa> {
     let cluster = member::cluster(&dir).map_err(CliError::other)?;
     let (copy, member_key) =
         CaBackup::from_key_dir(&member::tls_dir(&dir), cluster).map_err(CliError::other)?;
-    Ok(LocalCa { copy, member_key })
+    Ok(LocalCa { copy, member_key, incarnation: member::incarnation(&dir) })
 }
 
 /// Saves the CA next to the snapshot, but only if the member that holds the CA is in the snapshot. This compares member
 /// keys, because unrelated clusters can have the same cluster ID.
 pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
-    let Some(LocalCa { mut copy, member_key }) = local else { return Ok(()) };
-    let cluster = read_cluster(snapshot, copy.cluster())?;
-    if !cluster.boards.iter().any(|board| board.key == member_key) {
+    let Some(mut local) = local else { return Ok(()) };
+    let cluster = read_cluster(snapshot, local.copy.cluster())?;
+    if !local.is_held_by_member_of(&cluster) {
         return Err(CliError::other(
             "the CA was not saved, because the data directory's key does not belong to a member of the \
              snapshot's cluster. Pass a member's data directory with --with-authority=DIR",
@@ -46,8 +57,8 @@ pub(super) fn save(local: Option<LocalCa>, snapshot: &Path) -> CliResult {
     }
 
     let path = path(snapshot);
-    copy.set_cluster_identity(cluster.identity());
-    copy.write(&path).map_err(CliError::other)?;
+    local.copy.set_cluster_identity(cluster.identity());
+    local.copy.write(&path).map_err(CliError::other)?;
     print_line(format!(
         "CA saved at {}. Keep this file secret: anyone with a copy can join the cluster",
         path.display()
