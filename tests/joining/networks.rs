@@ -12,7 +12,7 @@ use super::{
     site::Site,
     together::VOTERS_MAX,
 };
-use crate::support::skip;
+use crate::support::{skip, wait::until};
 
 /// There is no router, and so no default route.
 #[test]
@@ -112,5 +112,31 @@ fn a_service_is_found_over_ipv6_alone() {
         add(&site, "web");
         ask(&site, 0, &[("web.local", Rtype::AAAA)], "web.local AAAA fd77::1");
         site.wait_for_log(0, "on this network as web.local, at fd77::1");
+    }
+}
+
+/// The first board signs its own certificate. The second board is a learner, and must request one.
+#[test]
+fn boards_with_many_interfaces_serve_https() {
+    let Some(mut site) = Site::with_hosts(2, |board| format!("{}{board}.lan", "h".repeat(55))) else {
+        return;
+    };
+    for board in site.all() {
+        for network in 0..40 {
+            site.net().add_network(board, &format!("vlan{network}"), Ipv4Addr::new(10, 10, network, 7));
+        }
+    }
+    site.net().route_by_default(0);
+    let url = first_board(&mut site, &[], &mut Book::new());
+    site.join(1, &url);
+    let token = site.command(0, &["access", "new", "laptop"]);
+    assert_eq!(token.status, 0, "{token:?}");
+
+    let ca = site.boards[0].data_dir().join("tls/ca.crt").display().to_string();
+    for board in site.all() {
+        let url = format!("https://{}/version", site.net().address(board, 2379));
+        until("curl accepts the certificate for the address in the cluster's network", || {
+            site.curl(0, &["--no-insecure", "--cacert", &ca, &url]).status == 0
+        });
     }
 }

@@ -47,10 +47,9 @@ pub fn is_advertisable(address: &IpAddr) -> bool {
 
 /// The address that most other boards see: that of the default route, else the first that is not loopback.
 pub fn primary_address() -> Option<IpAddr> {
-    let mut default_route = [PROBE_TARGET_V4, PROBE_TARGET_V6].into_iter().filter_map(source_address_for);
     let on_link = || on_link_ipv4().map(IpAddr::V4);
     let last = || interface_ipv6s().first().copied();
-    default_route.find(|address| !address.is_loopback()).or_else(on_link).or_else(last)
+    default_route_addresses().next().or_else(on_link).or_else(last)
 }
 
 /// Like `primary_address`, but for IPv4 only.
@@ -68,6 +67,12 @@ pub fn mdns_source_addresses() -> Vec<IpAddr> {
 pub fn addresses() -> Vec<IpAddr> {
     let ipv4s = interface_ipv4s().into_iter().filter(|address| !address.is_link_local()).map(IpAddr::V4);
     distinct(primary_address().into_iter().chain(ipv4s).chain(interface_ipv6s()))
+}
+
+/// This board's addresses on the default routes of IPv4 and IPv6.
+pub(crate) fn default_route_addresses() -> impl Iterator<Item = IpAddr> {
+    let sources = [PROBE_TARGET_V4, PROBE_TARGET_V6].into_iter().filter_map(source_address_for);
+    sources.filter(|address| !address.is_loopback())
 }
 
 /// Removes duplicates, keeping the first occurrence of each item.

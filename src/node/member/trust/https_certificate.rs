@@ -1,5 +1,6 @@
 //! Obtains this board's HTTPS certificate from the cluster's CA, and renews it before it expires.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,9 +12,10 @@ use solder_base::tls::{Clock, ServerTlsSettings};
 use solder_base::types::{Bytes, hex};
 use solder_client::rpc::conditions::HTTPS_NO_CERTIFICATE;
 
-use crate::member::board::addresses::{addresses, distinct};
+use super::https_names;
+use crate::member::board::addresses::{addresses, default_route_addresses};
 use crate::member::engine::handle::CertificateHandle;
-use crate::peer::{HttpsCertRequest, HttpsIdentity, TlsIdentity};
+use crate::peer::{HttpsCertRequest, HttpsIdentity, PeerUrl, TlsIdentity};
 
 /// How often to check the board's names and the certificate's expiry. The check sends no packets.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,9 +23,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between attempts to replace a certificate that only strict clients reject. The signing voter
 /// may run version 0.1, which would issue the same kind again.
 const UPGRADE_INTERVAL: Duration = Duration::from_secs(600);
-
-/// The loopback names, which every certificate includes.
-const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 
 impl CertificateHandle<'_> {
     /// Keeps the HTTPS certificate up to date, and calls `install` with each new TLS configuration.
@@ -66,15 +65,21 @@ impl CertificateHandle<'_> {
 
     /// Returns the names and addresses that clients may use to reach this board.
     fn certificate_names(self) -> Vec<String> {
-        let host = host_name();
-        let short = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
-        let own = [short(&host), host.to_ascii_lowercase(), short(&self.member.name())];
-        let named = own.iter().flat_map(|name| {
-            if name.contains('.') { vec![name.clone()] } else { vec![name.clone(), format!("{name}.local")] }
-        });
-        let addresses = addresses().into_iter().map(|address| address.to_string());
-        let is_valid = |name: &String| rustls::pki_types::ServerName::try_from(name.as_str()).is_ok();
-        distinct(named.chain(addresses).chain(LOOPBACK_NAMES.map(str::to_owned)).filter(is_valid))
+        let preferred = self.preferred_addresses();
+        let mut addresses = addresses();
+        addresses.sort_by_key(|address| !preferred.contains(address));
+
+        let names = https_names::by_usefulness(&host_name(), &self.member.name(), &addresses);
+        if self.engine.has_ca_key() { names } else { https_names::fit_into_frame(names) }
+    }
+
+    /// Returns the addresses that clients most likely use: those that this board advertises, that
+    /// lead to the other members, or that are on a default route.
+    fn preferred_addresses(self) -> Vec<IpAddr> {
+        let row = self.engine.with_core(|core| core.member_table.row(core.id()).cloned()).unwrap_or_default();
+        let urls = row.client_urls.iter().chain(&row.peer_urls);
+        let advertised = urls.filter_map(|url| PeerUrl::parse(url).ok()?.host.parse().ok());
+        advertised.chain(self.member.joining().own_address()).chain(default_route_addresses()).collect()
     }
 
     /// Returns a new TLS configuration, or `None` if the one in use is still good. `requested_at` is the time of the

@@ -3,6 +3,7 @@
 pub(super) mod ca_key;
 pub(super) mod https_ca;
 pub(super) mod https_certificate;
+mod https_names;
 pub(super) mod key_renewal;
 
 /// Why an operation on an invitation, an access token or a member's key failed.

@@ -65,6 +65,11 @@ pub struct HttpsCertRequest {
     pub now_s: u64,
 }
 
+impl HttpsCertRequest {
+    /// The most names that a voter of any version signs.
+    pub const NAMES_MAX: usize = 32;
+}
+
 /// The CA key: PKCS #8, DER. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 #[debug("CaKey({} bytes)", _0.len())]

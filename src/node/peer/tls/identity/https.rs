@@ -39,8 +39,7 @@ const BACKDATE_S: u64 = DAY_S;
 /// months.
 const RENEW_BEFORE_S: u64 = 275 * DAY_S;
 
-/// Limits on the number and length of names. No real board exceeds them.
-const NAMES_MAX: usize = 32;
+/// The longest name that DNS allows.
 const NAME_BYTES_MAX: usize = 253;
 
 impl TlsIdentity {
@@ -50,7 +49,7 @@ impl TlsIdentity {
         let HttpsCertRequest { public_key, names, now_s } = request;
         let is_name =
             |name: &String| name.len() <= NAME_BYTES_MAX && ServerName::try_from(name.as_str()).is_ok();
-        if names.is_empty() || names.len() > NAMES_MAX || !names.iter().all(is_name) {
+        if names.is_empty() || names.len() > HttpsCertRequest::NAMES_MAX || !names.iter().all(is_name) {
             return Err(format!("invalid names in the certificate request: {names:?}"));
         }
         let mut params = certificates::params(&names[0])?;
