@@ -337,7 +337,7 @@ fn tick_peer(peer: &Peer) {
             if idle_ticks >= IDLE_TICKS && connection.is_outbound && !keep_alive {
                 connection.close(CloseReason::Idle);
             } else if purpose == Purpose::Urgent && !skip_ping {
-                connection.ping();
+                peer.ping(&connection);
             }
         }
     }

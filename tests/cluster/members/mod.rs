@@ -9,6 +9,7 @@ pub(crate) mod commands;
 mod conditions;
 mod corruption;
 mod followers;
+mod frozen;
 mod full_disks;
 mod learners;
 mod lonely;

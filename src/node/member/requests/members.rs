@@ -78,13 +78,21 @@ impl MembershipHandle<'_> {
     /// Asks the leader why each member has its role. The result is sorted by id, and is empty if autopilot is off.
     /// Without a leader, returns this board's local view.
     pub async fn roles(self) -> Result<Vec<MemberRole>, Error> {
+        let contacts = self.contacts().await?;
+        Ok(if self.has_autopilot() { contacts } else { Vec::new() })
+    }
+
+    pub fn has_autopilot(self) -> bool {
+        self.engine.with_core(|core| core.member_table.cluster.voters_max > 0)
+    }
+
+    /// Like `roles`, but also reports which members respond if autopilot is off. In that case, a
+    /// leader older than version 0.3 returns an empty list.
+    pub async fn contacts(self) -> Result<Vec<MemberRole>, Error> {
         if !self.member.health().has_leader() {
             return Ok(self.member.health().local_roles());
         }
         self.member.read_barrier().await?;
-        if self.engine.with_core(|core| core.member_table.cluster.voters_max == 0) {
-            return Ok(Vec::new());
-        }
         let PeerResponse::Roles(reasons) = self.member.call_leader(PeerRequest::Roles).await? else {
             return Err(Error::NotReady);
         };

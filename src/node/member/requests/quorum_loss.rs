@@ -104,11 +104,8 @@ impl HealthHandle<'_> {
         })
     }
 
-    /// This board's local view of each member's role, for use when there is no leader. Empty if autopilot is off.
+    /// This board's local view of each member's role, for use when there is no leader.
     pub(super) fn local_roles(self) -> Vec<MemberRole> {
-        if self.engine.with_core(|core| core.member_table.cluster.voters_max == 0) {
-            return Vec::new();
-        }
         let links = self.engine.peer_links();
         self.engine.with_core(|core| {
             let (me, membership) = (core.id(), core.membership());
@@ -202,8 +199,7 @@ impl VoterConnectivity {
     /// 1. Too many of the reachable voters are rolled back and cannot vote.
     /// 2. An election is probably in progress.
     /// 3. The election is overdue although all voters are reachable.
-    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among those. A frozen
-    ///    voter looks the same, because its connections stay open.
+    /// 4. The election is overdue and some voters are unreachable, so the leader is probably among those.
     ///
     /// Without a quorum, it lists the missing voters. It suggests recovery only once all of them have been unreachable
     /// for `RECOVER_ADVICE_AFTER`.
@@ -223,7 +219,7 @@ impl VoterConnectivity {
                     "check the disks and logs of these boards, and the network between them",
                 ),
                 _ => conditions::LEADER_UNREACHABLE.with(
-                    format!("{start}but they follow a leader that this board cannot reach, or one of them is frozen. Unreachable: {missing}"),
+                    format!("{start}but they follow a leader that this board cannot reach. Unreachable: {missing}"),
                     "start the unreachable boards, or repair the network to them. If that does not help, check the reachable boards",
                 ),
             };

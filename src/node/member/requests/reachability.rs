@@ -1,6 +1,6 @@
 //! Lists the members that `solder status` shows as unreachable, and those whose state is not known yet.
 //!
-//! There are two sources: the leader's report on each member (`roles`, which is empty if autopilot is off), and this
+//! There are two sources: the leader's report on each member (`MembershipHandle::contacts`), and this
 //! member's own peer connections.
 
 use solder_base::collections::CompactSort as _;
@@ -11,17 +11,19 @@ use super::settings::MemberRole;
 use crate::member::engine::handle::HealthHandle;
 
 impl HealthHandle<'_> {
-    /// The members that are offline or unreachable. Includes those that the leader reports in `roles`. If this member
-    /// is the leader or `roles` is empty, also includes those that this member should be connected to but cannot reach.
+    /// The members that are offline or unreachable. Includes those that the leader reports in `roles`.
+    /// On the leader, without a report or without autopilot, also includes those that this member
+    /// should be connected to but cannot reach.
     pub fn unreachable_members(self, roles: &[MemberRole]) -> Vec<NodeId> {
         let me = self.member.id();
+        let trusts_report = !roles.is_empty() && self.member.membership().has_autopilot();
         let expected_peers: Vec<NodeId> = self.engine.with_core(|core| {
             let members = core.membership();
-            // The leader connects to all members. On other members, its report takes precedence. Without a report, a
+            // The leader connects to all members. On other members, autopilot's report takes precedence. Otherwise, a
             // voter checks the other voters, and a learner checks only the leader.
             match core.is_leader() {
                 true => members.members().collect(),
-                false if !roles.is_empty() => Vec::new(),
+                false if trusts_report => Vec::new(),
                 false if members.voters.contains(&me) => members.voters.iter().copied().collect(),
                 false => core.leader().into_iter().collect(),
             }

@@ -66,6 +66,10 @@ pub(crate) struct Peer {
     /// The time when the last urgent connection ended, or when this peer was added if there was none yet.
     /// `None` while there is an urgent connection.
     pub(super) inactive_since: Cell<Option<Instant>>,
+    /// When the peer last sent anything.
+    pub(super) responded_at: Cell<Option<Instant>>,
+    /// When this board sent the first ping after `responded_at`.
+    pub(super) awaited_since: Cell<Option<Instant>>,
     /// Why the last attempts to connect failed, by address; see `reachability`.
     pub(super) failures: RefCell<Vec<(Url, String)>>,
     /// The peer's counters. `metrics` adds the derived values.
@@ -159,6 +163,11 @@ impl Peer {
     }
 
     pub(crate) fn send(&self, message: PeerMessage) {
+        if let PeerMessage::Raft(envelope) = &message
+            && matches!(envelope.message, Message::Heartbeat { .. } | Message::VoteRequest { .. })
+        {
+            self.probe_if_silent();
+        }
         self.lane(self.choose_lane(&message)).push(message);
     }
 
@@ -227,10 +236,11 @@ impl Peer {
     pub(crate) fn metrics(&self) -> PeerMetrics {
         let counters = self.counters.borrow().clone();
         let dropped: u64 = self.lanes.iter().map(|lane| lane.queue.borrow().dropped()).sum();
+        let is_active = self.lane(Purpose::Urgent).is_connected() && self.unresponsive_since().is_none();
         PeerMetrics {
             id: self.id,
-            is_active: self.lane(Purpose::Urgent).is_connected(),
-            active_for: self.active_since.get().map(|since| since.elapsed()),
+            is_active,
+            active_for: self.active_since.get().filter(|_| is_active).map(|since| since.elapsed()),
             dropped: counters.dropped + dropped,
             ..counters
         }

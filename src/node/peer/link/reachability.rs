@@ -1,18 +1,25 @@
 //! Reports to users how long a peer has been unreachable, at which addresses, and why.
+//!
+//! A peer is reachable if it is connected and responds to pings. A connection alone proves nothing,
+//! because the kernel keeps acknowledging data for a frozen process.
 
-use std::{io, time::Duration};
+use std::io;
+use std::time::{Duration, Instant};
 
 use solder_base::{input::Url, types::NodeId};
 
-use super::{Peer, dial::DialError};
+use super::{Peer, connection::Connection, dial::DialError};
+use crate::peer::protocol::{PROBE_AFTER, Purpose, RESPONSE_TIMEOUT};
+
+const NOT_RESPONDING: &str = "not responding";
 
 /// Whether one peer can be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerReachability {
     pub id: NodeId,
-    /// How long the peer has been disconnected. `None` if it is connected.
+    /// How long the peer has been disconnected or unresponsive. `None` if it is reachable.
     pub disconnected_for: Option<Duration>,
-    /// How long this board has been trying to connect. `None` if the peer is connected or needs no permanent
+    /// How long this board has been trying to connect. `None` if the peer is reachable or needs no permanent
     /// connection.
     pub tried_for: Option<Duration>,
     /// Each address with the error of its last attempt, or `None` if it was not tried. Addresses that belong to another
@@ -21,14 +28,46 @@ pub struct PeerReachability {
 }
 
 impl Peer {
+    /// Sends a ping, and starts waiting for any data from the peer.
+    pub(crate) fn ping(&self, connection: &Connection) {
+        connection.ping();
+        if self.awaited_since.get().is_none() {
+            self.awaited_since.set(Some(Instant::now()));
+        }
+    }
+
+    /// Pings a peer that has been silent for `PROBE_AFTER`, unless a ping is outstanding.
+    pub(super) fn probe_if_silent(&self) {
+        let is_silent = self.responded_at.get().is_some_and(|at| at.elapsed() >= PROBE_AFTER);
+        if is_silent && self.awaited_since.get().is_none() {
+            for connection in self.lane(Purpose::Urgent).connections() {
+                self.ping(&connection);
+            }
+        }
+    }
+
+    pub(super) fn record_response(&self) {
+        self.responded_at.set(Some(Instant::now()));
+        self.awaited_since.set(None);
+    }
+
+    /// Returns the time of the first unanswered ping, if its response is overdue.
+    pub(super) fn unresponsive_since(&self) -> Option<Instant> {
+        self.awaited_since.get().filter(|since| since.elapsed() >= RESPONSE_TIMEOUT)
+    }
+
     pub(crate) fn reachability(&self) -> PeerReachability {
         let failures = self.failures.borrow();
-        let reason = |url: &Url| failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone());
+        let frozen_since = self.unresponsive_since().filter(|_| self.inactive_since.get().is_none());
+        let reason = |url: &Url| match frozen_since {
+            Some(_) => Some(NOT_RESPONDING.to_owned()),
+            None => failures.iter().find(|(at, _)| at == url).map(|(_, why)| why.clone()),
+        };
         let urls = self.urls.borrow();
         // Addresses that another board has taken are no longer dialled, but they still explain the failure.
         let reassigned = failures.iter().filter(|(at, _)| !urls.contains(at));
         let reassigned = reassigned.map(|(at, why)| (at.clone(), Some(why.clone())));
-        let disconnected_for = self.inactive_since.get().map(|since| since.elapsed());
+        let disconnected_for = self.inactive_since.get().or(frozen_since).map(|since| since.elapsed());
         let keep_alive_for = self.keep_alive_since.get().map(|since| since.elapsed());
         PeerReachability {
             id: self.id,

@@ -86,7 +86,8 @@ impl PeerSession<'_> {
         self.shared.on_accepted(self.peer.id);
         if self.lane.purpose == Purpose::Urgent {
             self.peer.reported_lost.set(false);
-            self.connection.ping();
+            self.peer.record_response();
+            self.peer.ping(self.connection);
             if !was_connected {
                 self.peer.active_since.set(Some(Instant::now()));
                 self.peer.inactive_since.set(None);
@@ -155,7 +156,7 @@ impl PeerSession<'_> {
             return;
         }
         self.peer.active_since.set(None);
-        self.peer.inactive_since.set(Some(Instant::now()));
+        self.peer.inactive_since.set(Some(self.peer.unresponsive_since().unwrap_or_else(Instant::now)));
         if !matches!(end, SessionEnd::ClosedLocally) {
             log::info!("connection with member {id} lost");
         }
@@ -292,6 +293,7 @@ impl PeerSession<'_> {
                 Ok(0) => return SessionEnd::ClosedByPeer,
                 Ok(bytes) => {
                     buffer.filled += bytes;
+                    self.peer.record_response();
                     self.peer.counters.borrow_mut().bytes_received += bytes as u64;
                 }
                 Err(error) => return classify_error(error),

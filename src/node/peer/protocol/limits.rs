@@ -72,6 +72,14 @@ pub(crate) const READ_SHRINK_BYTES: usize = 64 << 10;
 /// A connection that is not needed is closed after this many `Limits::tick_interval` intervals without a message.
 pub(crate) const IDLE_TICKS: u32 = 3;
 
+/// A connected peer counts as unreachable if it sends nothing for this long after a ping. This is
+/// longer than the second or two for which Wi-Fi links often stall.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A heartbeat or a vote request carries a ping if the peer has been silent for this long. A frozen
+/// peer is then detected before the next regular ping, and a healthy cluster sends nothing extra.
+pub(crate) const PROBE_AFTER: Duration = Duration::from_secs(1);
+
 /// The timeout for sending `Bye` and closing a connection gracefully.
 pub(crate) const BYE_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -101,11 +101,11 @@ impl UnaryHandler for rpc::AccessEndRequest {
 /// The list is also empty if this board cannot find that out.
 async fn unreachable_boards(api: &Api) -> Vec<String> {
     let started = Instant::now();
-    let mut roles = api.member.membership().roles().await.unwrap_or_default();
+    let mut roles = api.member.membership().contacts().await.unwrap_or_default();
     // A newly elected leader first has to try to contact the members.
     while !api.member.health().undecided(&roles).is_empty() && started.elapsed() < CONTACT_TIMEOUT {
         Timer::after(POLL_INTERVAL).await;
-        roles = api.member.membership().roles().await.unwrap_or_default();
+        roles = api.member.membership().contacts().await.unwrap_or_default();
     }
     let mut missing: BTreeSet<NodeId> = api.member.health().unreachable_members(&roles).into_iter().gather();
     let stale =

@@ -166,9 +166,13 @@ impl UnaryHandler for rpc::ClusterRolesRequest {
     }
 
     async fn serve(self, api: &Api, _: &Caller) -> HandlerResult<rpc::ClusterRolesResponse> {
-        let roles = api.member.membership().roles().await?;
+        let mut roles = api.member.membership().contacts().await?;
         let unreached = api.member.health().unreachable_members(&roles);
         let unreached = unreached.into_iter().map(|id| rpc::UnreachedMember { id: id.0 }).collect();
+        if !api.member.membership().has_autopilot() {
+            roles.clear();
+        }
+
         let role =
             |role: member::MemberRole| rpc::MemberRole { id: role.id.0, since: role.since_s, why: role.why };
         let roles = roles.into_iter().map(role).collect();

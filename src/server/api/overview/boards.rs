@@ -111,9 +111,10 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
     let unreached = api.member.health().unreachable_members(&roles);
     // The members whose reachability is not known yet, because the leader was just elected.
     let awaited = api.member.health().undecided(&roles);
+    let has_autopilot = api.member.membership().has_autopilot();
     let linearizable = false;
     let boards = api.member.membership().list(linearizable).await?.into_iter().map(|info| {
-        let role = roles.iter().find(|role| role.id == info.id);
+        let role = roles.iter().find(|role| has_autopilot && role.id == info.id);
         let contact = match () {
             () if unreached.contains(&info.id) => Contact::Unreachable,
             () if awaited.contains(&info.id) => Contact::Pending,
@@ -139,7 +140,7 @@ async fn collect_status(api: &Api) -> Result<ClusterStatus, Error> {
 
 /// Fetches the members' roles. Returns an empty list after an error or a timeout.
 async fn fetch_roles(api: &Api) -> Vec<MemberRole> {
-    within(ROLES_TIMEOUT, api.member.membership().roles()).await.and_then(Result::ok).unwrap_or_default()
+    within(ROLES_TIMEOUT, api.member.membership().contacts()).await.and_then(Result::ok).unwrap_or_default()
 }
 
 /// Builds the JSON of one board. `known` is the board's `own_status`, or the reason why it is unavailable. `all` holds

@@ -16,6 +16,7 @@ use std::iter;
 use std::time::{Duration, Instant};
 
 use solder_base::collections::VecMap;
+use solder_base::types::notes::UNREACHABLE;
 use solder_base::types::notes::WAITING_FOR;
 use solder_base::types::{
     AutopilotChange, Bytes, Command, Error, MemberRow, MembershipChange, NodeId, Payload, RoleChange, Term,
@@ -342,7 +343,18 @@ impl Core {
             let parts = iter::once(why).chain(note).chain(self.link_notes(*id));
             (*id, parts.collect::<Vec<_>>().join("; "))
         };
-        self.is_leader().then(|| self.autopilot.role_reasons.iter().map(why).collect())
+        if self.runs_autopilot() {
+            return Some(self.autopilot.role_reasons.iter().map(why).collect());
+        }
+        let contacts = self.membership().members().map(|id| why(&(id, self.describe_contact(id))));
+        self.is_leader().then(|| contacts.collect())
+    }
+
+    /// Says whether a member responds to this leader, in the form that `Contact::from_reason` reads.
+    fn describe_contact(&self, id: NodeId) -> String {
+        let role = if self.is_voter(id) { "voter" } else { "learner" };
+        let responds = id == self.id() || self.replica.node().is_responsive(id);
+        format!("{role}: {}", if responds { "responding" } else { UNREACHABLE })
     }
 
     /// A status message that says how many founding boards are still missing.
