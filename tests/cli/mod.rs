@@ -6,6 +6,7 @@ mod board;
 mod card;
 mod check;
 mod commands;
+mod data_partition;
 mod demo;
 mod disks;
 mod hanging;

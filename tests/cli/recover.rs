@@ -76,7 +76,7 @@ pub(super) fn refused(board: &Service, arguments: &[&str], why: &str) {
 }
 
 #[track_caller]
-fn recover(board: &Service) -> String {
+pub(super) fn recover(board: &Service) -> String {
     let (status, output, errors) = board.run(&["recover", "--yes"]);
     assert!(status == 0 && output.starts_with("recovered"), "{status}: {output}{errors}");
     errors

@@ -95,6 +95,15 @@ impl Service {
         (ended.status.code().expect("a status"), text(ended.stdout), text(ended.stderr))
     }
 
+    /// Runs a command that must abort at the crash point `step`.
+    pub(super) fn crash_at(&self, step: &str, arguments: &[&str]) {
+        let mut command = runner::command(env!("CARGO_BIN_EXE_solder"));
+        self.set(&mut command);
+        command.current_dir(self.dir.path()).env("SOLDER_TEST_DIE_AT", step);
+        let output = command.args(arguments).stdin(Stdio::null()).output().expect("it runs");
+        assert_eq!(output.status.code(), None, "{step} was not reached: {output:?}");
+    }
+
     /// Tries again until the server that was started serves.
     pub(super) fn ok(&self, arguments: &[&str]) -> String {
         for _ in 0..600 {

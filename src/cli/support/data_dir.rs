@@ -1,176 +1,269 @@
-//! Replaces a board's data directory and keeps the old directory as a backup. A power failure at any moment leaves
-//! either the old or the new data in place. The exception is a file system that cannot exchange two directories
-//! atomically. There, the old data can be left in `DIR.moving`.
+//! Replaces a board's data and keeps the old data as a backup. A power cut at any moment leaves
+//! either the old or the new data.
 //!
 //! ```text
 //!   DIR.new                  is filled while DIR is unchanged
 //!   DIR      <-exchanged->   DIR.new
 //!   DIR.old-2026-12-24       the backup, which only the operator deletes
 //! ```
+//!
+//! That is impossible for a mount point, in a read-only parent, and on a file system without an
+//! atomic exchange. `member::swap` then replaces the contents of DIR, and the backup is inside DIR.
+//!
+//! This runs as root while the service is stopped. The service's user may have left links in DIR, so
+//! a link is followed only to files that this user owns anyway.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, lchown};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use solder_base::system::{if_exists, with_suffix};
-use solder_base::{logging::format_utc, system::sync_directory};
+use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with, statvfs};
+use rustix::io::Errno;
+use solder_base::system::{if_exists, sync_directory, with_suffix};
+use solder_base::types::crash_point;
 use solder_edge::services::SERVICES_FILE;
-use solder_node::member;
+use solder_node::member::{self, swap, swap::ContentSwap};
 
 use crate::{CliError, CliResult, Progress};
-
-const LOST_AND_FOUND: &str = "lost+found";
 
 /// A completed replacement of a data directory, which the caller then keeps or undoes.
 pub(crate) struct Replacement {
     dir: PathBuf,
-    owner: (u32, u32),
-    /// The path of the backup, or `None` if there was no old data.
-    backup: Option<PathBuf>,
+    /// The old data, next to `dir` or inside it. The backup is empty if there was no old data.
+    backup: PathBuf,
 }
 
-/// Replaces `dir` with a new directory that belongs to `owner`. `fill` must create and populate the directory at the
-/// path that it is given. If `fill` fails, `dir` is unchanged. The exception is an empty mount point: `fill` is given
-/// `dir` itself, and a failure can leave files there.
+/// Replaces the data in `dir` with new data that belongs to `owner`. `fill` must create and populate
+/// a directory at the path that it is given. After an error, the old data still applies.
 pub(crate) fn replace(
     dir: &Path,
     owner: (u32, u32),
     fill: impl FnOnce(&Path) -> CliResult,
 ) -> CliResult<Replacement> {
     let _progress = Progress::start("preparing the data directory");
-    // If the path is a symlink, replace its target.
-    let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-    let is_used =
-        fs::read_dir(&dir).is_ok_and(|mut files| files.any(|file| file.is_ok_and(|file| is_data(&file))));
-    if is_mount_point(&dir) {
-        if is_used {
-            return Err(CliError::other(format!(
-                "cannot move {0} to a backup, because it is a mount point. Move the files out of {0}, then \
-                 try again",
-                dir.display()
-            )));
-        }
-        fill(&dir)?;
-        chown_all(&dir, owner).map_err(|error| CliError::file(&dir, &error))?;
-        return Ok(Replacement { dir, owner, backup: None });
-    }
-    let new = unused_path(&with_suffix(&dir, ".new"));
-    let result = fill(&new).and_then(|()| {
-        let swapped = chown_all(&new, owner).and_then(|()| exchange(&new, &dir));
-        swapped.map_err(|error| CliError::file(&dir, &error))
+    let dir = resolve(dir, owner).map_err(|error| CliError::file(dir, &error))?;
+    let failed = |error: io::Error| CliError::file(&dir, &error);
+    let swap = ContentSwap::lock(&dir).map_err(failed)?;
+
+    let new = if can_rename(&dir) {
+        swap::unused_path(&with_suffix(&dir, ".new"))
+    } else {
+        swap.create_scratch().map_err(failed)?.join("data")
+    };
+    let backup = fill(&new).and_then(|()| {
+        hand_over(&new, owner).map_err(failed)?;
+        install(&swap, &new, &dir).map_err(failed)
     });
-    // After the exchange, `new` holds the old data. After a failure it is useless, and may be why the disk is full.
-    if result.is_err() || !is_used {
+
+    // Leftovers only waste space, so a failure to delete them does not change the result.
+    if backup.is_err() {
         let _ = fs::remove_dir_all(&new);
-        return result.map(|()| Replacement { dir, owner, backup: None });
     }
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let date = format_utc(now_s).split('T').next().unwrap_or_default().to_owned();
-    let old = unused_path(&with_suffix(&dir, &format!(".old-{date}")));
-    // If the rename fails, the backup stays under the name `new`.
-    let old = if fs::rename(&new, &old).is_ok() { old } else { new };
-    Ok(Replacement { dir, owner, backup: Some(old) })
+    let _ = swap.remove_scratch();
+
+    let backup = backup.map_err(|error| with_space_advice(error, &dir))?;
+    Ok(Replacement { dir, backup })
 }
 
 impl Replacement {
-    /// Accepts the new data and returns the path of the backup. Deletes the backup if no client ever used that store.
+    /// Accepts the new data and returns the path of the backup. Deletes the backup if no client ever
+    /// used that store.
     pub(crate) fn commit(self) -> Option<PathBuf> {
-        let old = self.backup?;
-        match member::find_store_use(&old, "") {
-            Ok(None) if fs::remove_dir_all(&old).is_ok() => None,
-            _ => Some(old),
+        match member::find_store_use(&self.backup, "") {
+            Ok(None) if fs::remove_dir_all(&self.backup).is_ok() => None,
+            _ => Some(self.backup),
         }
     }
 
     /// Restores the old data and deletes the new data.
     pub(crate) fn undo(self) -> CliResult {
-        let Some(old) = &self.backup else {
-            return self.clear().map_err(|error| CliError::file(&self.dir, &error));
-        };
-        exchange(old, &self.dir).map_err(|error| {
-            let (old, dir) = (old.display(), self.dir.display());
-            format!("cannot move the old data from {old} back to {dir}: {error}")
-        })?;
-        // After the exchange, `old` holds the new data.
-        let _ = fs::remove_dir_all(old);
-        Ok(())
-    }
+        let Replacement { dir, backup } = &self;
+        let rejected =
+            ContentSwap::lock(dir).and_then(|swap| install(&swap, backup, dir)).map_err(|error| {
+                format!(
+                    "cannot move the old data from {} back to {}: {error}",
+                    backup.display(),
+                    dir.display()
+                )
+            })?;
 
-    fn clear(&self) -> io::Result<()> {
-        for file in fs::read_dir(&self.dir)? {
-            let path = file?.path();
-            // At a mount point, this directory belongs to the file system, and may hold files that fsck has recovered.
-            if path.ends_with(LOST_AND_FOUND) {
-                continue;
-            }
-            if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
-        }
-        chown_all(&self.dir, self.owner)
+        let _ = fs::remove_dir_all(rejected);
+        Ok(())
     }
 }
 
-/// Creates an empty data directory. The board's service definitions are kept, because they are not cluster data.
-pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
-    // An empty mount point is used in place.
-    if !new.is_dir() {
-        DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))?;
+/// Returns the real path of the data directory, and creates the directory if it is missing.
+fn resolve(dir: &Path, owner: (u32, u32)) -> io::Result<PathBuf> {
+    // A trailing slash would hide a link.
+    let dir: PathBuf = dir.components().collect();
+    for path in dir.ancestors().filter(|path| path.is_symlink()) {
+        let link_owner = fs::symlink_metadata(path)?.uid();
+        if link_owner != 0 && link_owner != fs::metadata(path)?.uid() {
+            return Err(foreign_link_error(path));
+        }
     }
+
+    if if_exists(fs::symlink_metadata(&dir))?.is_none() {
+        DirBuilder::new().mode(0o700).create(&dir)?;
+        hand_over(&dir, owner)?;
+    }
+    dir.canonicalize()
+}
+
+/// Returns whether a sibling directory can take the place of `dir`.
+fn can_rename(dir: &Path) -> bool {
+    let Some(parent) = dir.parent() else { return false };
+    let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev()).ok();
+    // A bind mount can have its parent's device number. Renaming `.` always fails, but Linux first
+    // checks that both paths are on one mount.
+    let is_mount_point = device(dir) != device(parent)
+        || rustix::fs::rename(dir.join("."), parent.join(".")) == Err(Errno::XDEV);
+
+    // Earlier backups must not end up inside a backup that `commit` may delete.
+    !is_mount_point && access(parent, Access::WRITE_OK).is_ok() && !swap::has_backup(dir)
+}
+
+/// Makes `source` the data of `dir`, and returns where the previous data is. An error means that the
+/// previous data still applies, so later failures are only warnings.
+fn install(swap: &ContentSwap, source: &Path, dir: &Path) -> io::Result<PathBuf> {
+    if !source.starts_with(dir) {
+        crash_point("exchange-filled");
+        match renameat_with(CWD, source, CWD, dir, RenameFlags::EXCHANGE) {
+            Ok(()) => return Ok(keep_as_backup(source, dir)),
+            // The file system cannot exchange these directories.
+            Err(Errno::INVAL | Errno::NOSYS | Errno::XDEV) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+
+    let planned_backup = swap.commit(source);
+    match swap.settle() {
+        Ok(Some(backup)) => Ok(backup),
+        Ok(None) => planned_backup,
+        Err(error) => {
+            errln!("Warning: {error}. The service moves the remaining files when it starts.");
+            planned_backup
+        }
+    }
+}
+
+/// Gives the data that was exchanged with `dir` the name of a backup, and returns its path.
+fn keep_as_backup(old: &Path, dir: &Path) -> PathBuf {
+    crash_point("exchange-done");
+    let backup = swap::backup_path(dir);
+    let backup = if fs::rename(old, &backup).is_ok() { backup } else { old.to_owned() };
+
+    if let Err(error) = sync_directory(dir.parent().unwrap_or(dir)) {
+        errln!("Warning: cannot sync {}: {error}. A power cut may undo this change.", dir.display());
+    }
+    backup
+}
+
+/// Gives a newly created tree to `owner`, and syncs it. The owner can enter it only at the end.
+fn hand_over(path: &Path, owner: (u32, u32)) -> io::Result<()> {
+    if fs::symlink_metadata(path)?.is_dir() {
+        for entry in fs::read_dir(path)? {
+            hand_over(&entry?.path(), owner)?;
+        }
+    }
+    lchown(path, Some(owner.0), Some(owner.1))?;
+    File::open(path)?.sync_all()
+}
+
+/// Adds advice to an error if the disk has no space for a second copy of the data.
+fn with_space_advice(error: CliError, dir: &Path) -> CliError {
+    let Ok(disk) = statvfs(dir) else { return error };
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let store_files = ["db", "wal"].into_iter().flat_map(|name| fs::read_dir(dir.join(name))).flatten();
+    let data_bytes: u64 = store_files.flat_map(|entry| entry?.metadata()).map(|file| file.len()).sum();
+    if free_bytes >= data_bytes {
+        return error;
+    }
+
+    error.map_message(|message| {
+        format!(
+            "{message}\nThe disk of {} must hold both the old and the new data, but has only {} KiB free. \
+             Free some space, for example by moving earlier backups (*.old-DATE) to another disk",
+            dir.display(),
+            free_bytes >> 10
+        )
+    })
+}
+
+/// Creates an empty data directory. The board's service definitions are kept, because they are not
+/// cluster data.
+pub(crate) fn create_empty(new: &Path, previous: &Path) -> CliResult {
+    DirBuilder::new().mode(0o700).create(new).map_err(|error| CliError::file(new, &error))?;
     copy_services(new, previous)
 }
 
 pub(crate) fn copy_services(new: &Path, previous: &Path) -> CliResult {
-    let copied = if_exists(fs::copy(previous.join(SERVICES_FILE), new.join(SERVICES_FILE)));
-    copied.map(drop).map_err(|error| CliError::file(&new.join(SERVICES_FILE), &error))
+    let services = previous.join(SERVICES_FILE);
+    let copied = Copier::new(previous).and_then(|copier| copier.copy(&services, &new.join(SERVICES_FILE)));
+    if_exists(copied).map(drop).map_err(|error| CliError::file(&services, &error))
 }
 
-/// Whether a file counts as data. An unused directory may contain files from a failed start or from the file system.
-fn is_data(file: &fs::DirEntry) -> bool {
-    !["LOCK", LOST_AND_FOUND].iter().any(|name| file.file_name() == *name)
-}
+/// Creates `new` as a copy of the data in `dir`. The copy shares no file with the original.
+pub(crate) fn copy_data(dir: &Path, new: &Path) -> io::Result<()> {
+    let copier = Copier::new(dir)?;
+    let is_in_place = new.starts_with(dir.canonicalize()?);
+    DirBuilder::new().mode(0o700).create(new)?;
 
-fn is_mount_point(dir: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
-    let parent = dir.parent().and_then(device);
-    device(dir).is_some_and(|own_device| Some(own_device) != parent)
-}
-
-fn unused_path(path: &Path) -> PathBuf {
-    let numbered = (2..).map(|number| with_suffix(path, &format!("-{number}")));
-    let mut names = std::iter::once(path.to_owned()).chain(numbered);
-    names.find(|name| fs::symlink_metadata(name).is_err()).expect("an unused file name exists")
-}
-
-/// Swaps the two directories. If `dir` does not exist, renames `new` to `dir`.
-fn exchange(new: &Path, dir: &Path) -> io::Result<()> {
-    match renameat_with(CWD, new, CWD, dir, RenameFlags::EXCHANGE) {
-        Ok(()) => {}
-        Err(rustix::io::Errno::NOENT) => fs::rename(new, dir)?,
-        // This file system does not support an atomic exchange.
-        Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
-            let temporary = unused_path(&with_suffix(dir, ".moving"));
-            fs::rename(dir, &temporary)?;
-            if let Err(error) = fs::rename(new, dir) {
-                fs::rename(&temporary, dir)?;
-                return Err(error);
-            }
-            fs::rename(&temporary, new)?;
-        }
-        Err(error) => return Err(error.into()),
-    }
-    sync_directory(dir.parent().unwrap_or(Path::new("/")))
-}
-
-fn chown_all(path: &Path, owner: (u32, u32)) -> io::Result<()> {
-    lchown(path, Some(owner.0), Some(owner.1))?;
-    if fs::symlink_metadata(path)?.is_dir() {
-        for file in fs::read_dir(path)? {
-            chown_all(&file?.path(), owner)?;
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name();
+        if !is_in_place || swap::is_swapped(&name.to_string_lossy()) {
+            copier.copy(&dir.join(&name), &new.join(&name))?;
         }
     }
     Ok(())
+}
+
+/// Copies files out of a data directory. It follows links, because `wal` may be on another disk.
+#[derive(Clone, Copy)]
+struct Copier {
+    /// The user who owns the data directory, and will be able to read the copy.
+    user: u32,
+    /// A symbolic link has led out of the data directory.
+    is_behind_link: bool,
+}
+
+impl Copier {
+    fn new(dir: &Path) -> io::Result<Copier> {
+        Ok(Copier { user: fs::metadata(dir)?.uid(), is_behind_link: false })
+    }
+
+    /// Copies a directory or a regular file. Skips sockets, pipes and devices, which hold no data.
+    fn copy(self, from: &Path, to: &Path) -> io::Result<()> {
+        let metadata = fs::metadata(from)?;
+        let is_behind_link = self.is_behind_link || from.is_symlink();
+        let is_hard_link = metadata.is_file() && metadata.nlink() > 1;
+        if (is_behind_link || is_hard_link) && metadata.uid() != self.user {
+            return Err(foreign_link_error(from));
+        }
+
+        let mode = metadata.mode() & 0o777;
+        if metadata.is_dir() {
+            DirBuilder::new().mode(mode).create(to)?;
+            for entry in fs::read_dir(from)? {
+                let name = entry?.file_name();
+                if name != "lost+found" {
+                    Copier { is_behind_link, ..self }.copy(&from.join(&name), &to.join(&name))?;
+                }
+            }
+        } else if metadata.is_file() {
+            let mut copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
+            io::copy(&mut File::open(from)?, &mut copy)?;
+        }
+        Ok(())
+    }
+}
+
+fn foreign_link_error(path: &Path) -> io::Error {
+    io::Error::other(format!(
+        "{} leads through a link to another user's file. Remove the link, then try again",
+        path.display()
+    ))
 }
 
 #[cfg(test)]
@@ -178,80 +271,60 @@ mod tests {
     use super::*;
 
     fn names(path: &Path) -> Vec<String> {
-        let files = fs::read_dir(path).expect("it can be listed");
-        let mut names: Vec<String> =
-            files.map(|file| file.expect("a file").file_name().to_string_lossy().into_owned()).collect();
+        let entries = fs::read_dir(path).unwrap();
+        let mut names: Vec<_> =
+            entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
         names
     }
 
-    #[test]
-    fn data_goes_aside_and_comes_back() {
-        let scratch = tempfile::TempDir::new().expect("a temporary directory");
-        let dir = scratch.path().join("solder");
-        let found = fs::metadata(scratch.path()).expect("it is there");
-        let owner = (found.uid(), found.gid());
-        fs::create_dir(&dir).expect("a writable directory");
-        fs::write(dir.join("member.toml"), "old").expect("a writable directory");
-        fs::write(dir.join(SERVICES_FILE), "format = 1").expect("a writable directory");
+    fn owner_of(path: &Path) -> (u32, u32) {
+        let metadata = fs::metadata(path).unwrap();
+        (metadata.uid(), metadata.gid())
+    }
 
-        let refused = replace(&dir, owner, |new| {
-            fs::create_dir(new).expect("a writable directory");
+    #[test]
+    fn moves_the_data_to_a_backup_and_back() {
+        let parent = tempfile::TempDir::new().unwrap();
+        let dir = parent.path().join("solder");
+        let owner = owner_of(parent.path());
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("member.toml"), "old").unwrap();
+        fs::write(dir.join(SERVICES_FILE), "format = 1").unwrap();
+
+        let failed = replace(&dir, owner, |new| {
+            fs::create_dir(new).unwrap();
             Err(CliError::other("disk full"))
         });
-        assert!(refused.is_err());
-        assert_eq!(names(scratch.path()), ["solder"]);
+        assert!(failed.is_err());
+        assert_eq!(names(parent.path()), ["solder"]);
 
-        let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("permission");
-        let old = replacement.backup.clone().expect("there was data");
+        let clear = || replace(&dir, owner, |new| create_empty(new, &dir)).unwrap();
+        let replacement = clear();
         assert_eq!(names(&dir), [SERVICES_FILE]);
-        assert_eq!(names(&old), ["member.toml", SERVICES_FILE]);
-        assert!(old.display().to_string().contains("/solder.old-"), "{}", old.display());
-        replacement.undo().expect("permission");
-        assert_eq!(names(scratch.path()), ["solder"]);
+        assert_eq!(names(&replacement.backup), ["member.toml", SERVICES_FILE]);
+        assert!(replacement.backup.display().to_string().contains("/solder.old-"));
+
+        replacement.undo().unwrap();
+        assert_eq!(names(parent.path()), ["solder"]);
         assert_eq!(names(&dir), ["member.toml", SERVICES_FILE]);
 
-        let twice =
-            [(); 2].map(|()| replace(&dir, owner, |new| create_empty(new, &dir)).expect("permission").backup);
-        assert!(twice[0].is_some() && twice[0] != twice[1], "{twice:?}");
+        assert_ne!(clear().backup, clear().backup);
     }
 
     #[test]
-    fn a_directory_that_cannot_be_replaced_is_used_in_place() {
-        let mount_point = tempfile::TempDir::new().expect("a temporary directory");
-        assert!(create_empty(mount_point.path(), mount_point.path()).is_ok());
-    }
+    fn a_board_without_data_keeps_no_backup() {
+        let parent = tempfile::TempDir::new().unwrap();
+        let dir = parent.path().join("solder");
+        let clear = || replace(&dir, owner_of(parent.path()), |new| create_empty(new, &dir)).unwrap();
 
-    #[test]
-    fn a_rollback_at_a_mount_point_keeps_lost_and_found() {
-        let mount_point = tempfile::TempDir::new().expect("a temporary directory");
-        let dir = mount_point.path().to_owned();
-        let found = fs::metadata(&dir).expect("it is there");
-        for path in ["lost+found/#12", "db"] {
-            fs::create_dir_all(dir.join(path)).expect("a writable directory");
-        }
-        let replacement = Replacement { dir: dir.clone(), owner: (found.uid(), found.gid()), backup: None };
-        replacement.undo().expect("permission");
-        assert_eq!(names(&dir), ["lost+found"]);
-        assert_eq!(names(&dir.join("lost+found")), ["#12"]);
-    }
+        let replacement = clear();
+        fs::write(dir.join("member.toml"), "new").unwrap();
+        replacement.undo().unwrap();
+        assert!(names(&dir).is_empty());
 
-    #[test]
-    fn a_board_without_data_leaves_nothing_aside() {
-        let scratch = tempfile::TempDir::new().expect("a temporary directory");
-        let found = fs::metadata(scratch.path()).expect("it is there");
-        let owner = (found.uid(), found.gid());
-        for is_there in [false, true] {
-            let dir = scratch.path().join(is_there.to_string());
-            if is_there {
-                fs::create_dir(&dir).expect("a writable directory");
-                fs::write(dir.join("LOCK"), "").expect("a writable directory");
-            }
-            let replacement = replace(&dir, owner, |new| create_empty(new, &dir)).expect("permission");
-            assert_eq!((replacement.backup.as_ref(), names(&dir)), (None, Vec::new()));
-            fs::write(dir.join("member.toml"), "new").expect("a writable directory");
-            replacement.undo().expect("permission");
-            assert_eq!(names(&dir), Vec::<String>::new());
-        }
+        fs::write(dir.join("LOCK"), "").unwrap();
+        assert_eq!(clear().commit(), None);
+        assert_eq!(names(parent.path()), ["solder"]);
     }
 }

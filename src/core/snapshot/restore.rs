@@ -163,7 +163,9 @@ const STAGING_DIR: &str = "restore.partial";
 /// The files that an interrupted attempt has moved to their final place, or was about to.
 fn moved_files(staging: &Path) -> Vec<String> {
     let names = fs::read_to_string(staging.join(MARKER_FILE)).unwrap_or_default();
-    names.lines().map(str::to_owned).collect()
+    // Root deletes these files, but the service's user may have written the marker.
+    let is_plain_name = |name: &&str| Path::new(name).file_name() == Some(name.as_ref());
+    names.lines().filter(is_plain_name).map(str::to_owned).collect()
 }
 
 /// Looks for an unfinished restore in a data directory. If the directory is complete (`is_complete`), only the cleanup

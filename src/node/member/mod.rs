@@ -55,6 +55,7 @@ pub use self::board::hardware::Hardware;
 pub use self::board::open_error::OpenError;
 pub use self::board::options::*;
 pub use self::board::secret::random_secret;
+pub use self::board::swap;
 pub use self::cluster::{Cluster, Committed};
 pub use self::engine::client_urls::client_urls;
 pub use self::engine::core::{PING_INTERVAL, trace::Trace};

@@ -44,6 +44,11 @@ pub(super) struct StartupPlan {
 /// 4. Without data, join by the URL, unless an earlier attempt has already made this board the founder.
 /// 5. As the founder, create the CA and bootstrap the cluster.
 pub(super) fn prepare(settings: &Settings, waiting: &WaitingServer<'_>) -> Result<StartupPlan, ServeError> {
+    member::swap::settle_interrupted(&settings.data_dir).map_err(|error| error.to_string())?;
+    if let Some(path) = member::swap::abandoned_scratch(&settings.data_dir) {
+        log::warn!("an interrupted command left {} behind. Delete it to free its space", path.display());
+    }
+
     let mut options = options::member_options(settings);
     let Some(network) = &settings.network else { return prepare_static(settings, options, waiting) };
     let tls_dir = member::tls_dir(&settings.data_dir);

@@ -363,7 +363,8 @@ fn find_lock(dir: &Path) -> Result<Option<FileLock>, StoreError> {
     let path = dir.join(LOCK);
     match File::open(&path) {
         Ok(file) => lock_file(dir, file).map(Some),
-        Err(error) if error.kind() == ErrorKind::NotFound => match take_lock(dir) {
+        // Root reads directories of the service's user, and must not create the target of a link.
+        Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => match take_lock(dir) {
             Err(StoreError::Io { error, .. }) if error.kind() == ErrorKind::ReadOnlyFilesystem => Ok(None),
             taken => taken.map(Some),
         },

@@ -9,6 +9,7 @@
 //!     devices.live   the outputs' state since this boot; past/ has their history: see `devices`
 //!     services.toml  this board's services, independent of its cluster: see `services`
 //!     tls/           this board's keys and certificates, if boards join by URL: see `peer`
+//!     solder.old-*/  earlier data, if the directory cannot be renamed: see `swap`
 //! ```
 //!
 //! A crash during creation leaves `LOCK`, and possibly `member.toml.new` or a complete `member.toml`. The next start
@@ -29,12 +30,13 @@ use solder_base::types::{ClusterId, NodeId, ProcessStart, StartHistory};
 use solder_core::{snapshot::clean_up_unfinished, store::FileLock};
 
 use super::open_error::OpenError;
+use super::swap;
 
 /// The format that this version writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 
-const LOCK: &str = "LOCK";
-const MEMBER: &str = "member.toml";
+pub(super) const LOCK: &str = "LOCK";
+pub(super) const MEMBER: &str = "member.toml";
 /// See `write_atomic`.
 const MEMBER_NEW: &str = "member.toml.new";
 const MEMBER_OLD: &str = "member.toml.old";
@@ -45,7 +47,7 @@ const DB: &str = "db";
 const DEVICES: [&str; 2] = ["devices.toml", "devices.toml.new"];
 /// Other layers write these too. They belong to the board, and stay when the member is cleared.
 const BOARD_FILES: [&str; 5] = ["services.toml", "services.toml.new", "devices.live", "past", "console"];
-const LOST_AND_FOUND: &str = "lost+found";
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 const FILE_HEADER: &str =
     "# This member's identity, written by Solder. Do not edit it, and do not copy it to another board.\n";
@@ -65,6 +67,9 @@ pub(crate) struct Identity {
     /// A random number chosen when the directory is created. A board with the same ids but a different incarnation has
     /// lost its data.
     pub(crate) incarnation: u64,
+    /// All device state saved from this directory carries `incarnation`. That is not so if a version
+    /// before 0.3 has run here. Those versions drop this field when they start.
+    pub(crate) has_always_stamped: bool,
     /// The id of the new cluster while this data is being converted (see `force_new_cluster`).
     pub(crate) converting_to: Option<ClusterId>,
     /// A `force-new-cluster` setting in the config file or the environment has already taken effect. Starting without
@@ -91,6 +96,7 @@ struct IdentityFile {
     replaces: Option<String>,
     /// Absent in directories of 0.1.0.
     incarnation: Option<String>,
+    has_always_stamped: Option<bool>,
     becomes: Option<String>,
     is_forced: Option<bool>,
     /// Absent where `Identity` has 0.
@@ -115,6 +121,7 @@ pub struct DataDir {
 /// Creates the directory if it does not exist, and locks it. Creates no lock file in a directory that is not Solder's.
 pub fn lock_data_dir(path: &Path) -> Result<DataDir, OpenError> {
     create_data_dir(path)?;
+    swap::settle_interrupted(path)?;
     if !clean_up_unfinished(path, has_data(path)) {
         let problem = "a restore was interrupted. Run `solder snapshot restore` again to start over";
         return Err(OpenError::no_store(path, problem));
@@ -235,6 +242,7 @@ impl DataDir {
             former_name: identity.former_name.clone(),
             replaces: identity.replaces.clone(),
             incarnation: Some(format!("{:x}", identity.incarnation)),
+            has_always_stamped: identity.has_always_stamped.then_some(true),
             becomes: identity.converting_to.map(|cluster| cluster.to_string()),
             is_forced: identity.is_forced.then_some(true),
             founded_s: Some(identity.founded_s).filter(|at| (1..=i64::MAX as u64).contains(at)),
@@ -282,6 +290,7 @@ pub fn is_in_use(data_dir: &Path) -> bool {
 pub(crate) fn is_known_file(name: &str) -> bool {
     let member_files = [LOCK, MEMBER, MEMBER_NEW, MEMBER_OLD, TLS, WAL, DB, LOST_AND_FOUND];
     member_files.iter().chain(&DEVICES).chain(&BOARD_FILES).any(|ours| *ours == name)
+        || swap::is_left_by_swap(name)
 }
 
 /// Returns whether this data directory belongs to a member. If it does, the settings for a first start are ignored.
@@ -297,9 +306,16 @@ pub(crate) fn random_id() -> u64 {
 /// Finds a file that should not exist before the board is a member. Without `member.toml`, such a file means that the
 /// directory is not Solder's.
 fn foreign_file(path: &Path) -> Result<Option<String>, OpenError> {
+    // A swap leaves the operator's files in place. Its backup shows that the directory is Solder's.
+    let was_swapped = swap::has_backup(path);
     let failed = |error| io_error(path, "cannot be listed", &error);
     for file in fs::read_dir(path).map_err(failed)? {
         let name = file.map_err(failed)?.file_name();
+        let text = name.to_string_lossy();
+        if swap::is_left_by_swap(&text) || (was_swapped && !is_known_file(&text)) {
+            continue;
+        }
+
         let allowed = [LOCK, MEMBER_NEW, LOST_AND_FOUND, TLS];
         if !allowed.iter().chain(&BOARD_FILES).any(|allowed| name == *allowed) {
             return Ok(Some(name.to_string_lossy().into_owned()));
@@ -346,6 +362,7 @@ fn parse_identity(path: &Path, text: &str) -> Result<Identity, OpenError> {
         former_name: written.former_name,
         replaces: written.replaces,
         incarnation: written.incarnation.map_or(Ok(0), |text| id("incarnation", &text))?,
+        has_always_stamped: written.has_always_stamped.unwrap_or(false),
         converting_to: written.becomes.map(|text| id("becomes", &text).map(ClusterId)).transpose()?,
         is_forced: written.is_forced.unwrap_or(false),
         founded_s: written.founded_s.unwrap_or(0),

@@ -8,3 +8,4 @@ pub(super) mod ids;
 pub(super) mod open_error;
 pub(super) mod options;
 pub(super) mod secret;
+pub mod swap;

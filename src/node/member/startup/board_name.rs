@@ -111,6 +111,7 @@ mod tests {
             former_name: None,
             replaces: None,
             incarnation: 3,
+            has_always_stamped: true,
             converting_to: None,
             is_forced: false,
             founded_s: 0,

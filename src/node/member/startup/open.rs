@@ -239,7 +239,15 @@ fn discovery_identity(formation: &Formation, name: String) -> Identity {
 }
 
 pub(super) fn new_identity(cluster: ClusterId, member: NodeId, name: String) -> Identity {
-    Identity { cluster, member, name, incarnation: random_id(), founded_s: now_s(), ..Identity::default() }
+    Identity {
+        cluster,
+        member,
+        name,
+        incarnation: random_id(),
+        has_always_stamped: true,
+        founded_s: now_s(),
+        ..Identity::default()
+    }
 }
 
 /// The initial membership and rows of a forming cluster: only the founder, plus the settings for the boards that will

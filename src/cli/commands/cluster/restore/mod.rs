@@ -98,9 +98,13 @@ pub(crate) fn run(args: &RestoreArgs) -> CliResult {
 
 /// Checks that this user can replace the data directory, and returns the user and group of the service.
 fn require_root(unit: &Unit, dir: &Path, command: &str) -> CliResult<(u32, u32)> {
-    if dir.parent().is_none_or(|parent| access(parent, Access::WRITE_OK).is_err()) {
+    let is_parent_writable = dir.parent().is_some_and(|parent| access(parent, Access::WRITE_OK).is_ok());
+    if !is_parent_writable && !rustix::process::geteuid().is_root() {
         return Err(format!("only root can replace {}. Run `sudo solder {command}`", dir.display()).into());
     }
+
+    // The caller reads the current data, which an interrupted command may have left half moved.
+    member::swap::settle_interrupted(dir).map_err(CliError::other)?;
     unit.owner(dir).ok_or_else(|| CliError::other("cannot find the user that the service runs as"))
 }
 

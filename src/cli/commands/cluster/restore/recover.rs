@@ -4,13 +4,12 @@
 //!   probe the others --> confirm --> stop --> convert a copy --> swap it in --> start --> wait until it serves
 //! ```
 //!
-//! The original directory is never changed. It is the backup, and it is put back if a step fails.
+//! The original data is never changed. It is the backup, and it is put back if a step fails.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
 
 use async_io::block_on;
 use clap::Args;
-use solder_base::system::sync_directory;
 use solder_client::{client::ClientError, rpc::conditions::CLUSTER_REPLACED};
 use solder_node::member::{self, Predecessor};
 use solder_server::{config::Settings, run::member_options};
@@ -146,25 +145,11 @@ fn convert(
     let all_tokens = Predecessor::read(dir).map_err(CliError::other)?.map(|old| old.inherited.token_names());
     let tokens = tokens::select(choice, &all_tokens.unwrap_or_default())?;
     *backup = Some(data_dir::replace(dir, owner, |new| {
-        copy_dir(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
+        data_dir::copy_data(dir, new).map_err(|error| format!("cannot copy {}: {error}", dir.display()))?;
         let options = member::Options { data_dir: new.to_owned(), ..member_options(settings) };
         member::recover(&options, &tokens).map_err(CliError::other)
     })?);
     Ok(tokens)
-}
-
-/// Copies a directory durably. Symbolic links are followed, so that the copy shares no file with the original.
-fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
-    if from.is_dir() {
-        fs::create_dir(to)?;
-        fs::set_permissions(to, fs::metadata(from)?.permissions())?;
-        fs::read_dir(from)?.try_for_each(|entry| {
-            entry.and_then(|entry| copy_dir(&entry.path(), &to.join(entry.file_name())))
-        })?;
-        sync_directory(to)
-    } else {
-        fs::copy(from, to).and_then(|_| fs::File::open(to)?.sync_all())
-    }
 }
 
 /// `tokens` are the access tokens that stay valid. `has_ca_key` tells whether this board had the key of the cluster's
