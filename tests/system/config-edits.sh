@@ -19,12 +19,26 @@ cellar=edit-cellar
 boards=("$cellar")
 config=/etc/solder/solder.toml
 drop_ins=/etc/systemd/system/solder.service.d
-trap '"$host" rm $cellar >/dev/null 2>&1' EXIT
+
+with_cgroup2() {
+    unshare --mount --propagation slave sh -ec "[ -e /sys/fs/cgroup/cgroup.procs ] || mount -t cgroup2 none /sys/fs/cgroup; $1" - "${@:2}"
+}
+
+# The machine gets its own control group, so that its units are separate from those of other machines.
+boot() {
+    with_cgroup2 'echo $$ >"$(mktemp -d /sys/fs/cgroup/config-edits-XXXXXX)/cgroup.procs"; exec "$1" up "$2"' "$host" $cellar >/dev/null
+}
+
+clean_up() {
+    "$host" rm $cellar
+    with_cgroup2 'find /sys/fs/cgroup/config-edits-* -depth -type d -delete' || true
+}
+trap clean_up EXIT
 
 run() { on $cellar sh -ec "$1" || fail "$1"; }
 add_typo() { run "echo 'directon = \"output\"' >>$config"; }
 expect_safe() { soon 'off off on' $cellar sh -c 'cd /var/lib/relay && cat heater pump lamp | xargs'; }
-power_cut() { "$host" kill $cellar && "$host" up $cellar >/dev/null; }
+power_cut() { "$host" kill $cellar && boot; }
 
 # scenario DESCRIPTION: restarts the service with a valid config file, and switches all outputs on.
 scenario() {
@@ -35,13 +49,13 @@ scenario() {
 }
 
 "$host" rm $cellar >/dev/null 2>&1 || true
-"$host" up $cellar >/dev/null
+boot
 "$host" push $cellar "$package" /root/solder.deb
 install $cellar
 on $cellar sh -e <<'SETUP'
 install -d -m 777 /var/lib/relay
 mkdir -p /etc/systemd/system/solder.service.d
-printf '#!/bin/sh\necho "$2" >/var/lib/relay/$1\n' >/usr/local/bin/relay
+printf '#!/bin/sh\n! rm /var/lib/relay/$1.fail-once 2>/dev/null && echo "$2" >/var/lib/relay/$1\n' >/usr/local/bin/relay
 chmod 755 /usr/local/bin/relay
 cat >/root/valid.toml <<END
 name = "cellar"
@@ -79,7 +93,8 @@ add_typo
 power_cut
 expect_safe
 
-scenario 'removed devices, then a power cut'
+scenario 'removed devices and a relay that is slow to boot, then a power cut'
+run 'touch /var/lib/relay/heater.fail-once'
 run "sed -i '/devices.pump/,\$d' $config"
 power_cut
 expect_safe

@@ -11,7 +11,8 @@
 //! All other outputs are left alone. After a power cut the file is missing, and a [`Marker`] tells
 //! whether rule 1 applies.
 
-use std::{collections::BTreeMap, path::Path, thread, time::Duration};
+use std::time::{Duration, Instant};
+use std::{collections::BTreeMap, path::Path, thread};
 
 use solder_control::device::Level;
 
@@ -24,6 +25,10 @@ const ANY_MEMBER: &str = "";
 
 /// A removed program that hangs must not use up the 90 s in which the service has to start.
 const RETIRE_TIME_LIMIT: Duration = Duration::from_secs(45);
+
+/// How long to retry a removed program. After a power cut, a relay on the network is still booting.
+const RETIRE_RETRY_TIME: Duration = Duration::from_secs(20);
+const RETIRE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Each output that was driven, with its new level or the error.
 type Results = Vec<(String, Result<Level, String>)>;
@@ -53,7 +58,17 @@ pub fn retire_programs(old: &DeviceSettings, new: Option<&DeviceSettings>, data_
             retired.insert(name, device);
         }
     }
-    drive_all(old, &retired)
+
+    let started_at = Instant::now();
+    let mut results = BTreeMap::new();
+    loop {
+        results.extend(drive_all(old, &retired));
+        retired.retain(|name, _| results[name].is_err());
+        if retired.is_empty() || started_at.elapsed() >= RETIRE_RETRY_TIME {
+            return results.into_iter().collect();
+        }
+        thread::sleep(RETIRE_RETRY_DELAY);
+    }
 }
 
 /// Applies the rules at the top of this file.
