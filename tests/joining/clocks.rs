@@ -97,9 +97,13 @@ fn new_token(site: &Site, board: usize, name: &str, ttl: &str) -> String {
 
 /// Returns whether a board accepts the token for a read that needs no quorum.
 fn accepts(site: &Site, board: usize, token: &str) -> bool {
+    accepts_at(site, board, &format!("https://{}", site.net().address(board, 2379)), token)
+}
+
+fn accepts_at(site: &Site, board: usize, origin: &str, token: &str) -> bool {
     let header = format!("Authorization: Bearer {token}");
     let body = r#"{"key":"YQ==","serializable":true}"#;
-    let url = "http://127.0.0.1:2379/v3/kv/range";
+    let url = &format!("{origin}/v3/kv/range");
     let mut status = String::new();
     until("the board responds", || {
         status = site
@@ -198,7 +202,7 @@ fn a_token_expires_for_good_without_ntp_or_a_quorum() {
     until("the expiry is saved", || site.boards[1].data_dir().join("tls/expired-tokens").exists());
 
     site.boards[1].terminate();
-    clocks[1].boot("-3d");
+    clocks[1].boot("-3h");
     site.boards[1].launch();
     until("the learner has loaded its tokens", || accepts(&site, 1, &lasting));
     assert!(!accepts(&site, 1, &brief));
@@ -211,15 +215,16 @@ fn a_jwt_lasts_for_its_ttl_whatever_the_clock_shows() {
     let jwt = format!("--auth-token=jwt,priv-key={}/key,sign-method=HS256,ttl=15s", clock.0.display());
     start(&mut site, &[&jwt, "--bcrypt-cost=4"]);
     run(&site, 0, &["user", "add", "root:password"]);
+    run(&site, 0, &["user", "grant-role", "root", "root"]);
     run(&site, 0, &["auth", "enable"]);
     let login = site.ask(0, "/v3/auth/authenticate", &json!({"name": "root", "password": "password"}));
     let login = login.expect("a login");
     let token = login["token"].as_str().expect("a token");
 
     clock.set("+3d");
-    assert!(accepts(&site, 0, token));
+    assert!(accepts_at(&site, 0, "http://127.0.0.1:2379", token));
     clock.set("-3d");
-    until("the login expires", || !accepts(&site, 0, token));
+    until("the login expires", || !accepts_at(&site, 0, "http://127.0.0.1:2379", token));
 }
 
 /// The times of all saved entries of the device history.
