@@ -127,6 +127,7 @@ if [ -n "$old_package" ]; then
 fi
 
 say '== a board that waits for its cluster'
+run 'systemctl daemon-reload; systemctl restart solder'
 run "printf '[Service]\nWatchdogSec=10\n' >$drop_ins/watchdog.conf"
 run 'url=$(solder invite 2>/dev/null); systemctl stop solder; rm -r /var/lib/solder; mkdir -p /boot/firmware
     echo "discovery = \"$url\"" >/boot/firmware/solder.toml'
