@@ -114,9 +114,11 @@ fn accepts_at(site: &Site, board: usize, origin: &str, token: &str) -> bool {
     status == "200"
 }
 
-fn revision(site: &Site) -> u64 {
-    let response = site.ask(0, "/v3/kv/range", &json!({"key": "YQ=="})).expect("a response");
-    unsigned(&response["header"]["revision"])
+/// Tokens are hidden from clients, so this searches the WAL.
+fn has_dated_token(site: &Site) -> bool {
+    let segments = fs::read_dir(site.boards[0].data_dir().join("wal")).expect("a WAL");
+    let mut contents = segments.flatten().filter_map(|segment| fs::read(segment.path()).ok());
+    contents.any(|bytes| String::from_utf8_lossy(&bytes).contains("until_s"))
 }
 
 fn now_s() -> u64 {
@@ -151,19 +153,14 @@ fn corrections_do_not_shorten_tokens_or_invitations() {
 
 #[test]
 fn downtime_counts_once_a_confirmed_clock_has_dated_the_token() {
-    let Some((mut site, [clock])) = boards(["+0"]) else { return };
-    start(&mut site, &[]);
-    // The first token makes the board write its own token, which would disturb the count below.
-    new_token(&site, 0, "permanent", "0");
-    until("the board has published its token", || revision(&site) >= 3);
-    site.boards[0].kill();
-    clock.boot("-3d");
+    let Some((mut site, [clock])) = boards(["-3d"]) else { return };
     start(&mut site, &[]);
     let token = new_token(&site, 0, "guest", "48h");
 
-    let undated = revision(&site);
+    assert!(!has_dated_token(&site));
     clock.synchronize("+0");
-    until("the token has a date", || revision(&site) > undated);
+    until("the token has a date", || has_dated_token(&site));
+    run(&site, 0, &["put", "committed", "yes"]);
 
     for (offset, is_valid) in [("+47h", true), ("+49h", false)] {
         site.boards[0].kill();
@@ -202,7 +199,7 @@ fn a_token_expires_for_good_without_ntp_or_a_quorum() {
     until("the expiry is saved", || site.boards[1].data_dir().join("tls/expired-tokens").exists());
 
     site.boards[1].terminate();
-    clocks[1].boot("-3h");
+    clocks[1].boot("-3d");
     site.boards[1].launch();
     until("the learner has loaded its tokens", || accepts(&site, 1, &lasting));
     assert!(!accepts(&site, 1, &brief));

@@ -12,7 +12,8 @@ use super::{
 fn hosts_of_another_cluster_do_not_end_the_search() {
     let Some(mut site) = Site::build(4) else { return };
     let mut book = Book::new();
-    let url = first_board(&mut site, &[], &mut book);
+    // With mDNS, the new board would find the right cluster whatever the hosts are.
+    let url = first_board(&mut site, &["--no-mdns"], &mut book);
     let (_, rest) = url.split_once("/join/").expect("an invitation");
     for place in [1, 2] {
         site.serve(place, &[]);

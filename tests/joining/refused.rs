@@ -70,7 +70,8 @@ fn a_wrong_url_is_refused_with_a_reason() {
         is_refused(&mut site, 1, &["--discovery", &spoilt(&url, end_of)], &words);
     }
     // A mixed URL: the host is right, but the token and the pin are those of another cluster.
-    site.serve(2, &[]);
+    // With mDNS, the new board would find and join that cluster.
+    site.serve(2, &["--no-mdns"]);
     site.wait_until_serving(2);
     let theirs = site.invite(2, &[]);
     let (host, _) = url.split_once("/join/").expect("an invitation");

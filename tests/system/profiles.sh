@@ -20,7 +20,8 @@ import_card() { on profile sh -c "echo '$1' >/boot/firmware/solder.toml && syste
 
 # upgrade_with LINE: upgrades a board whose config file has this line and no profile.
 upgrade_with() {
-    on profile sh -c "printf '%s\n' 'gpio = \"auto\"' '$1' >$config && /var/lib/dpkg/info/solder.postinst configure 0.2.0"
+    on profile sh -c "printf '%s\n' 'gpio = \"auto\"' '$1' >$config &&
+        DPKG_MAINTSCRIPT_PACKAGE=solder /var/lib/dpkg/info/solder.postinst configure 0.2.0"
 }
 
 has_setting() { expect "$1" profile solder check-config; }

@@ -35,13 +35,13 @@ use crate::member::board::options::{
     AutoCompaction, AutopilotOptions, Bootstrap, DEFAULT_PEER_URL, Formation, InitialCluster, Options,
 };
 use crate::member::engine::client_urls;
-use crate::member::engine::core::autopilot::now_s;
 use crate::member::engine::event_loop::{self, Engine, FatalError};
 use crate::member::engine::handle::Member;
 use crate::member::engine::leases::Leases;
 use crate::member::engine::member_table::MemberTable;
 use crate::member::engine::opened::OpenedMember;
 use crate::member::engine::replica_options::replica_options;
+use crate::member::engine::role_times::issue_stamp;
 use crate::member::join::cluster::{address_changes, formation, tokens};
 use crate::member::requests::{key_checksum, leader_requests};
 use crate::member::{threads::wal_thread::wal_runner, trust::ca_key};
@@ -245,7 +245,7 @@ pub(super) fn new_identity(cluster: ClusterId, member: NodeId, name: String) -> 
         name,
         incarnation: random_id(),
         has_always_stamped: true,
-        founded_s: now_s(),
+        founded_s: issue_stamp(),
         ..Identity::default()
     }
 }

@@ -110,13 +110,15 @@ impl CertificateHandle<'_> {
             return Ok(None);
         }
         if !is_up_to_date {
+            // A board whose clock is behind must not lose HTTPS while no voter can sign.
+            let is_usable = is_valid || https.is_ahead_of_clock(&names, now_s);
             *requested_at = Some(Instant::now());
             match self.sign_certificate(board, https.request(names, now_s)).await {
                 Ok(certificate) => {
                     let install = move || https.install_certificate(&certificate).map(|()| https);
                     https = unblock(install).await?;
                 }
-                Err(why) if is_valid => {
+                Err(why) if is_usable => {
                     log::debug!("cannot replace the HTTPS certificate yet: {why}");
                     if is_installed {
                         return Ok(None);

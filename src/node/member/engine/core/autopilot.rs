@@ -426,8 +426,3 @@ impl Core {
         self.autopilot.has_cluster_state = true;
     }
 }
-
-/// The time for a role that begins now.
-pub(crate) fn now_s() -> u64 {
-    issue_stamp()
-}

@@ -25,6 +25,8 @@ impl JoiningHandle<'_> {
         let mut read_at = None;
         let mut has_invitation = !expected;
         loop {
+            Timer::after(CHECK_INTERVAL).await;
+
             let me = self.member.id();
             let can_admit = self.engine.has_ca() && self.engine.with_core(|core| core.is_voter(me));
             let revision = Some(self.member.header().revision);
@@ -39,7 +41,6 @@ impl JoiningHandle<'_> {
             if (can_admit && has_invitation) == expected {
                 return;
             }
-            Timer::after(CHECK_INTERVAL).await;
         }
     }
 }

@@ -102,6 +102,15 @@ impl HttpsIdentity {
         is_fresh && has_names && self.is_signed_by_ca(certificate)
     }
 
+    /// Whether the certificate would be current, except that it begins after `now_s`. Most likely
+    /// the clock is behind.
+    pub fn is_ahead_of_clock(&self, names: &[String], now_s: u64) -> bool {
+        let validity = self.certificate.as_ref().and_then(|certificate| Validity::parse(certificate));
+        validity.is_some_and(|validity| {
+            now_s < validity.not_before_s && self.is_current_for(names, validity.not_before_s)
+        })
+    }
+
     /// Whether the certificate has an authority key identifier.
     pub fn has_authority_key_id(&self) -> bool {
         self.certificate.as_ref().is_some_and(|certificate| authority_key_id(certificate).is_some())
