@@ -22,6 +22,7 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
         ),
         "add `board = \"auto\"` at the top of /etc/solder/solder.toml, run `sudo solder check-config`, and \
          restart Solder. If the database is large, first shrink it with `solder compaction` and `solder \
-         defrag`, or set `quota-backend-bytes`. To keep the defaults, set `board = \"none\"`",
+         defrag`, or set `quota-backend-bytes`. To keep the defaults, set `board = \"none\"` and delete \
+         /etc/solder/no-profile",
     ))
 }
