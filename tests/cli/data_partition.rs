@@ -60,8 +60,8 @@ fn names(dir: &Path) -> Vec<String> {
 fn service_with_backup() -> (Service, String) {
     let service = Service::start();
     let backup = service.path("backup").display().to_string();
-    service.ok(&["service", "add", "web", "--port", "8080", "--check", "off"]);
     service.ok(&["put", "key", "restored"]);
+    service.ok(&["service", "add", "web", "--port", "8080", "--check", "off"]);
     service.ok(&["snapshot", "save", &backup]);
     service.ok(&["put", "key", "current"]);
     (service, backup)

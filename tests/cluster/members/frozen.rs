@@ -4,9 +4,13 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::commands::run_at;
-use crate::support::cluster::{Cluster, name};
+use crate::support::cluster::Cluster;
 use crate::support::server::skip_on_etcd;
 use crate::support::wait::{TIMEOUT, until_ok};
+
+fn name(member: usize) -> String {
+    format!("m{member}")
+}
 
 /// Waits until `status` at `observer` shows exactly these members as offline, and returns its JSON.
 fn wait_for_offline(cluster: &Cluster, observer: usize, members: &[usize]) -> String {
@@ -16,11 +20,23 @@ fn wait_for_offline(cluster: &Cluster, observer: usize, members: &[usize]) -> St
         let status: Value = serde_json::from_str(&stdout).unwrap_or_default();
         let Some(boards) = status["boards"].as_array() else { return Err(stdout) };
 
+        // A member that is frozen before it has published its name is listed by its ID.
+        let is_named = |member| boards.iter().any(|board| board["name"] == name(member));
+        if !cluster.all().into_iter().all(is_named) {
+            return Err(stdout);
+        }
+
         let offline = boards.iter().filter(|board| board["state"] == "away");
         let mut offline: Vec<&str> = offline.filter_map(|board| board["name"].as_str()).collect();
         offline.sort_unstable();
         if offline == expected { Ok(stdout) } else { Err(stdout) }
     })
+}
+
+fn wait_for_all_online(cluster: &Cluster) {
+    for observer in cluster.all() {
+        wait_for_offline(cluster, observer, &[]);
+    }
 }
 
 #[test]
@@ -29,6 +45,8 @@ fn a_leader_and_a_follower_report_frozen_voters() {
         return;
     }
     let cluster = Cluster::of(3);
+    wait_for_all_online(&cluster);
+
     for choose_survivor in [Cluster::leader, Cluster::follower] {
         let survivor = choose_survivor(&cluster);
         let others = cluster.all_but(survivor);
@@ -41,7 +59,7 @@ fn a_leader_and_a_follower_report_frozen_voters() {
         for &member in &others {
             cluster.signal(member, Signal::CONT);
         }
-        wait_for_offline(&cluster, survivor, &[]);
+        wait_for_all_online(&cluster);
     }
 }
 
@@ -52,6 +70,7 @@ fn voters_and_learners_report_each_other() {
     }
     let mut cluster = Cluster::of(3);
     let (learner, _) = cluster.join_learner();
+    wait_for_all_online(&cluster);
 
     cluster.signal(learner, Signal::STOP);
     for voter in 0..3 {
