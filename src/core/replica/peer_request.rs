@@ -23,6 +23,8 @@ pub enum PeerRequest {
     Conditions {
         of_all: bool,
     },
+    /// Does the member set `auto-compaction-retention`, even to 0? Since 0.3.0.
+    HasRetention,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,7 @@ pub enum PeerResponse {
     Positions(Vec<crate::raft::ReplicationStatus>),
     /// A JSON array, so that later versions can add fields.
     Conditions(String),
+    HasRetention(bool),
 }
 
 /// The `number` of an unsolicited `PeerResponse::Roles`. The first 0.1.0 (commit 952b495) ignores it,

@@ -57,6 +57,8 @@ pub struct Settings {
     /// `None`: writes continue until the disk or the map is full.
     pub quota_bytes: Option<u64>,
     pub auto_compaction: Option<AutoCompaction>,
+    /// The user has set the retention. A retention of 0 then also keeps followers from compacting.
+    pub is_retention_explicit: bool,
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
     /// How users log in.

@@ -2,7 +2,7 @@
 
 use solder_core::store;
 use solder_node::{
-    member::{self, join::KeyOrigin},
+    member::{self, AutoCompaction, join::KeyOrigin},
     peer,
 };
 
@@ -45,7 +45,10 @@ pub fn member_options(settings: &Settings) -> member::Options {
         profile_timeouts_ms: (!settings.has_explicit_timeouts).then_some(timeouts_ms.into()),
         request_timeout: member::REQUEST_TIMEOUT + 2 * settings.election_timeout,
         quota_bytes: settings.quota_bytes.unwrap_or(u64::MAX),
-        auto_compaction: settings.auto_compaction,
+        auto_compaction: match settings.auto_compaction {
+            None if settings.is_retention_explicit => Some(AutoCompaction::Revisions(0)),
+            mode => mode,
+        },
         flush_interval: resources.flush_interval,
         wal_segment_bytes: resources.wal_segment_bytes,
         store: store::Options {

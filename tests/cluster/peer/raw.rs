@@ -35,6 +35,7 @@ pub(crate) fn greeting(from: u64, to: u64) -> Greeting {
         your_incarnation: 0,
         has_leader: false,
         reports_conditions: false,
+        reports_retention: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     }

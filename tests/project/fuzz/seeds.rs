@@ -80,6 +80,7 @@ fn greetings() -> Vec<(&'static str, Greeting)> {
         your_incarnation: 7,
         has_leader: true,
         reports_conditions: false,
+        reports_retention: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };

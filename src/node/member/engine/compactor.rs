@@ -1,16 +1,19 @@
-//! Automatic compaction: which revision to compact, and when. The rules are etcd's (server/etcdserver/api/v3compactor).
+//! Automatic compaction: which revision to compact, and when. The intervals are etcd's
+//! (server/etcdserver/api/v3compactor).
 //!
-//! - Periodic, with a period of an hour or more: the current revision is sampled every 6 minutes. Once the samples
-//!   cover a whole period, the store is compacted at the oldest sample, immediately and then every hour.
-//! - Periodic, with a shorter period: the revision is sampled every tenth of the period, and the store is compacted
-//!   once per period.
+//! - Periodic: the store is compacted at the newest sampled revision that is a whole period old.
+//!   This happens once per period, and at least once per hour.
 //! - By revisions: every five minutes, all but the newest N revisions are compacted.
 //!
-//! This module does not read the clock. The caller passes in the time.
+//! The age of a sample counts only the time that this member has run, across restarts. The time of
+//! day is never used, so no clock correction can make history look older than it is.
+//!
+//! This module does not read the clock. The caller passes in the time since its start.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use solder_base::types::Revision;
 
 use crate::member::board::options::AutoCompaction;
@@ -18,84 +21,128 @@ use crate::member::board::options::AutoCompaction;
 const HOUR: Duration = Duration::from_secs(3600);
 /// The interval between compactions in revision mode.
 const REVISION_MODE_INTERVAL: Duration = Duration::from_secs(300);
-/// A failed compaction is proposed again at the next sample.
-const SAMPLES_PER_INTERVAL: u32 = 10;
+/// A failed compaction is proposed again at the next tick.
+const TICKS_PER_INTERVAL: u32 = 10;
+const TICK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Keeps the saved samples within two disk blocks, however long the period is.
+const SAMPLES_PER_PERIOD_MAX: u32 = 128;
+/// Samples are saved whenever the uptime has grown by this fraction, and at least hourly. A power
+/// cut then loses little of any run, and a long run writes rarely.
+const SAVE_UPTIME_DIVISOR: u32 = 4;
 
-pub(super) struct Compactor {
-    policy: Policy,
-    next_at: Option<Instant>,
+/// A revision that is known to be at least this old.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) struct Sample {
+    revision: Revision,
+    age_ms: u64,
 }
 
-enum Policy {
-    Periodic {
-        sample_every: Duration,
-        /// This many samples make one period.
-        samples_in_period: usize,
-        compact_every: Duration,
-        /// The newest revision at each of the last samples, oldest first.
-        samples: VecDeque<Revision>,
-        compacted_at: Option<Instant>,
-    },
-    Revisions {
-        keep: i64,
-        last: Revision,
-    },
+impl Sample {
+    fn age(&self) -> Duration {
+        Duration::from_millis(self.age_ms)
+    }
+}
+
+pub(crate) struct Compactor {
+    mode: AutoCompaction,
+    /// Revisions that are not compacted yet, oldest first.
+    samples: VecDeque<Sample>,
+    /// The time of the last tick.
+    uptime: Duration,
+    compact_at: Duration,
+    save_at: Duration,
 }
 
 impl Compactor {
     /// Returns `None` if the setting is 0, which disables automatic compaction.
-    pub(super) fn new(mode: AutoCompaction) -> Option<Compactor> {
-        let policy = match mode {
-            AutoCompaction::Periodic(Duration::ZERO) => return None,
-            AutoCompaction::Periodic(period) => {
-                let compact_every = period.min(HOUR);
-                let sample_every = (compact_every / SAMPLES_PER_INTERVAL).max(Duration::from_millis(1));
-                let samples_in_period = period.as_nanos().div_ceil(sample_every.as_nanos());
-                Policy::Periodic {
-                    sample_every,
-                    samples_in_period: usize::try_from(samples_in_period).unwrap_or(usize::MAX),
-                    compact_every,
-                    samples: VecDeque::new(),
-                    compacted_at: None,
-                }
-            }
-            AutoCompaction::Revisions(keep) if keep <= 0 => return None,
-            AutoCompaction::Revisions(keep) => Policy::Revisions { keep, last: Revision(0) },
+    pub(crate) fn new(mode: AutoCompaction) -> Option<Compactor> {
+        let compact_at = match mode {
+            AutoCompaction::Periodic(Duration::ZERO) | AutoCompaction::Revisions(..=0) => return None,
+            AutoCompaction::Periodic(_) => Duration::ZERO,
+            AutoCompaction::Revisions(_) => REVISION_MODE_INTERVAL,
         };
-        Some(Compactor { policy, next_at: None })
+        // The first tick has nothing worth saving.
+        let save_at = TICK_INTERVAL_MIN;
+        Some(Compactor { mode, samples: VecDeque::new(), uptime: Duration::ZERO, compact_at, save_at })
     }
 
-    /// Returns the revision to compact at, if a compaction is due. Only the leader compacts, but every member takes
-    /// samples so that a new leader does not start from scratch.
-    pub(super) fn tick(&mut self, now: Instant, newest: Revision, is_leader: bool) -> Option<Revision> {
-        if self.next_at.is_some_and(|at| now < at) {
+    /// Continues with the samples from before a restart.
+    pub(crate) fn restore(&mut self, samples: Vec<Sample>) {
+        if matches!(self.mode, AutoCompaction::Periodic(_)) {
+            self.samples = samples.into();
+        }
+    }
+
+    /// How often to call `tick`.
+    pub(crate) fn tick_interval(&self) -> Duration {
+        (self.compaction_interval() / TICKS_PER_INTERVAL).max(TICK_INTERVAL_MIN)
+    }
+
+    fn compaction_interval(&self) -> Duration {
+        match self.mode {
+            AutoCompaction::Periodic(period) => period.min(HOUR),
+            AutoCompaction::Revisions(_) => REVISION_MODE_INTERVAL,
+        }
+    }
+
+    /// Returns the revision to compact at, if a compaction is due. It stays due until `finish`.
+    pub(crate) fn tick(
+        &mut self,
+        uptime: Duration,
+        newest: Revision,
+        compacted: Revision,
+    ) -> Option<Revision> {
+        let elapsed_ms = uptime.as_millis().saturating_sub(self.uptime.as_millis()) as u64;
+        self.uptime = uptime;
+        self.samples.retain(|sample| sample.revision > compacted);
+        for sample in &mut self.samples {
+            sample.age_ms = sample.age_ms.saturating_add(elapsed_ms);
+        }
+
+        let revision = match self.mode {
+            AutoCompaction::Revisions(keep) => Revision(newest.0 - keep),
+            AutoCompaction::Periodic(period) => {
+                if newest > compacted {
+                    self.add_sample(newest, period);
+                }
+                self.newest_expired(period)?
+            }
+        };
+
+        // Just after a restart, the store can be behind a saved sample.
+        let is_possible = revision > compacted.max(Revision(0)) && revision <= newest;
+        (is_possible && uptime >= self.compact_at).then_some(revision)
+    }
+
+    /// Records that the compaction of the last tick has succeeded.
+    pub(crate) fn finish(&mut self) {
+        self.compact_at = self.uptime + self.compaction_interval();
+    }
+
+    /// Returns the samples if it is time to save them. Once they have all expired, their ages no
+    /// longer matter, so an idle member stops writing.
+    pub(crate) fn take_unsaved(&mut self) -> Option<Vec<Sample>> {
+        let AutoCompaction::Periodic(period) = self.mode else { return None };
+        if self.uptime < self.save_at || self.samples.back()?.age() >= period {
             return None;
         }
-        match &mut self.policy {
-            Policy::Revisions { keep, last } => {
-                let is_first = self.next_at.replace(now + REVISION_MODE_INTERVAL).is_none();
-                let revision = Revision(newest.0 - *keep);
-                let is_due = !is_first && is_leader && revision.0 > 0 && revision > *last;
-                is_due.then(|| {
-                    *last = revision;
-                    revision
-                })
-            }
-            Policy::Periodic { sample_every, samples_in_period, compact_every, samples, compacted_at } => {
-                self.next_at = Some(now + *sample_every);
-                samples.push_back(newest);
-                if samples.len() <= *samples_in_period {
-                    return None;
-                }
-                // The newest revision of one period ago.
-                let revision = samples.pop_front().expect("one was pushed");
-                let is_time = compacted_at.is_none_or(|at| now >= at + *compact_every);
-                (is_leader && is_time).then(|| {
-                    *compacted_at = Some(now);
-                    revision
-                })
-            }
+
+        self.save_at = self.uptime + (self.uptime / SAVE_UPTIME_DIVISOR).min(HOUR);
+        Some(self.samples.iter().copied().collect())
+    }
+
+    fn add_sample(&mut self, revision: Revision, period: Duration) {
+        let spacing = period / SAMPLES_PER_PERIOD_MAX;
+        if self.samples.back().is_none_or(|last| revision > last.revision && last.age() >= spacing) {
+            self.samples.push_back(Sample { revision, age_ms: 0 });
         }
+    }
+
+    /// Returns the newest revision that is a whole period old, and drops the samples before it.
+    fn newest_expired(&mut self, period: Duration) -> Option<Revision> {
+        let index = self.samples.iter().rposition(|sample| sample.age() >= period)?;
+        self.samples.drain(..index);
+        Some(self.samples[0].revision)
     }
 }
 
@@ -105,55 +152,64 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// Simulates one revision per minute and a tick every 10 seconds. Returns each compaction's minute and revision.
-    fn run(mode: AutoCompaction, minutes: u64) -> Vec<(u64, i64)> {
-        let mut compactor = Compactor::new(mode).expect("a mode that does something");
-        let start = Instant::now();
-        let mut done = Vec::new();
-        for step in 0..minutes * 6 {
-            let now = start + step as u32 * Duration::from_secs(10);
-            let newest = Revision(step as i64 / 6);
-            done.extend(compactor.tick(now, newest, true).map(|at| (step / 6, at.0)));
+    /// Simulates one revision per minute, and a power cut after each of `runs` runs of `minutes`.
+    /// Returns each compaction's minute and revision.
+    fn run(mode: AutoCompaction, runs: u32, minutes: u32) -> Vec<(u32, i64)> {
+        let mut saved = Vec::new();
+        let mut compacted = Revision(0);
+        let mut compactions = Vec::new();
+        for run in 0..runs {
+            let mut compactor = Compactor::new(mode).expect("a retention");
+            compactor.restore(saved.clone());
+            for uptime in 0..minutes {
+                let minute = run * minutes + uptime;
+                let newest = Revision(i64::from(minute) + 1);
+                if let Some(revision) = compactor.tick(uptime * MINUTE, newest, compacted) {
+                    compactor.finish();
+                    compacted = revision;
+                    compactions.push((minute, revision.0));
+                }
+                saved = compactor.take_unsaved().unwrap_or(saved);
+                assert!(saved.len() <= SAMPLES_PER_PERIOD_MAX as usize + 2);
+            }
         }
-        done
+        compactions
     }
 
     #[test]
-    fn an_hour_is_kept_and_compacted_every_hour() {
-        let mode = AutoCompaction::Periodic(HOUR);
-        assert_eq!(run(mode, 200), [(60, 0), (120, 60), (180, 120)]);
+    fn compacts_once_per_period_and_at_least_hourly() {
+        assert_eq!(run(AutoCompaction::Periodic(10 * MINUTE), 1, 35), [(10, 1), (20, 11), (30, 21)]);
+        assert_eq!(run(AutoCompaction::Periodic(HOUR), 1, 200), [(60, 1), (120, 61), (180, 121)]);
+        assert_eq!(run(AutoCompaction::Periodic(3 * HOUR), 1, 320), [(180, 1), (240, 61), (300, 121)]);
     }
 
     #[test]
-    fn a_longer_period_is_compacted_every_hour_too() {
-        let mode = AutoCompaction::Periodic(3 * HOUR);
-        assert_eq!(run(mode, 320), [(180, 0), (240, 60), (300, 120)]);
+    fn keeps_a_number_of_revisions() {
+        assert_eq!(run(AutoCompaction::Revisions(8), 1, 21), [(8, 1), (13, 6), (18, 11)]);
     }
 
     #[test]
-    fn a_shorter_period_is_its_own_interval() {
-        let mode = AutoCompaction::Periodic(10 * MINUTE);
-        assert_eq!(run(mode, 35), [(10, 0), (20, 10), (30, 20)]);
-    }
-
-    #[test]
-    fn so_many_revisions_are_kept() {
-        let mode = AutoCompaction::Revisions(8);
-        assert_eq!(run(mode, 21), [(10, 2), (15, 7), (20, 12)]);
-    }
-
-    #[test]
-    fn only_a_leader_compacts_but_all_take_notes() {
-        let mut compactor = Compactor::new(AutoCompaction::Periodic(10 * MINUTE)).expect("a period");
-        let start = Instant::now();
-        for minute in 0..15u32 {
-            assert_eq!(compactor.tick(start + minute * MINUTE, Revision(minute.into()), false), None);
+    fn daily_power_cuts_neither_stop_compaction_nor_shorten_the_period() {
+        let compactions = run(AutoCompaction::Periodic(72 * HOUR), 7, 24 * 60);
+        assert!(compactions.len() > 3 * 24);
+        for (minute, revision) in compactions {
+            let age_hours = (i64::from(minute) + 1 - revision) / 60;
+            assert!((72..77).contains(&age_hours), "revision {revision} at minute {minute}");
         }
-        assert_eq!(compactor.tick(start + 15 * MINUTE, Revision(15), true), Some(Revision(5)));
     }
 
     #[test]
-    fn keeping_nothing_is_doing_nothing() {
+    fn an_unfinished_compaction_stays_due_without_further_saves() {
+        let mut compactor = Compactor::new(AutoCompaction::Periodic(HOUR)).expect("a retention");
+        assert_eq!(compactor.tick(Duration::ZERO, Revision(5), Revision(0)), None);
+        for minute in 60..200 {
+            assert_eq!(compactor.tick(minute * MINUTE, Revision(5), Revision(0)), Some(Revision(5)));
+            assert!(compactor.take_unsaved().is_none());
+        }
+    }
+
+    #[test]
+    fn a_retention_of_zero_disables_compaction() {
         assert!(Compactor::new(AutoCompaction::Periodic(Duration::ZERO)).is_none());
         assert!(Compactor::new(AutoCompaction::Revisions(0)).is_none());
     }

@@ -232,6 +232,10 @@ impl Engine {
         self.dir.tls_dir()
     }
 
+    pub(crate) fn db_dir(&self) -> PathBuf {
+        self.dir.db()
+    }
+
     /// Calls `read` with the current contents of `member.toml`.
     pub(crate) fn saved_identity<T>(&self, read: impl FnOnce(&Identity) -> T) -> T {
         read(&self.saved_identity.borrow())

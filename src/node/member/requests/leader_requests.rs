@@ -70,6 +70,9 @@ impl Member {
             // A learner without the key requests it from the leader automatically.
             PeerRequest::CaKey => Ok(PeerResponse::CaKey(engine.has_ca_key())),
             PeerRequest::Conditions { of_all } => Ok(self.health().reply_with_conditions(of_all).await),
+            PeerRequest::HasRetention => {
+                Ok(PeerResponse::HasRetention(engine.options.auto_compaction.is_some()))
+            }
             PeerRequest::Login(token) => Ok(self.auth().login_reply(&token)),
         }
     }

@@ -1,5 +1,6 @@
 //! The requests that clients and other members can make to a running member, as methods on `Member` and its handles.
 
+pub(super) mod auto_compaction;
 pub(super) mod console;
 pub(super) mod health;
 pub(super) mod hidden_keys;

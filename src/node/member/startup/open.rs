@@ -43,7 +43,7 @@ use crate::member::engine::opened::OpenedMember;
 use crate::member::engine::replica_options::replica_options;
 use crate::member::engine::role_times::issue_stamp;
 use crate::member::join::cluster::{address_changes, formation, tokens};
-use crate::member::requests::{key_checksum, leader_requests};
+use crate::member::requests::{auto_compaction, key_checksum, leader_requests};
 use crate::member::{threads::wal_thread::wal_runner, trust::ca_key};
 use crate::peer::{Peers, TlsIdentity};
 
@@ -344,7 +344,7 @@ impl OpenedMember {
         if let Some(AutoCompaction::Revisions(0) | AutoCompaction::Periodic(std::time::Duration::ZERO)) =
             self.options.auto_compaction
         {
-            log::warn!("automatic compaction is off, because its retention is 0");
+            log::info!("automatic compaction is off, because its retention is 0");
         }
         let engine = Engine::start(self, peers);
         engine.accept_join_requests();
@@ -362,6 +362,7 @@ impl OpenedMember {
         let tasks = future::or(tasks, formation::wait_for_boards(member.clone()));
         let tasks = future::or(tasks, client_urls::publish(member.clone()));
         let tasks = future::or(tasks, tokens::strip_secrets_task(member.clone()));
+        let tasks = future::or(tasks, auto_compaction::run(member.clone()));
         let own = member.clone();
         let tasks = async move {
             let tasks = future::or(tasks, own.certificates().renew_on_request());

@@ -3,6 +3,7 @@
 //! | the peer runs | it lacks | what this board does |
 //! |---|---|---|
 //! | 0.2 or older | `PeerRequest::Conditions` | replies in the peer's place (`fallback_reply`) |
+//! | 0.2 or older | `PeerRequest::HasRetention` | replies in the peer's place that it has none |
 //! | 0.2 or older | the greeting's last fields | reads them as 0 (`Greeting::decode`) |
 //! | 0.1 | relay messages | drops them |
 //! | early 0.1 | `Frame::Reminder` | does not send it |
@@ -27,18 +28,25 @@ pub(crate) struct Capabilities {
     pub(crate) relay: bool,
     pub(crate) reminders: bool,
     conditions: bool,
+    retention: bool,
 }
 
 impl Capabilities {
     pub(crate) fn new(theirs: &Greeting) -> Capabilities {
         let reminders = theirs.start != ProcessStart::NONE;
-        Capabilities { relay: theirs.memory.relays, reminders, conditions: theirs.reports_conditions }
+        Capabilities {
+            relay: theirs.memory.relays,
+            reminders,
+            conditions: theirs.reports_conditions,
+            retention: theirs.reports_retention,
+        }
     }
 
     pub(crate) fn supports(self, message: &PeerMessage) -> bool {
         match message {
             PeerMessage::Raft(Envelope { message: Message::Relay(_), .. }) => self.relay,
             PeerMessage::Request { request: PeerRequest::Conditions { .. }, .. } => self.conditions,
+            PeerMessage::Request { request: PeerRequest::HasRetention, .. } => self.retention,
             _ => true,
         }
     }
@@ -46,8 +54,12 @@ impl Capabilities {
 
 /// Returns the reply to a request that the peer does not support, so that the sender need not wait for a timeout.
 pub(crate) fn fallback_reply(unsupported: &PeerMessage) -> Option<PeerMessage> {
-    let &PeerMessage::Request { from, to, number, .. } = unsupported else { return None };
-    Some(PeerMessage::Response { from: to, to: from, number, response: PeerResponse::NotLeading })
+    let &PeerMessage::Request { from, to, number, ref request } = unsupported else { return None };
+    let response = match request {
+        PeerRequest::HasRetention => PeerResponse::HasRetention(false),
+        _ => PeerResponse::NotLeading,
+    };
+    Some(PeerMessage::Response { from: to, to: from, number, response })
 }
 
 /// Returns a joining board's proof for a member of version 0.1, and the HMAC key of the member's proof.

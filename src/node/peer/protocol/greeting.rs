@@ -27,6 +27,7 @@
 //!                   4: the sender supports the relay messages for learners
 //!                   8: the entry at `index` is from `term`
 //!                   16: the sender supports `PeerRequest::Conditions`
+//!                   32: the sender supports `PeerRequest::HasRetention`
 //! last_candidacy    the highest term in which the sender may have been a candidate
 //!
 //! Example: member 1 of cluster 5 (incarnation 9, third start) opens an urgent connection to member 2, accepting
@@ -85,6 +86,8 @@ pub struct Greeting {
     pub has_leader: bool,
     /// The sender supports `PeerRequest::Conditions`.
     pub reports_conditions: bool,
+    /// The sender supports `PeerRequest::HasRetention`.
+    pub reports_retention: bool,
     /// Identifies the current run of the sender's process.
     pub start: ProcessStart,
     /// What the sender remembers about the receiver, and its own Raft state.
@@ -304,6 +307,7 @@ impl Greeting {
             purpose,
             frame_bytes_max,
             reports_conditions: true,
+            reports_retention: true,
             ..Greeting::default()
         }
     }
@@ -333,7 +337,8 @@ impl Greeting {
             | u8::from(memory.is_rolled_back) << 1
             | u8::from(memory.relays) << 2
             | u8::from(memory.is_entry_of_term) << 3
-            | u8::from(self.reports_conditions) << 4;
+            | u8::from(self.reports_conditions) << 4
+            | u8::from(self.reports_retention) << 5;
         bytes[126..134].copy_from_slice(&last_candidacy.0.to_le_bytes());
         let checksum = crc32fast::hash(&bytes[..134]);
         bytes[134..].copy_from_slice(&checksum.to_le_bytes());
@@ -385,6 +390,7 @@ impl Greeting {
             your_incarnation: optional(52),
             has_leader: fields.get(60).is_some_and(|has_leader| *has_leader != 0),
             reports_conditions: flags & 16 != 0,
+            reports_retention: flags & 32 != 0,
             start: start(61),
             memory: PeerMemory {
                 start: start(77),
@@ -429,6 +435,7 @@ mod tests {
         your_incarnation: 7,
         has_leader: true,
         reports_conditions: false,
+        reports_retention: false,
         start: ProcessStart { number: 3, mark: 0x33 },
         memory: PeerMemory {
             start: ProcessStart { number: 2, mark: 0x22 },

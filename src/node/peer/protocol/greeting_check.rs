@@ -126,6 +126,7 @@ mod tests {
         your_incarnation: 0,
         has_leader: false,
         reports_conditions: false,
+        reports_retention: false,
         start: ProcessStart::NONE,
         memory: PeerMemory::NONE,
     };

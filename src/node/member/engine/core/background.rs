@@ -1,4 +1,4 @@
-//! The core's background work: lease expiry, catching up slow watchers, and automatic compaction. See also `alarms`.
+//! The core's background work: lease expiry and catching up slow watchers. See also `alarms`.
 //!
 //! The *lessor* tracks leases, and expires them only while it is *promoted*, which it is on the leader. This file also
 //! records when each revision was created.
@@ -53,16 +53,6 @@ impl Core {
     pub(super) fn drive_watches(&mut self) {
         if let Some(scan) = self.watches.turn(self.leases.now()) {
             self.outbox.to_store.push(StoreJob::Query(Box::new(ScanQuery(scan))));
-        }
-    }
-
-    pub(super) fn auto_compact(&mut self, now: Instant) {
-        let is_leader = self.is_leader();
-        let (revision, compacted) = (self.metrics.revision, self.metrics.compacted);
-        let Some(compactor) = &mut self.storage.compactor else { return };
-        if let Some(revision) = compactor.tick(now, revision, is_leader).filter(|at| *at > compacted) {
-            log::debug!("automatic compaction at revision {revision}");
-            self.propose_internal(&Command::Compact { revision });
         }
     }
 

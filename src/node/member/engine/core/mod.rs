@@ -41,7 +41,6 @@ use self::connectivity::{ConnectionTest, LinkReports};
 use self::stages::{RequestTimings, Stage};
 use self::{autopilot::AutopilotState, progress::Transfers};
 use super::checksums::Checksums;
-use super::compactor::Compactor;
 use super::event_loop::{EngineRequest, FatalError, Proposer};
 use super::handle::Applied;
 use super::leases::Leases;
@@ -105,7 +104,6 @@ pub(crate) struct StorageState {
     wal_low_since: Option<Instant>,
     /// On the leader: the members that are sent no entries because their disks are nearly full.
     paused_members: BTreeSet<NodeId>,
-    compactor: Option<Compactor>,
     revision_times: RevisionTimes,
     transfers: Transfers,
     /// This board's storage had lost acknowledged writes and has now caught up. The event loop must then reset the list
@@ -260,7 +258,6 @@ impl Core {
             wal_has_space: true,
             wal_low_since: None,
             paused_members: BTreeSet::new(),
-            compactor: options.auto_compaction.and_then(Compactor::new),
             revision_times: RevisionTimes::default(),
             transfers: Transfers::default(),
             rollback_repaired: false,
@@ -406,7 +403,6 @@ impl Core {
         self.maybe_propose_alarm();
         self.log_paused_members();
         self.check_health(now);
-        self.auto_compact(now);
         self.record_revision_time(now);
         self.run_autopilot(now);
         self.publish_updates(now);
