@@ -5,6 +5,7 @@ mod automations;
 mod commands;
 mod costs;
 mod exits;
+mod full_store;
 mod mqtt;
 mod pigpio;
 mod recipes;

@@ -15,6 +15,7 @@ use serde_json::Value;
 use solder_base::tls::{self, Clock};
 
 use super::commands::{is, lists, value};
+use super::full_store;
 use crate::{
     cluster::members::commands::{ok, run_at},
     support::{
@@ -229,6 +230,23 @@ fn publisher(cluster: &mut Cluster, place: usize, url: &str) {
     cluster.set_environment(place, "SOLDER_MQTT", url);
     cluster.stop(place);
     cluster.start(place);
+}
+
+#[test]
+fn a_safe_command_is_obeyed_while_the_store_is_full() {
+    if skip_on_etcd() {
+        return;
+    }
+    let broker = Broker::start();
+    let mut cluster = full_store::start_cluster();
+    ok(&cluster, &["gpio", "set", "m0/pump", "on"]);
+    publisher(&mut cluster, 2, &format!("mqtt://{}", broker.address));
+    broker.keeps("solder/m0/pump", "on");
+
+    full_store::fill(&cluster);
+    broker.keeps("solder/m1/temp/availability", "offline");
+    broker.publish("solder/m0/pump/set", "off", false);
+    broker.keeps("solder/m0/pump", "off");
 }
 
 #[test]

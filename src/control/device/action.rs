@@ -38,6 +38,12 @@ impl Action {
         }
     }
 
+    /// Tells whether this leaves an output at its safe level. A timed "on" never does, because it
+    /// ends in "off".
+    pub fn is_safe(self, safe_level: Level) -> bool {
+        self.level() == safe_level && (matches!(self, Action::Level(_)) || !safe_level.is_on())
+    }
+
     pub fn level(self) -> Level {
         match self {
             Action::Level(level) | Action::Timed(level, _) => level,

@@ -20,4 +20,9 @@ impl BoardList {
     pub fn claims_commands(&self) -> bool {
         self.protocol >= 1
     }
+
+    /// Boards before version 0.3.0 publish nothing while the store is full.
+    pub fn reports_when_full(&self) -> bool {
+        self.protocol >= 3
+    }
 }

@@ -18,11 +18,11 @@
 use std::collections::BTreeSet;
 
 use solder_base::collections::{Gather, VecMap};
-use solder_base::types::Revision;
+use solder_base::types::{AlarmKind, Revision};
 use solder_core::store::RevRecord;
 
 use super::{
-    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, Label, ListedDevice,
+    Action, BoardList, DeviceKind, DeviceName, DeviceState, Health, KeyPart, Label, Level, ListedDevice,
     PendingLevel, Report, UNKNOWN,
 };
 
@@ -37,6 +37,8 @@ pub struct DeviceRegistry {
     members: VecMap<String, String>,
     /// This server has no quorum, so it receives no updates from other boards.
     is_cut_off: bool,
+    /// The most severe alarm of the cluster.
+    alarm: Option<AlarmKind>,
     changed: ChangeSet,
 }
 
@@ -208,6 +210,31 @@ impl DeviceRegistry {
         }
     }
 
+    pub fn set_alarm(&mut self, alarm: Option<AlarmKind>) {
+        if self.alarm != alarm {
+            self.alarm = alarm;
+            self.changed.devices.extend(self.device_names());
+        }
+    }
+
+    /// Returns what keeps another board from updating its report of this device, if anything.
+    fn publishing_obstacle(&self, board: &BoardEntry, state: &DeviceState) -> Option<&'static str> {
+        match self.alarm? {
+            AlarmKind::Corrupt => Some("the cluster has a CORRUPT alarm"),
+            AlarmKind::NoSpace => {
+                let uses_reserve = board.list.as_ref().is_some_and(BoardList::reports_when_full);
+                let is_current = !state.is_known() || uses_reserve && state.kind == DeviceKind::Output;
+                (!is_current).then_some("the store is full")
+            }
+        }
+    }
+
+    /// Returns the safe level of an output. It is "off" unless the board lists another level.
+    pub fn safe_level(&self, name: &DeviceName) -> Level {
+        let listed = self.boards.get(&name.board).and_then(|board| board.listed()?.get(&name.name));
+        listed.and_then(|listed| Level::parse(&listed.safe)).unwrap_or(Level::OFF)
+    }
+
     /// Sets the cluster's members. Other boards are hidden, because a removed board leaves its keys behind.
     pub fn set_members(&mut self, members: VecMap<String, String>) {
         if self.members != members {
@@ -316,7 +343,12 @@ impl DeviceRegistry {
         if !is_local && self.is_cut_off {
             (state.health, state.reason) = (Health::Away, "this server is cut off from the cluster".into());
         } else if !is_local && report.is_none() {
-            (state.health, state.reason) = (Health::Away, format!("{} is offline", name.board));
+            let alternative = if self.alarm.is_some() { ", or cannot publish during the alarm" } else { "" };
+            state.health = Health::Away;
+            state.reason = format!("{} is offline{alternative}", name.board);
+        } else if !is_local && let Some(obstacle) = self.publishing_obstacle(board, &state) {
+            state.health = Health::Away;
+            state.reason = format!("{} cannot publish changes while {obstacle}", name.board);
         }
         state.label = device.label.clone();
         (state.wires, state.schedule) = (device.wires.clone(), device.schedule.clone());
@@ -374,7 +406,8 @@ fn state_from_report(report: &Report) -> DeviceState {
 impl DeviceState {
     /// Returns the state of a device of which only the configuration is known.
     pub fn from_listed(listed: &ListedDevice) -> DeviceState {
-        let ListedDevice { unit, direction, kind, dims, momentary, counter, class, line } = listed.clone();
+        let ListedDevice { unit, direction, kind, dims, momentary, counter, class, line, .. } =
+            listed.clone();
         // Version 0.1 does not mark sensors. Only sensors have a file or a program in place of a line.
         let input =
             if kind == "sensor" || line.starts_with('/') { DeviceKind::Sensor } else { DeviceKind::Input };

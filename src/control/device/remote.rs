@@ -10,6 +10,9 @@
 //! The claim and the withdrawal have the same condition, so at most one of them succeeds. A command is reported as
 //! failed only if the board reports a failure, or if the command can no longer be claimed. In all other cases the
 //! outcome is reported as unknown.
+//!
+//! A full store grants no leases. It accepts only commands for the safe level, which are written
+//! without a lease. The board may execute those without a claim, so they are never withdrawn.
 
 use std::time::Duration;
 
@@ -26,6 +29,9 @@ pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the result from a board of version 0.2.0 or older may still be in transit after a withdrawal.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
+/// How long a client waits for the result of a safe command while the store is full.
+const SAFE_COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The state machine of a client that has sent one command.
 pub struct RemoteCommand {
     board: String,
@@ -33,7 +39,7 @@ pub struct RemoteCommand {
     /// `None`: the board claims the command and answers it. Otherwise the report's state is compared with this text, if
     /// it is a level.
     expected_state: Option<String>,
-    has_tried_withdrawal: bool,
+    may_withdraw: bool,
 }
 
 /// What the caller must do next.
@@ -61,8 +67,14 @@ pub enum Withdrawal {
 impl RemoteCommand {
     /// Starts to follow a command that was written in `revision`.
     pub fn new(board: &str, revision: Revision, expected_state: Option<String>) -> (RemoteCommand, NextStep) {
-        let command = Self { board: board.to_owned(), revision, expected_state, has_tried_withdrawal: false };
+        let command = Self { board: board.to_owned(), revision, expected_state, may_withdraw: true };
         (command, NextStep::Wait(CLAIM_TIMEOUT))
+    }
+
+    /// Starts to follow a command for the safe level that was written to a full store.
+    pub fn safe(board: &str, revision: Revision) -> (RemoteCommand, NextStep) {
+        let command = Self { board: board.to_owned(), revision, expected_state: None, may_withdraw: false };
+        (command, NextStep::Wait(SAFE_COMMAND_TIMEOUT))
     }
 
     /// Returns the outcome of the command, if this report has it.
@@ -83,8 +95,7 @@ impl RemoteCommand {
 
     /// After the first timeout, the command is withdrawn. After the second, the client gives up.
     pub fn timed_out(&mut self) -> NextStep {
-        let has_tried = std::mem::replace(&mut self.has_tried_withdrawal, true);
-        if has_tried { self.give_up() } else { NextStep::Withdraw }
+        if std::mem::take(&mut self.may_withdraw) { NextStep::Withdraw } else { self.give_up() }
     }
 
     pub fn withdrawn(&mut self, withdrawal: Withdrawal) -> NextStep {

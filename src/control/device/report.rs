@@ -134,7 +134,8 @@ pub struct BoardList {
 impl BoardList {
     /// 1: the board claims and answers commands, and supports timed commands, pulses and `if-unknown`.
     /// 2: it supports thresholds, schedules, gestures and pausing.
-    pub const PROTOCOL: u64 = 2;
+    /// 3: it lists safe levels, and reports its outputs while the store is full.
+    pub const PROTOCOL: u64 = 3;
 
     pub fn parse(value: &[u8]) -> Option<BoardList> {
         serde_json::from_slice(value).ok()
@@ -189,6 +190,9 @@ pub struct ListedDevice {
     /// After 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
+    /// Since 0.3.0: the safe level of an output, unless that is "off".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub safe: String,
     /// In a report, an empty line means that the device does not exist. The report's `error` then explains why.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub line: String,

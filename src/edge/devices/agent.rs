@@ -54,6 +54,8 @@ pub async fn run(cluster: Cluster, settings: DeviceSettings, data_dir: PathBuf, 
         agent.run_controller();
         agent.notify(&requests);
         let (event, now) = (agent.next_event(&requests).await, agent.now());
+        // The event may carry reports that an alarm has made stale.
+        agent.read_alarm();
         event(&mut agent, now);
         // A line that changes constantly must not starve the other tasks.
         yield_now().await;
@@ -163,6 +165,7 @@ impl DeviceAgent {
     pub(super) fn run_controller(&mut self) {
         self.controller.set_clock(unix_time_of_zero(self.now()));
         self.read_clock();
+        self.read_alarm();
         loop {
             let effects = self.controller.poll(self.now());
             if effects.is_empty() {
@@ -170,6 +173,10 @@ impl DeviceAgent {
             }
             effects.into_iter().for_each(|effect| self.execute(effect));
         }
+    }
+
+    fn read_alarm(&mut self) {
+        self.controller.set_alarm(self.now(), self.cluster.alarm().is_some());
     }
 
     /// Passes the time of day to the controller. A board without schedules does not check its clock.
@@ -208,8 +215,20 @@ impl DeviceAgent {
                 let renewal = async move { cluster.ensure_lease(lease, scaled_timeout(LEASE_TTL)).await };
                 self.spawn(renewal, |agent, now, result| agent.controller.leased(now, result));
             }
-            Effect::Write(request, names) => {
-                let written = async move { cluster.txn(request).await.map(drop) };
+            Effect::CheckLease(lease) => {
+                let check = async move { cluster.is_lease_alive(lease).await };
+                self.spawn(check, move |agent, now, result| match result {
+                    Ok(is_alive) => agent.controller.lease_checked(now, lease, is_alive),
+                    Err(error) => log::debug!("cannot check the lease of another board's reports: {error}"),
+                });
+            }
+            Effect::Write(request, names, reserve) => {
+                let written = async move {
+                    match reserve {
+                        Some(purpose) => cluster.txn_with_reserve(request, purpose).await.map(drop),
+                        None => cluster.txn(request).await.map(drop),
+                    }
+                };
                 self.spawn(written, move |agent, now, result| agent.controller.written(now, &names, result));
             }
             // The files are final once `solder fail-safe` may rely on them.
@@ -277,6 +296,7 @@ impl DeviceAgent {
             agent.has_quorum = !agent.has_quorum;
             agent.controller.set_quorum(now, agent.has_quorum);
         });
+        let alarm = handle_with(self.cluster.alarm_changed(self.cluster.alarm()), |_, _, ()| ());
         let synced = handle_with(finished(&mut self.syncing), |agent, now, (rows, watch)| {
             agent.watch = Some(watch);
             agent.controller.synced(now, &rows);
@@ -304,7 +324,7 @@ impl DeviceAgent {
         let timer = handle_with(sleep_until(wakeup), |_, _, ()| ());
         // The quorum is checked first, because it determines whether key changes count as late. Timers are checked
         // after every event.
-        let from_cluster = or(quorum, or(synced, changed));
+        let from_cluster = or(or(quorum, alarm), or(synced, changed));
         // Neither a busy line nor a busy cluster may starve the other.
         or(job, or(race(from_cluster, race(request, line)), timer)).await
     }

@@ -12,11 +12,12 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use solder_base::collections::VecMap;
 use solder_base::signal::within;
-use solder_base::types::{Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
+use solder_base::types::{AlarmKind, Bytes, Error, KeyRange, LeaseId, Revision, TxnOp, TxnRequest};
 use solder_control::device::remote::{NextStep, RemoteCommand, Withdrawal};
 use solder_control::device::txn::{delete, if_unchanged, put};
 use solder_control::device::{
-    Action, DEVICES, DeviceName, DeviceRegistry, Health, KeyPart, Level, Outcome, Report,
+    Action, DEVICES, DeviceKind, DeviceName, DeviceRegistry, Health, KeyPart, Level, Outcome, Report,
+    ReservePurpose, UNKNOWN,
 };
 use solder_core::store::RevRecord;
 use solder_node::member::{WatchStream, into_events};
@@ -73,6 +74,8 @@ enum Delivery {
     Queued,
     /// In the key `press`, on a lease.
     Press,
+    /// A command for the safe level while the store is full: without a lease, and never withdrawn.
+    Reserved(ReservePurpose),
 }
 
 impl OutgoingCommand<'_> {
@@ -133,8 +136,7 @@ impl View {
         Ok((registry, set))
     }
 
-    /// Checks that the board can take the command, chooses a delivery that its version supports, and sends the command.
-    /// With `IfOffline::Wait`, a command for a board that is offline or does not respond is left in `set`.
+    /// Sends a command through the keys. If the store is full, only the safe level is accepted.
     async fn send_through_cluster(
         &self,
         device: &DeviceName,
@@ -147,6 +149,36 @@ impl View {
             return Err(Error::NoLeader.into());
         }
         let (registry, _) = self.read_board(device).await?;
+
+        if self.cluster().alarm() != Some(AlarmKind::NoSpace) {
+            match self.send_within_quota(&registry, device, command, by, if_offline).await {
+                Err(CommandError::Cluster(Error::NoSpace)) => {}
+                result => return result,
+            }
+        }
+
+        let (action, purpose) = safe_action(&registry, device, command).ok_or(Error::NoSpace)?;
+        let text = action.to_string();
+        let outgoing = OutgoingCommand { device, text: &text, by, delivery: Delivery::Reserved(purpose) };
+        let mut reply = self.send(&outgoing).await?;
+        // A board without a lease confirms the command, but does not publish the output's state.
+        if reply.state == UNKNOWN {
+            reply.state = action.level().to_string();
+        }
+        Ok(reply)
+    }
+
+    /// Checks that the board can take the command, chooses a delivery that its version supports, and
+    /// sends the command. With `IfOffline::Wait`, a command for a board that is offline or does not
+    /// respond is left in `set`.
+    async fn send_within_quota(
+        &self,
+        registry: &DeviceRegistry,
+        device: &DeviceName,
+        command: &Command,
+        by: &str,
+        if_offline: IfOffline,
+    ) -> Result<CommandReply, CommandError> {
         let (board, state) = (&device.board, registry.state(device));
         let is_offline = match &state {
             Some(state) => state.health == Health::Away,
@@ -226,7 +258,10 @@ impl View {
         // reported state with `expected`. A press has no state to expect, so it uses the empty text.
         let expected = if delivery == Delivery::Press { "" } else { text };
         let expected = (delivery != Delivery::Claimed).then(|| expected.to_owned());
-        let (mut command, mut step) = RemoteCommand::new(&device.board, revision, expected);
+        let (mut command, mut step) = match delivery {
+            Delivery::Reserved(_) => RemoteCommand::safe(&device.board, revision),
+            _ => RemoteCommand::new(&device.board, revision, expected),
+        };
         let mut reports =
             self.cluster().watch_after(KeyRange::single(device.key(&KeyPart::Info)), revision).ok();
         loop {
@@ -254,14 +289,19 @@ impl View {
         &self,
         &OutgoingCommand { device, text, by, delivery }: &OutgoingCommand<'_>,
     ) -> Result<Revision, CommandError> {
-        let is_plain = matches!(delivery, Delivery::Unleased | Delivery::Queued);
+        let is_plain = matches!(delivery, Delivery::Unleased | Delivery::Queued | Delivery::Reserved(_));
         let lease = if is_plain { LeaseId::NONE } else { self.shared_lease().await? };
         let put = |part, value: &str| put(device.key(&part), value, lease);
         let success = match delivery {
             Delivery::Press => vec![put(KeyPart::Press, text)],
             _ => vec![put(KeyPart::Asked, by), put(KeyPart::Set, text)],
         };
-        match self.cluster().txn(TxnRequest { success, ..TxnRequest::default() }).await {
+        let request = TxnRequest { success, ..TxnRequest::default() };
+        let result = match delivery {
+            Delivery::Reserved(purpose) => self.cluster().txn_with_reserve(request, purpose).await,
+            _ => self.cluster().txn(request).await,
+        };
+        match result {
             Ok(committed) => Ok(committed.revision),
             Err(error @ (Error::Timeout | Error::LeaderChanged | Error::NoLeader | Error::NotReady)) => {
                 Err(CommandError::unknown(&format!("the cluster did not confirm the command ({error})")))
@@ -336,8 +376,28 @@ impl View {
     }
 
     async fn txn_if_unchanged(&self, key: &Bytes, rev: Revision, ops: Vec<TxnOp>) -> Result<bool, Error> {
-        Ok(self.cluster().txn(if_unchanged(key.clone(), rev, ops)).await?.succeeded)
+        let request = if_unchanged(key.clone(), rev, ops);
+        Ok(self.cluster().txn_with_reserve(request, ReservePurpose::SafeCommand).await?.succeeded)
     }
+}
+
+/// Returns the action of a command that puts an output at its safe level, and the reserve to use.
+fn safe_action(
+    registry: &DeviceRegistry,
+    device: &DeviceName,
+    command: &Command,
+) -> Option<(Action, ReservePurpose)> {
+    let state = registry.state(device).filter(|state| state.kind == DeviceKind::Output)?;
+    let action = match command {
+        Command::Action(Action::Timed(..)) if !registry.claims_commands(&device.board) => return None,
+        Command::Action(action) => *action,
+        Command::Toggle => Action::Level(Level::from(!state.is_wanted_on()?)),
+        Command::Input(_) | Command::Press(_) => return None,
+    };
+
+    let is_repeated = state.health == Health::Healthy && state.level() == Some(action.level());
+    let purpose = if is_repeated { ReservePurpose::RepeatedCommand } else { ReservePurpose::SafeCommand };
+    action.is_safe(registry.safe_level(device)).then_some((action, purpose))
 }
 
 /// Waits for the report that answers a command. It waits forever if the watch has failed, so the command times out.

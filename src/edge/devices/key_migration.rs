@@ -9,7 +9,7 @@ use std::{cell::Cell, rc::Rc};
 
 use solder_base::collections::{Gather, VecMap};
 use solder_base::types::{Error, KeyRange, Revision};
-use solder_control::device::{DEVICES, DeviceName, KeyPart};
+use solder_control::device::{DEVICES, DeviceName, KeyPart, ReservePurpose};
 use solder_core::store::RevRecord;
 use solder_node::member::Cluster;
 
@@ -69,7 +69,7 @@ impl KeyMigration {
         while !self.is_done.get() {
             cluster.read_barrier().await?;
             let Some(request) = self.plan(cluster, &read(cluster).await?.0).request else { break };
-            match cluster.txn(request).await {
+            match cluster.txn_with_reserve(request, ReservePurpose::Report).await {
                 Err(Error::TooManyOps | Error::KeyTooLong { .. } | Error::RequestTooLarge) => {
                     log::warn!(
                         "the commands and wires of renamed devices keep their old names, because they are \

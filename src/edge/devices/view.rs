@@ -128,6 +128,7 @@ impl View {
         registry.set_local_reports(reports);
         registry.set_members(members.map(|(id, name)| (id.to_string(), name)).collect());
         registry.set_cut_off(!is_current);
+        registry.set_alarm(self.0.cluster.alarm());
     }
 
     /// Subscribes to all changes from now on. The first batch of changes includes all devices.
@@ -171,6 +172,7 @@ impl View {
         let cached = registry.borrow_mut().take();
         let mut fresh = self.build_registry(rows, cached, is_current).await;
         let mut members = cluster.named_members();
+        let mut alarm = cluster.alarm();
         fresh.take_changed();
         let all = all_changed(&fresh);
         *registry.borrow_mut() = Some(fresh);
@@ -183,6 +185,7 @@ impl View {
                 }
             };
             let cluster_changed = or(cluster.wait_current(!is_current), cluster.members_changed(&members));
+            let cluster_changed = or(cluster_changed, cluster.alarm_changed(alarm));
             let other = returning(or(agent_changed, or(cluster_changed, wake.notified())), None);
             // `Some`: the watch has delivered changed keys. `None`: the agent, the cluster or the subscribers have
             // changed.
@@ -197,6 +200,7 @@ impl View {
                 events.iter().for_each(|event| cached.apply(&event.record));
             } else {
                 (is_current, members) = (cluster.is_current(), cluster.named_members());
+                alarm = cluster.alarm();
                 self.refresh(cached, reports, is_current);
             }
             let changed = cached.take_changed();

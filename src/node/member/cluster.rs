@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use solder_base::collections::VecMap;
-use solder_base::types::{Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest};
+use solder_base::types::{AlarmKind, Command, Error, KeyRange, LeaseId, NodeId, Revision, TxnOp, TxnRequest};
 use solder_client::rpc::{Condition, conditions::Code};
+use solder_control::device::ReservePurpose;
 use solder_core::store::RevRecord;
 
 use super::requests::{hidden_keys::expect_txn, identity::names};
@@ -98,6 +99,16 @@ impl Cluster {
         self.0.engine.wait_until(|core| core.is_current() == wanted).await;
     }
 
+    /// The most severe alarm that this member has applied.
+    pub fn alarm(&self) -> Option<AlarmKind> {
+        self.0.engine.with_core(|core| core.worst_alarm())
+    }
+
+    /// Waits until `alarm` differs from `known`.
+    pub async fn alarm_changed(&self, known: Option<AlarmKind>) {
+        self.0.engine.wait_until(|core| core.worst_alarm() != known).await;
+    }
+
     pub fn report(&self, condition: Condition) {
         self.0.health().report(condition);
     }
@@ -157,6 +168,26 @@ impl Cluster {
     pub async fn txn(&self, request: TxnRequest) -> Result<Committed, Error> {
         let txn = expect_txn(self.0.propose(Command::Txn(request)).await?.outcome);
         Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
+    }
+
+    /// Like `txn`, but uses a bounded reserve if the store is full. It is meant for device keys.
+    pub async fn txn_with_reserve(
+        &self,
+        request: TxnRequest,
+        purpose: ReservePurpose,
+    ) -> Result<Committed, Error> {
+        match self.txn(request.clone()).await {
+            Err(Error::NoSpace) => {}
+            result => return result,
+        }
+
+        let txn = expect_txn(self.0.engine.propose_from_reserve(request, purpose).await?.outcome);
+        Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
+    }
+
+    /// Asks the leader whether a lease has at least a second left.
+    pub async fn is_lease_alive(&self, lease: LeaseId) -> Result<bool, Error> {
+        Ok(self.0.leases().remaining_s(lease).await? > 0)
     }
 
     /// Renews a lease, or grants a new one.

@@ -251,6 +251,10 @@ impl World {
     pub(super) fn update_quorums(&mut self) {
         for at in 0..self.boards.len() {
             let (is_connected, now) = (self.is_connected(at), self.now);
+            if is_connected {
+                let has_alarm = self.has_alarm();
+                self.call(at, |controller, now| controller.set_alarm(now, has_alarm));
+            }
             if let Some(process) = self.boards[at]
                 .process
                 .as_mut()
@@ -353,12 +357,26 @@ impl World {
             }
             Effect::Lease(lease) => self.request(
                 at,
-                move |world| world.store.keep_lease(world.now, lease, LEASE_TTL),
+                move |world| {
+                    if lease.is_none() {
+                        world.check_space(None)?;
+                    }
+                    world.store.keep_lease(world.now, lease, LEASE_TTL)
+                },
                 move |world, result| _ = world.call(at, |controller, now| controller.leased(now, result)),
             ),
-            Effect::Write(request, names) => self.request(
+            Effect::CheckLease(lease) => self.request(
                 at,
-                move |world| world.commit(&request).map(drop),
+                move |world| Ok(world.store.is_lease_alive(world.now, lease)),
+                move |world, result| {
+                    if let Ok(is_alive) = result {
+                        world.call(at, |controller, now| controller.lease_checked(now, lease, is_alive));
+                    }
+                },
+            ),
+            Effect::Write(request, names, reserve) => self.request(
+                at,
+                move |world| world.commit(&request, reserve).map(drop),
                 move |world, result| {
                     _ = world.call(at, |controller, now| controller.written(now, &names, result))
                 },

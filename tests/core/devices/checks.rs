@@ -10,6 +10,7 @@
 //! 8. A failsafe holds while its board is cut off, also across a restart.
 //! 9. A clean stop leaves guarded outputs safe, and a restart does not move the others.
 //! 10. The state key is written once per change, and a meter stays within the report budget.
+//! 11. While the store is full, other boards treat inputs as unknown, and can command the safe level.
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use solder_base::types::{Error, KeyRange, LeaseId, Revision, TxnRequest};
 use solder_control::device::{
-    Action, DeviceName, KeyPart, Level, Outcome, Report,
+    Action, DeviceName, KeyPart, Level, Outcome, Report, ReservePurpose,
     remote::{NextStep, RemoteCommand, Withdrawal},
     txn::{delete, if_unchanged, put},
 };
@@ -84,7 +84,7 @@ impl World {
         self.trace(|| format!("command {id} at b{from}: b{board}/{output} {action}, plain: {is_plain}"));
         if is_plain {
             let request = self.write_request(id, LeaseId::NONE);
-            self.request(from, move |world| world.commit(&request), |_, _| ());
+            self.request(from, move |world| world.commit(&request, None), |_, _| ());
         } else if from == board {
             self.boards[board].outputs.get_mut(output).expect("an output").commanded_at = self.now;
             let started = self.call(board, |controller, now| {
@@ -107,13 +107,23 @@ impl World {
 
     fn send(&mut self, id: usize) {
         let from = self.commands[id].from;
+        let uses_reserve = self.is_over_quota() && self.commands[id].action.is_safe(Level::OFF);
         let write = move |world: &mut World| {
-            let lease = world.store.keep_lease(world.now, None, LEASE_TTL)?;
-            world.commit(&world.write_request(id, lease)).map(|_| world.store.revision())
+            let lease = if uses_reserve {
+                LeaseId::NONE
+            } else {
+                world.store.keep_lease(world.now, None, LEASE_TTL)?
+            };
+            let reserve = uses_reserve.then_some(ReservePurpose::SafeCommand);
+            world.commit(&world.write_request(id, lease), reserve).map(|_| world.store.revision())
         };
         self.request(from, write, move |world, result| match result {
             Ok(revision) => {
-                let (remote, step) = RemoteCommand::new("the board", revision, None);
+                let (remote, step) = if uses_reserve {
+                    RemoteCommand::safe("the board", revision)
+                } else {
+                    RemoteCommand::new("the board", revision, None)
+                };
                 world.commands[id].remote = Some((remote, revision, world.boards[from].run, 0));
                 world.take_step(id, step);
                 world.deliver_answers(from, revision.0 as usize);
@@ -166,7 +176,8 @@ impl World {
             }
         }
         self.count("withdrawals");
-        let is_withdrawn = self.commit(&if_unchanged(set, revision, operations))?;
+        let is_withdrawn =
+            self.commit(&if_unchanged(set, revision, operations), Some(ReservePurpose::SafeCommand))?;
         let is_acknowledged = self.store.rows.get(&reason).is_some_and(|row| row.rev.main > revision);
         Ok(if !is_withdrawn && is_acknowledged { Withdrawal::TooLate } else { Withdrawal::Unclaimed })
     }

@@ -13,6 +13,7 @@ mod automations;
 mod board;
 mod checks;
 mod clients;
+mod full_store;
 mod pair;
 mod scenarios;
 mod schedules;

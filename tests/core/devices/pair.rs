@@ -248,7 +248,7 @@ impl Pair {
                     board.lease = *kept.as_ref().unwrap_or(&board.lease);
                     controller.leased(now, kept);
                 }
-                Effect::Write(request, names) => {
+                Effect::Write(request, names, _) => {
                     controller.written(now, &names, store.txn(&request).map(drop))
                 }
                 Effect::Save { all, durable } => {
@@ -257,7 +257,7 @@ impl Pair {
                         (all, durable.unwrap_or(board.durable_file.clone()));
                     controller.saved(now, Ok(()));
                 }
-                Effect::Reply { .. } => {}
+                Effect::Reply { .. } | Effect::CheckLease(_) => {}
                 Effect::SimulatePress(..) | Effect::Configure(..) => {
                     panic!("nothing has asked for {effect:?}")
                 }

@@ -103,12 +103,12 @@ impl Hall {
                         controller.synced(now, &self.store.rows.values().cloned().collect::<Vec<_>>())
                     }
                     Effect::Lease(lease) => controller.leased(now, self.store.keep_lease(now, lease, s(60))),
-                    Effect::Write(request, names) => {
+                    Effect::Write(request, names, _) => {
                         controller.written(now, &names, self.store.txn(&request).map(drop))
                     }
                     Effect::Save { .. } => controller.saved(now, Ok(())),
                     Effect::Reply { outcome, .. } => self.replies.push(outcome),
-                    Effect::Measure(_) | Effect::Configure(..) => {}
+                    Effect::Measure(_) | Effect::CheckLease(_) | Effect::Configure(..) => {}
                 }
             }
         }

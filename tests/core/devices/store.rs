@@ -115,6 +115,10 @@ impl Store {
         Ok(lease)
     }
 
+    pub(super) fn is_lease_alive(&self, now: Duration, lease: LeaseId) -> bool {
+        self.leases.get(&lease).is_some_and(|(_, expiry)| *expiry > now)
+    }
+
     pub(super) fn expire_leases(&mut self, now: Duration) {
         self.leases.retain(|_, (_, expiry)| *expiry > now);
         let expired =

@@ -11,11 +11,12 @@ use std::{
 
 use fastrand::Rng;
 use solder_base::types::{Bugs, Error, LeaseId, TxnRequest};
-use solder_control::device::{IfUnknown, Trigger, Wire, txn::put};
+use solder_control::device::{IfUnknown, ReservePurpose, Trigger, Wire, txn::put};
 
 use super::{
     board::{Board, End},
     clients::Command,
+    full_store::StoreFaults,
     store::Store,
 };
 
@@ -24,7 +25,12 @@ pub(super) const STORM: Duration = s(40);
 const CALM: Duration = s(75);
 pub(super) const REQUEST_TIMEOUT: Duration = s(7);
 
-pub(super) const COUNTED: [&str; 14] = [
+pub(super) const COUNTED: [&str; 19] = [
+    "full stores",
+    "corrupt alarms",
+    "full WALs",
+    "fallbacks in a full store",
+    "safe commands in a full store",
     "power cuts",
     "crashes",
     "clean stops",
@@ -72,8 +78,7 @@ pub(super) struct World {
     down_until: Duration,
     /// Commits are slow until then.
     slow_until: Duration,
-    /// The store rejects writes until then.
-    full_until: Duration,
+    pub(super) faults: StoreFaults,
     events: BTreeMap<(Duration, u64), Event>,
     scheduled: u64,
     counts: Counts,
@@ -89,6 +94,7 @@ impl World {
             world.run_until(STORM + CALM);
             world.check_at_rest();
             world.probe();
+            world.probe_full_store();
         }));
         run.map_err(|_| "a panic".to_owned())?;
         world.violation.map_or(Ok(world.counts), Err)
@@ -98,7 +104,7 @@ impl World {
         let mut rng = Rng::with_seed(seed);
         let count = rng.usize(2..=3);
         let boards = (0..count).map(|_| Board::draw(count, &mut rng)).collect();
-        let (now, store, commands, down_until, slow_until, full_until, events, scheduled, counts, violation) =
+        let (now, store, commands, down_until, slow_until, faults, events, scheduled, counts, violation) =
             Default::default();
         let is_tracing = env::var_os("TRACE").is_some();
         World {
@@ -110,7 +116,7 @@ impl World {
             commands,
             down_until,
             slow_until,
-            full_until,
+            faults,
             events,
             scheduled,
             counts,
@@ -179,7 +185,7 @@ impl World {
             }
         }
         // Each seed has only some kinds of faults, at rates of its own.
-        for fault in 0..11 {
+        for fault in 0..13 {
             if self.rng.bool() {
                 let mean = s([4, 10, 25][self.rng.usize(..3)]);
                 self.now_and_then(mean, move |world| world.strike(fault));
@@ -217,7 +223,7 @@ impl World {
     }
 
     fn expire_leases(&mut self) {
-        if self.now >= self.down_until {
+        if self.now >= self.down_until && !self.rejects_all_writes() {
             self.store.expire_leases(self.now);
             self.deliver();
         }
@@ -237,10 +243,12 @@ impl World {
             3 => ("partitions", &mut board.cut_until),
             4 => ("outages", &mut self.down_until),
             5 => ("slow commits", &mut self.slow_until),
-            6 => ("full stores", &mut self.full_until),
+            6 => ("full stores", &mut self.faults.quota_until),
             7 => ("slow disks", &mut board.slow_until),
             8 => ("full disks", &mut board.full_until),
             9 => ("broken drivers", &mut board.broken_until),
+            10 => ("corrupt alarms", &mut self.faults.corrupt_until),
+            11 => ("full WALs", &mut self.faults.wal_until),
             _ => ("hung sensors", &mut board.sensor_hangs_until),
         };
         *end = until.max(*end);
@@ -290,10 +298,12 @@ impl World {
         });
     }
 
-    pub(super) fn commit(&mut self, request: &TxnRequest) -> Result<bool, Error> {
-        if self.now < self.full_until {
-            return Err(Error::NoSpace);
-        }
+    pub(super) fn commit(
+        &mut self,
+        request: &TxnRequest,
+        reserve: Option<ReservePurpose>,
+    ) -> Result<bool, Error> {
+        self.check_space(reserve)?;
         self.check_write(request);
         let before = self.store.history.len();
         let result = self.store.txn(request);

@@ -165,6 +165,10 @@ pub(super) struct Outbox {
     pub(super) in_flight: Option<Urgency>,
     /// The last report that was sent, and its bytes.
     pub(super) last_sent: Option<(Report, Bytes)>,
+    /// The last report that was sent calls the state unknown because of an alarm.
+    pub(super) is_masked: bool,
+    /// A write has failed, and no report has reached the cluster since.
+    pub(super) has_failed: bool,
     /// The count of presses in the cluster.
     pub(super) published_presses: u64,
     /// Delays all reports except immediate ones.
@@ -307,7 +311,9 @@ impl Device {
         let momentary = self.output.as_ref().is_some_and(|output| output.rules.pulse.is_some());
         let (counter, class) = (self.counter.is_some(), self.spec.class.clone());
         let direction = direction(self.output.is_some());
-        ListedDevice { line, direction, kind, unit, dims, momentary, counter, class }
+        let safe_level = self.output.as_ref().map_or(Level::OFF, |output| output.rules.safe_level());
+        let safe = if safe_level.is_on() { safe_level.to_string() } else { String::new() };
+        ListedDevice { line, direction, kind, unit, dims, momentary, counter, class, safe }
     }
 
     pub(super) fn report(&self, now: Duration, clock: UtcClock) -> Report {

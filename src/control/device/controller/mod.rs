@@ -20,6 +20,7 @@
 //! | `switching` | interlocks, and the results of commands |
 //! | `keys`, `mailbox` | what changed keys mean, and when a remote command starts |
 //! | `publish`, `budget` | what is written to the cluster, and when |
+//! | `freshness` | when the reports of other boards cannot be trusted |
 //! | `saved`, `startup` | what survives a restart |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
@@ -35,6 +36,7 @@ mod automation;
 mod budget;
 mod device;
 mod driver;
+mod freshness;
 mod input;
 mod keys;
 mod mailbox;
@@ -52,6 +54,7 @@ use std::{collections::BTreeSet, time::Duration};
 use self::automation::{AutomationInputs, Reading};
 use self::device::{Device, Urgency};
 pub use self::device::{DeviceSpec, Dimming, Role};
+use self::freshness::Freshness;
 use self::keys::KeyCache;
 pub use self::keys::{is_relevant, remote_inputs_of};
 use self::saved::Persistence;
@@ -60,7 +63,7 @@ use self::wire::Observation;
 pub use self::{automation::WallClock, input::CounterSpec, sensor::SensorSpec};
 use self::{output::Output, publish::ReportPublisher};
 use self::{switching::PendingReply, timer::Deadlines};
-use super::{Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report};
+use super::{Bias, BoardList, DeviceName, KeyPart, Level, ListedLine, Outcome, Report, ReservePurpose};
 use solder_base::collections::{Gather, VecMap};
 use solder_base::types::{Bugs, LeaseId, TxnRequest};
 use solder_core::store::RevRecord;
@@ -103,8 +106,11 @@ pub enum Effect {
     Sync,
     /// Renew this lease, or grant one: `leased`.
     Lease(Option<LeaseId>),
-    /// Propose a transaction that reports these devices: `written`.
-    Write(TxnRequest, Vec<String>),
+    /// Ask the leader whether another board's lease has time left: `lease_checked`.
+    CheckLease(LeaseId),
+    /// Propose a transaction that reports these devices: `written`. If the store is full, it may use
+    /// the given reserve.
+    Write(TxnRequest, Vec<String>, Option<ReservePurpose>),
     /// Write `all` where it survives a crash. Then write `durable`, if given, where it survives a power cut: `saved`.
     Save { all: SavedOutputs, durable: Option<SavedOutputs> },
     /// Answer the local command with this ID.
@@ -118,6 +124,7 @@ pub struct Controller {
     keys: KeyCache,
     link: ClusterLink,
     inputs: AutomationInputs,
+    freshness: Freshness,
     publisher: ReportPublisher,
     persistence: Persistence,
     /// Local commands that have succeeded, but would not survive a power cut yet.
@@ -135,6 +142,8 @@ struct ClusterLink {
     has_quorum: bool,
     /// When `has_quorum` last changed.
     since: Duration,
+    /// The cluster rejects ordinary writes, because of a NOSPACE or CORRUPT alarm.
+    has_alarm: bool,
     sync: SyncState,
     /// The next snapshot may contain changes that are older than [`MAX_EVENT_AGE`].
     is_late: bool,
@@ -162,6 +171,7 @@ impl Controller {
             keys: KeyCache::default(),
             link: ClusterLink { is_late: true, ..ClusterLink::default() },
             inputs: AutomationInputs::default(),
+            freshness: Freshness::default(),
             publisher: ReportPublisher::new(config.report_bytes_per_day),
             persistence: Persistence::new(config.start_number, durable),
             pending_replies: Vec::new(),
@@ -182,6 +192,7 @@ impl Controller {
     pub fn poll(&mut self, now: Duration) -> Vec<Effect> {
         self.detect_stall(now);
         let mut timer = Deadlines::new(now);
+        self.poll_freshness(&mut timer);
         self.poll_link(&mut timer);
         for (name, device) in &mut self.devices {
             let is_due = device.input.open_at.take_if(|at| timer.is_due(*at)).is_some();
@@ -353,8 +364,8 @@ impl Controller {
     /// Passes the report of another board's device to the automations that read it. Without `row`, the state is
     /// unknown.
     fn observe_remote(&mut self, now: Duration, input: &DeviceName, row: Option<&RevRecord>, is_live: bool) {
-        let report =
-            row.filter(|row| !row.tombstone).and_then(|row| Some((Report::parse(&row.value)?, row.lease)));
+        let row = row.filter(|row| self.admit_report(input, row.lease) && !row.tombstone);
+        let report = row.and_then(|row| Some((Report::parse(&row.value)?, row.lease)));
         let reading = report.as_ref().map_or(Reading::Unknown, |(report, _)| Reading::parse(&report.state));
         self.inputs.is_late |=
             self.inputs.readings.insert(input.clone(), reading) != Some(reading) && !is_live;

@@ -309,10 +309,8 @@ impl Output {
         }
     }
 
-    /// Tells whether an action leaves the output at its safe level. A timed "on" never does, because it ends in "off".
     fn is_safe(&self, action: Action) -> bool {
-        action.level() == self.rules.safe_level()
-            && (matches!(action, Action::Level(_)) || !action.level().is_on())
+        action.is_safe(self.rules.safe_level())
     }
 
     /// Checks a command against the rules, and returns what it means for this output.

@@ -21,6 +21,12 @@
 //! Two budgets limit the wear on SD cards: one for all reports, and an extra allowance for *control* traffic, on which
 //! other devices or a restart depend. This module also renews the lease of the reports, writes the board's device list,
 //! and deletes the keys of removed devices. `timer.is_due` also schedules a wakeup if its time is still ahead.
+//!
+//! Other boards must not act on a stale report, so the lease is not renewed while a change cannot be
+//! published. During an alarm, reports use a small reserve, which is too small for the changes of
+//! inputs and sensors. Each of those gets one *masked* report, which calls its state unknown. A
+//! board without a lease cannot get one during an alarm. It masks its outputs too, because its
+//! reports would never expire. Masked reports still carry the results of commands.
 
 use std::time::Duration;
 
@@ -32,7 +38,7 @@ use super::keys::DeviceKeys;
 use super::saved::SavedState;
 use super::timer::Deadlines;
 use super::{Controller, Effect, MAX_EVENT_AGE, SyncState};
-use crate::device::{Action, BoardList, DeviceName, KeyPart, Report, txn};
+use crate::device::{Action, BoardList, DeviceName, KeyPart, Report, ReservePurpose, UNKNOWN, txn};
 
 /// The WAL is written in blocks.
 const BLOCK_BYTES: u64 = 4096;
@@ -55,6 +61,8 @@ const REPAIR_PAUSE: Duration = Duration::from_secs(1);
 const THROTTLED_TIME: Duration = Duration::from_secs(30);
 
 const THROTTLED_ADVICE: &str = "devices that report too often wear out SD cards. See --device-report-bytes";
+
+const ERROR_STORE_FULL: &str = "its state is not published while the store is full. Run `solder status`";
 
 /// These limits keep a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DEVICES_MAX: usize = 20;
@@ -163,6 +171,30 @@ impl Device {
         self.next_set(keys).is_some() || self.must_acknowledge(keys)
     }
 
+    /// Tells whether a client waits for the next report.
+    fn is_answering(&self) -> bool {
+        self.mailbox.claim.is_some() || !self.mailbox.outcomes.is_empty()
+    }
+
+    /// Tells whether reports must call the state unknown. See the module comment.
+    fn needs_mask(&self, has_alarm: bool, lease: Option<LeaseId>) -> bool {
+        has_alarm && self.exists() && (self.output.is_none() || lease.is_none())
+    }
+
+    /// Tells whether the cluster has a masked report that needs no update.
+    fn is_mask_published(&self, keys: &DeviceKeys) -> bool {
+        let stored = keys.rows.get(&KeyPart::Info).map(|row| &row.value);
+        let is_stored = self.outbox.last_sent.as_ref().is_some_and(|(_, sent)| stored == Some(sent));
+        self.outbox.is_masked && is_stored && !self.is_answering()
+    }
+
+    fn masked_report(&self, now: Duration, clock: UtcClock) -> Report {
+        let Report { device, presses, gestures, changes, set, answers, time, .. } = self.report(now, clock);
+        let state = UNKNOWN.to_owned();
+        let error = ERROR_STORE_FULL.to_owned();
+        Report { state, error, device, presses, gestures, changes, set, answers, time, ..Report::default() }
+    }
+
     /// Like `report`, but adjusted for publishing: it counts late reports and preserves short presses.
     fn outgoing_report(&mut self, now: Duration, clock: UtcClock, published: Option<&[u8]>) -> Report {
         let is_late = self.input.unpublished_since.is_some_and(|since| now > since + MAX_EVENT_AGE);
@@ -223,6 +255,7 @@ impl Controller {
             publisher.lease_due = publisher.lease_due.map(|_| now);
         }
         for device in self.devices.values_mut().filter(|device| names.contains(&device.name.name)) {
+            device.outbox.has_failed |= device.outbox.in_flight.is_some();
             device.outbox.due = device.outbox.due.max(device.outbox.in_flight.take());
         }
     }
@@ -247,6 +280,7 @@ impl Controller {
         };
         device.mailbox.outcomes.retain(|revision, _| !report.answers.contains_key(revision));
         outbox.published_presses = report.presses;
+        outbox.has_failed = false;
         let differs = (report.changes, report.gestures) != (device.status.changes, device.status.gestures);
         let has_more = differs && device.input.unpublished_since.is_some();
         device.input.unpublished_since = has_more.then_some(device.status.since);
@@ -290,18 +324,53 @@ impl Controller {
         self.publisher.stale_keys.extend(keys);
     }
 
-    pub(super) fn poll_publisher(&mut self, timer: &mut Deadlines) {
-        let (publisher, has_devices) = (&mut self.publisher, !self.devices.is_empty());
-        let needs_lease = self.link.has_quorum && has_devices;
-        if needs_lease && publisher.lease_due.take_if(|at| timer.is_due(*at)).is_some() {
-            self.effects.push(Effect::Lease(publisher.lease));
-        }
-        let is_connected = self.link.has_quorum && self.link.sync == SyncState::Done;
-        // Without its reports, a board in the list would appear to be offline.
-        if !is_connected || has_devices && publisher.lease.is_none() || !timer.is_due(publisher.retry_at) {
+    /// Grants or renews the lease of the reports, unless that would keep a stale report alive.
+    fn poll_lease(&mut self, timer: &mut Deadlines) {
+        if !self.link.has_quorum || self.devices.is_empty() {
             return;
         }
-        let due = self.due_reports(timer);
+
+        let is_allowed = match self.publisher.lease {
+            None => !self.link.has_alarm,
+            Some(lease) => self.link.sync == SyncState::Done && !self.has_stale_report(lease),
+        };
+        if is_allowed && self.publisher.lease_due.take_if(|at| timer.is_due(*at)).is_some() {
+            self.effects.push(Effect::Lease(self.publisher.lease));
+        }
+    }
+
+    /// Tells whether this lease holds a report that the board has failed to replace.
+    fn has_stale_report(&self, lease: LeaseId) -> bool {
+        self.devices.iter().filter(|(_, device)| device.outbox.has_failed).any(|(name, _)| {
+            self.keys.device(name).rows.get(&KeyPart::Info).is_some_and(|row| row.lease == lease)
+        })
+    }
+
+    /// Returns the reserve for the next write. The results of commands go first and alone, because
+    /// the reserve for other reports may be used up.
+    fn next_reserve(&self) -> Option<ReservePurpose> {
+        if !self.link.has_alarm {
+            return None;
+        }
+        let is_ready = |device: &Device| {
+            device.is_answering() && device.outbox.due.is_some() && device.outbox.in_flight.is_none()
+        };
+        let has_result = self.devices.values().any(is_ready);
+        Some(if has_result { ReservePurpose::CommandResult } else { ReservePurpose::Report })
+    }
+
+    pub(super) fn poll_publisher(&mut self, timer: &mut Deadlines) {
+        self.poll_lease(timer);
+
+        let is_connected = self.link.has_quorum && self.link.sync == SyncState::Done;
+        // Without its reports, a board in the list would appear to be offline.
+        let awaits_lease = !self.devices.is_empty() && self.publisher.lease.is_none() && !self.link.has_alarm;
+        if !is_connected || awaits_lease || !timer.is_due(self.publisher.retry_at) {
+            return;
+        }
+
+        let reserve = self.next_reserve();
+        let due = self.due_reports(timer, reserve);
         let mut ops = Vec::from_iter(due.iter().filter_map(|(name, _)| self.report_op(timer.now, name)));
         ops.extend(self.list_op(timer));
         if ops.is_empty() {
@@ -329,16 +398,26 @@ impl Controller {
             }
         }
         let request = TxnRequest { success: ops, ..TxnRequest::default() };
-        self.effects.push(Effect::Write(request, due.into_iter().map(|(name, _)| name).collect()));
+        self.effects.push(Effect::Write(request, due.into_iter().map(|(name, _)| name).collect(), reserve));
     }
 
     /// The devices to report now, each with the class of traffic that pays for it.
     ///
     /// An immediate report is free. Any other report uses the report budget first, and a control report then falls back
     /// to the control allowance. A device that can use neither is throttled.
-    fn due_reports(&mut self, timer: &mut Deadlines) -> Vec<(String, Urgency)> {
+    fn due_reports(
+        &mut self,
+        timer: &mut Deadlines,
+        reserve: Option<ReservePurpose>,
+    ) -> Vec<(String, Urgency)> {
         let (publisher, now, mut due) = (&mut self.publisher, timer.now, Vec::new());
         for (name, device) in self.devices.iter_mut().filter(|(_, entry)| entry.outbox.in_flight.is_none()) {
+            let needs_mask = device.needs_mask(self.link.has_alarm, publisher.lease);
+            let must_yield = reserve == Some(ReservePurpose::CommandResult) && !device.is_answering();
+            if must_yield || needs_mask && device.is_mask_published(self.keys.device(name)) {
+                continue;
+            }
+
             let has_recovered = |at: &mut Duration| {
                 timer.is_due(*at + THROTTLED_TIME)
                     && timer.is_due(publisher.report_budget.available_at(now, name))
@@ -347,13 +426,17 @@ impl Controller {
                 device.mark_changed(Urgency::Telemetry);
             }
             let outbox = &device.outbox;
-            let is_ready = |_: &Urgency| due.len() < TXN_DEVICES_MAX && timer.is_due(outbox.quiet_until);
+            let is_ready = |_: &Urgency| {
+                due.len() < TXN_DEVICES_MAX && (outbox.has_failed || timer.is_due(outbox.quiet_until))
+            };
             let Some(urgency) = outbox.due.filter(is_ready) else { continue };
             let is_shared = self.config.bugs.has(Bug::SharedBudget);
             let traffic_class = match urgency {
                 _ if is_shared && !timer.is_due(publisher.report_budget.available_at(now, "")) => continue,
                 Urgency::Immediate => Urgency::Immediate,
                 _ if !timer.is_due(outbox.not_before) => continue,
+                // The first attempt has paid for this report, and the lease is waiting for it.
+                _ if outbox.has_failed => Urgency::Immediate,
                 _ if timer.is_due(publisher.report_budget.available_at(now, name)) => Urgency::Telemetry,
                 Urgency::Control if timer.is_due(publisher.control_budget.available_at(now, name)) => urgency,
                 // One more report shows that the device is throttled.
@@ -370,8 +453,9 @@ impl Controller {
 
     /// Builds the transaction in the module comment for one device, and marks its report as in flight.
     fn report_op(&mut self, now: Duration, name: &str) -> Option<TxnOp> {
-        let (device, keys, lease) =
-            (self.devices.get_mut(name)?, self.keys.device(name), self.publisher.lease?);
+        let device = self.devices.get_mut(name)?;
+        let keys = self.keys.device(name);
+        let lease = self.publisher.lease.unwrap_or(LeaseId::NONE);
         let full_name = device.name.clone();
         let write = |part, value: Vec<u8>, lease| txn::put(full_name.key(&part), value, lease);
         let if_same = |part, success, failure| {
@@ -399,7 +483,14 @@ impl Controller {
             keys.rows.get(&KeyPart::State).filter(|row| row.lease == lease).map(|row| &*row.value);
         (device.outbox.in_flight, device.outbox.not_before) =
             (device.outbox.due.take(), now + REPORT_INTERVAL);
-        let report = device.outgoing_report(now, self.publisher.clock, published);
+        device.outbox.is_masked = device.needs_mask(self.link.has_alarm, self.publisher.lease);
+        let report = if device.outbox.is_masked {
+            // Wires must not act later on the presses that this report hides.
+            device.input.late_reports += u64::from(device.is_input());
+            device.masked_report(now, self.publisher.clock)
+        } else {
+            device.outgoing_report(now, self.publisher.clock, published)
+        };
         if published != Some(report.state.as_bytes()) || self.config.bugs.has(Bug::StateWrittenTwice) {
             ops.push(write(KeyPart::State, report.state.clone().into_bytes(), lease));
         }

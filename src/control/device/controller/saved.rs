@@ -176,7 +176,8 @@ impl Controller {
     /// state of counters and of outputs that resume their level. If that content has changed, it is written:
     ///
     /// - immediately, if a client waits, the process is stopping, or the file can be emptied;
-    /// - otherwise only without a quorum, after `UNREPLICATED_TIMEOUT` and within the write budget.
+    /// - otherwise only without a quorum or during an alarm, after `UNREPLICATED_TIMEOUT` and
+    ///   within the write budget.
     ///
     /// After a failed write, only a waiting client skips `RETRY_INTERVAL`.
     fn next_durable(&mut self, timer: &mut Deadlines) -> Option<SavedOutputs> {
@@ -207,7 +208,8 @@ impl Controller {
         // budget.
         let is_awaited = is_required || self.is_stopping || unreplicated.is_empty();
         let since = *persistence.changed_at.get_or_insert(timer.now);
-        let is_overdue = !self.link.has_quorum && !is_blinking && timer.is_due(since + UNREPLICATED_TIMEOUT);
+        let can_publish = self.link.has_quorum && !self.link.has_alarm;
+        let is_overdue = !can_publish && !is_blinking && timer.is_due(since + UNREPLICATED_TIMEOUT);
         if !(is_awaited || is_overdue && self.publisher.may_write_file(timer)) {
             return None;
         }

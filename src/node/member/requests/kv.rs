@@ -6,8 +6,9 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use solder_base::types::{AlarmKind, Command, Error, RangeRequest, Revision};
+use solder_base::types::{AlarmKind, Bytes, Command, Error, RangeRequest, Revision, TxnOp, TxnRequest};
 use solder_base::{budget::BudgetPermit, signal::within};
+use solder_control::device::ReservePurpose;
 use solder_core::store::{self, RangeCursor, ReadError};
 
 use super::range::RangeReader;
@@ -91,6 +92,45 @@ impl Engine {
         if needs_quota(command) {
             self.check_quota(command, data.len() as u64)?;
         }
+        self.propose_encoded(command, data).await
+    }
+
+    /// Proposes a transaction although the store is full. Fails with `NoSpace` once the reserve is
+    /// used up.
+    pub(crate) async fn propose_from_reserve(
+        &self,
+        mut txn: TxnRequest,
+        purpose: ReservePurpose,
+    ) -> Result<Applied, Error> {
+        self.check_serving()?;
+
+        // Members of every version apply nested puts despite a NOSPACE alarm, so they all agree on
+        // the result. See `TxnRequest::has_top_level_put`.
+        for branch in [&mut txn.success, &mut txn.failure] {
+            let nested = TxnRequest { success: std::mem::take(branch), ..TxnRequest::default() };
+            branch.push(TxnOp::Txn(Box::new(nested)));
+        }
+        let command = Command::Txn(txn);
+        let data = command.encode();
+        let bytes = data.len() as u64;
+
+        let is_allowed = self.with_core(|core| {
+            let reserve = &mut core.storage.quota.reserve;
+            reserve.refill(core.metrics.compacted);
+            reserve.try_spend(purpose, bytes, core.metrics.revision)
+        });
+        if !is_allowed {
+            return Err(Error::NoSpace);
+        }
+
+        let result = self.propose_encoded(&command, data).await;
+        if let Err(Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound) = result {
+            self.with_core(|core| core.storage.quota.reserve.refund(purpose, bytes));
+        }
+        result
+    }
+
+    async fn propose_encoded(&self, command: &Command, data: Bytes) -> Result<Applied, Error> {
         store::check(command)?;
         if !self.with_core(|core| core.is_supported_by_all(command)) {
             return Err(Error::NotCapable);

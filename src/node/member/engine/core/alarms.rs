@@ -17,6 +17,7 @@ use solder_client::rpc::Condition;
 use solder_client::rpc::conditions::{ALARM_CORRUPT, ALARM_NOSPACE};
 
 use super::Core;
+use crate::member::engine::quota::Reserve;
 use crate::member::threads::reports::AppliedReport;
 
 impl Core {
@@ -87,6 +88,9 @@ impl Core {
             let before = std::mem::replace(&mut self.alarms.active, alarms);
             self.apply_corrupt_alarm(&before);
             self.log_alarm_changes(&before);
+            if self.alarms.active.is_empty() && self.storage.quota.allows(0) {
+                self.storage.quota.reserve = Reserve::default();
+            }
             let is_replaying = self.storage.progress.applied < self.storage.progress.replay_until;
             // `all_leases` is set if a transfer has replaced the store.
             if is_replaying || report.all_leases.is_some() {
@@ -166,6 +170,10 @@ impl Core {
 
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.alarms.active.iter().any(|(_, raised)| *raised == kind)
+    }
+
+    pub(crate) fn worst_alarm(&self) -> Option<AlarmKind> {
+        [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter().find(|kind| self.has_alarm(*kind))
     }
 
     fn has_own_alarm(&self) -> bool {

@@ -1,5 +1,9 @@
 //! The store's size quota. It is checked only before a proposal, because every board must apply all committed entries.
 
+mod reserve;
+
+pub(super) use self::reserve::Reserve;
+
 /// The quota usage, in percent, above which Solder logs a warning.
 const WARN_PERCENT: u64 = 80;
 
@@ -14,11 +18,19 @@ pub(crate) struct Quota {
     /// The database has enough free space for the maximum amount of pending changes.
     has_disk_space: bool,
     warned: bool,
+    pub(crate) reserve: Reserve,
 }
 
 impl Quota {
     pub(super) fn new(quota_bytes: u64, used_bytes: u64, pending_bytes: u64) -> Quota {
-        Quota { quota_bytes, used_bytes, pending_bytes, has_disk_space: true, warned: false }
+        Quota {
+            quota_bytes,
+            used_bytes,
+            pending_bytes,
+            has_disk_space: true,
+            warned: false,
+            reserve: Reserve::default(),
+        }
     }
 
     /// Records a flush. Both values must change together, or the flushed bytes would be counted twice.
