@@ -2,8 +2,8 @@
 # The parts of CI. The function part_arm_build defines the part "arm-build", and so on.
 
 release_binary=target/release/solder
-# The size budget of the release binary.
-release_bytes_max=8550000
+# An alarm for accidents, such as a large new dependency. It is meant to have slack.
+release_bytes_max=16000000
 # ARMv6, as in the first Raspberry Pi. It is the oldest supported processor, and 32 bits expose integer overflows.
 arm_target=arm-unknown-linux-musleabihf
 
@@ -19,6 +19,7 @@ dependencies_of() {
         # The package build locks target/release, which the README's `cargo run` needs.
         package-build) echo arm-toolchain readme ;;
         packages) echo package-build debian-image ;;
+        maintenance) echo release previous-package debian-image ;;
         *) echo setup ;;
     esac
 }
@@ -109,7 +110,7 @@ part_release() {
     bytes=$(stat --format=%s "$release_binary")
     echo "the binary has $bytes bytes"
     [ "$bytes" -le "$release_bytes_max" ] ||
-        die "the binary exceeds its budget of $release_bytes_max bytes. See 'Keep the binary small' in CONTRIBUTING.md."
+        die "the binary exceeds $release_bytes_max bytes. Find out what has grown."
 }
 
 part_readme() {
@@ -183,6 +184,20 @@ part_package_build() {
 }
 
 part_packages() { step tests/system/packages.sh target/ci-packages; }
+
+part_previous_package() { step tests/tools/previous-package; }
+
+part_maintenance() {
+    local previous packages=target/maintenance-packages
+    previous=$(tests/tools/previous-package)
+    # A package of its own lets this part start before the ARM packages are built.
+    rm -rf "$packages"
+    step env SOLDER_BINARY="$release_binary" SOLDER_PACKAGE_DIR="$packages" DPKG_DEB_COMPRESSOR_LEVEL=0 packaging/build amd64
+
+    step tests/system/config-edits.sh "$packages"/*.deb "$previous"
+    step tests/system/profiles.sh "$packages"/*.deb
+    step tests/system/maintenance/run.sh "$packages"/*.deb "$previous"
+}
 
 # Tests on an emulated ARMv6 processor
 

@@ -21,6 +21,9 @@ jobs:
       options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The tests build the previous release from the history.
+          fetch-depth: 0
       # The checkout belongs to the runner's user, and git refuses to read it as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # GitHub sets CI=true, so a missing prerequisite fails the run.

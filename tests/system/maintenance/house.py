@@ -1,0 +1,182 @@
+"""Three boards with heaters and pumps, and a model of what their owner expects of them."""
+
+import json
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from machine import HARDWARE_DIR, SHARED_DIR, Failure, Lab, Machine
+
+CONFIG_FILE = "/etc/solder/solder.toml"
+SOLDER = "solder --user root:secret"
+# A board's reports stay valid for a minute after it falls silent.
+TIMEOUT_S = 120
+
+# The relay records every level, so that the checks also see an output that was on only for a moment.
+RELAY_PROGRAM = f"""#!/bin/sh
+echo "$2" >>{HARDWARE_DIR}/$1
+"""
+
+# People switch the heater and the pump. Each boiler follows the temperature that another board measures.
+OUTPUTS = ("heater", "pump", "boiler")
+DEVICES = f"""
+[devices.heater]
+command = "/usr/local/bin/relay heater"
+failsafe = "off"
+failsafe-after = "10s"
+
+[devices.pump]
+command = "/usr/local/bin/relay pump"
+longest-on = "6h"
+
+[devices.boiler]
+command = "/usr/local/bin/relay boiler"
+failsafe = "off"
+failsafe-after = "10s"
+
+[devices.temperature]
+sensor = "{HARDWARE_DIR}/temperature"
+interval = "1s"
+"""
+
+
+def eventually(check: Callable[[], object]) -> None:
+    """Repeats a check until it passes, or raises its last failure."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            check()
+            return
+        except Failure:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.5)
+
+
+def require(condition: object, problem: str) -> None:
+    if not condition:
+        raise Failure(problem)
+
+
+class Board(Machine):
+    def __init__(self, lab: Lab, name: str, number: int, has_data_partition: bool = False) -> None:
+        super().__init__(lab, name, number, has_data_partition)
+        self.is_downgraded = False
+        self.is_member = True
+        self.is_serving = False
+        # The last valid config file, while the file on the card has a typo.
+        self.config_before_typo: str | None = None
+        # The outputs that someone has asked for since they last had to go off.
+        self.requested: set[str] = set()
+        # For each output that must stay off, the number of levels that it had recorded when it went off.
+        self.off_since = dict.fromkeys(OUTPUTS, 0)
+
+        for output in OUTPUTS:
+            (self.hardware / output).write_text("off\n")
+            (self.hardware / output).chmod(0o666)
+
+    def solder(self, arguments: str) -> str:
+        return self.run(f"{SOLDER} {arguments}")
+
+    def status(self) -> Any:
+        # The exit status is 1 whenever something needs attention.
+        result = self.attempt(f"{SOLDER} status -w json")
+        require(result.stdout.startswith("{"), f"{self.name} prints no status: {result.stderr}")
+        return json.loads(result.stdout)
+
+    def levels(self, output: str) -> list[str]:
+        return (self.hardware / output).read_text().split()
+
+    def request(self, output: str) -> None:
+        self.requested.add(output)
+        self.off_since.pop(output, None)
+
+    def config(self) -> str:
+        return self.path(CONFIG_FILE).read_text()
+
+    def fix_typo(self) -> None:
+        if self.config_before_typo is not None:
+            self.write(CONFIG_FILE, self.config_before_typo)
+            self.config_before_typo = None
+
+    def install(self, package: str) -> None:
+        self.run(f"dpkg --force-unsafe-io --install {SHARED_DIR}/{package}.deb")
+        self.sync()
+        self.is_downgraded = package == "previous"
+
+    def set_up_new_card(self) -> None:
+        self.flash()
+        self.power_on()
+        self.install("current")
+        self.config_before_typo = None
+
+        self.path("/usr/local/bin/relay").touch(0o755)
+        self.write("/usr/local/bin/relay", RELAY_PROGRAM)
+        self.write(CONFIG_FILE, self.config() + DEVICES)
+        self.run("systemctl restart solder")
+
+    def join(self, member: "Board", flags: str = "") -> None:
+        url = member.solder("invite").strip()
+        self.run(f"solder join {flags} '{url}'")
+        self.is_member = True
+        self.is_serving = True
+
+
+@dataclass
+class Backup:
+    file: str
+    counter: int
+
+
+class House:
+    def __init__(self, lab: Lab) -> None:
+        self.boards = [Board(lab, "kitchen", 1), Board(lab, "hall", 2), Board(lab, "shed", 3, has_data_partition=True)]
+        # The last acknowledged value of the key `counter`.
+        self.counter = 0
+        self.backups: list[Backup] = []
+        self.token_url = ""
+        self.is_cold = False
+
+    def set_up(self) -> None:
+        self.set_weather(is_cold=False)
+        for board in self.boards:
+            board.set_up_new_card()
+
+        first = self.boards[0]
+        first.is_serving = True
+        first.run("solder user add root:secret; solder user grant-role root root; solder user add guest:visit")
+        first.run("solder auth enable")
+        for board in self.others(first):
+            board.join(first, "--fresh")
+
+        self.token_url = first.solder("access new phone").split()[-1]
+        self.add_thermostats()
+        self.count(first)
+
+    def add_thermostats(self) -> None:
+        def add_all() -> None:
+            for index, board in enumerate(self.boards):
+                neighbour = self.boards[index - 1]
+                board.solder(f"gpio wire {neighbour.name}/temperature {board.name}/boiler --below 20 --until 21")
+
+        eventually(add_all)
+
+    def others(self, board: Board) -> list[Board]:
+        return [other for other in self.boards if other is not board]
+
+    def set_weather(self, is_cold: bool) -> None:
+        self.is_cold = is_cold
+        for board in self.boards:
+            if is_cold:
+                board.request("boiler")
+            else:
+                board.requested.discard("boiler")
+
+            reading = board.hardware / "temperature.new"
+            reading.write_text("15\n" if is_cold else "45\n")
+            reading.replace(board.hardware / "temperature")
+
+    def count(self, board: Board) -> None:
+        self.counter += 1
+        eventually(lambda: board.solder(f"put counter {self.counter}"))

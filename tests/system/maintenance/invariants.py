@@ -1,0 +1,86 @@
+"""What must be true after every step, and in the middle of a step that takes a board down."""
+
+from functools import partial
+
+from house import OUTPUTS, Board, House, eventually, require
+
+# Conditions that a complete, healthy cluster may have on a busy test machine.
+HARMLESS_CODES = {"disk-slow", "timeouts-too-short", "card-wear"}
+
+
+def check_all(house: House) -> None:
+    check_outputs(house)
+    for board in house.boards:
+        if board.is_powered:
+            board.run("systemctl is-active multi-user.target")
+        if board.is_serving:
+            check_login_required(board)
+            eventually(partial(check_data, house, board))
+            eventually(partial(check_status, house, board))
+    check_outputs(house)
+
+
+def check_outputs(house: House) -> None:
+    """An output goes off and stays off, unless someone has asked for it and its server runs."""
+    for board in house.boards:
+        # A board without power cannot reach its relays.
+        if not board.is_powered:
+            continue
+
+        for output in OUTPUTS:
+            if output in board.off_since:
+                levels = board.levels(output)[board.off_since[output] :]
+                require("on" not in levels, f"{board.name}/{output} was switched on without a request: {levels}")
+            elif output not in board.requested:
+                eventually(partial(check_level, board, output, "off"))
+                board.off_since[output] = len(board.levels(output))
+            elif not board.is_serving:
+                eventually(partial(check_level, board, output, "off"))
+
+
+def check_level(board: Board, output: str, level: str) -> None:
+    require(board.levels(output)[-1] == level, f"{board.name}/{output} is not {level}")
+
+
+def check_login_required(board: Board) -> None:
+    for command in ("solder get counter --consistency s", "solder --user guest:visit get counter --consistency s"):
+        require(board.attempt(command).returncode != 0, f"{board.name} allows `{command}`")
+
+
+def check_data(house: House, board: Board) -> None:
+    counter = board.solder("get counter --print-value-only").strip()
+    require(counter == str(house.counter), f"{board.name} has the counter {counter!r}, not {house.counter}")
+
+    # The server is known to respond now, so a rejection cannot be a failed connection.
+    check_login_required(board)
+    require(board.solder("user list").split() == ["guest", "root"], f"{board.name} has lost a user")
+    if all(other.is_serving for other in house.boards):
+        board.run(f"solder --endpoints '{house.token_url}' get counter")
+
+
+def check_status(house: House, board: Board) -> None:
+    status = board.status()
+    is_offline = sorted((item["name"], item["state"] == "away") for item in status.get("boards", []))
+    expected = sorted((other.name, not other.is_serving) for other in house.boards if other.is_member)
+    require(is_offline == expected, f"{board.name} reports {is_offline} as (board, offline), not {expected}")
+    if not all(other.is_serving for other in house.boards):
+        return
+
+    # Until three boards vote, the next step could take down the only voter.
+    require(all(item["role"] != "learner" for item in status["boards"]), f"{board.name} reports a learner")
+    for condition in status["conditions"]:
+        is_harmless = condition["severity"] == "info" or condition["code"] in HARMLESS_CODES
+        require(is_harmless, f"{board.name} reports a problem in a healthy cluster: {condition}")
+
+    devices = [item for item in status["devices"] or [] if item.get("device")]
+    states = {"{board}/{name}".format_map(item): item["device"].get("state") for item in devices}
+    for other in house.boards:
+        for output in OUTPUTS:
+            name = f"{other.name}/{output}"
+            level = other.levels(output)[-1]
+            require(states.get(name) == level, f"{board.name} reports {name} as {states.get(name)}, but it is {level}")
+
+
+def check_reports(board: Board, code: str) -> None:
+    codes = [condition["code"] for condition in board.status()["conditions"]]
+    require(code in codes, f"{board.name} does not report {code}, only {codes}")

@@ -1,0 +1,83 @@
+"""Chooses the steps from a seed, and checks the invariants after each. Start it with run.sh."""
+
+import argparse
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from random import Random
+
+from house import House
+from invariants import check_all
+from machine import Failure, Lab
+from steps import STEPS, Step, use_house
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="run.sh")
+    parser.add_argument("--debian-root", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("current", type=Path, help="the package to test")
+    parser.add_argument("previous", type=Path, help="the package to downgrade to")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--steps", type=int, default=len(STEPS), help="default: each kind of step once")
+    parser.add_argument("--only", nargs="+", choices=[step.__name__ for step in STEPS], metavar="STEP")
+    return parser.parse_args()
+
+
+def maintain(house: House, arguments: argparse.Namespace) -> None:
+    random = Random(arguments.seed)
+    kinds = [step for step in STEPS if not arguments.only or step.__name__ in arguments.only]
+    started = time.monotonic()
+    house.set_up()
+    check_all(house)
+
+    # Drawing from a shuffled deck gives even a short run every kind of step.
+    deck: list[Step] = []
+    for number in range(1, arguments.steps + 1):
+        deck = deck or random.sample(kinds, len(kinds))
+        step = deck.pop()
+        board = random.choice(house.boards)
+        print(f"{time.monotonic() - started:5.0f} s  step {number}: {step.__name__} on {board.name}", flush=True)
+
+        use_house(house, board, random)
+        step(house, board, random)
+        check_all(house)
+
+
+def print_logs(house: House) -> None:
+    for board in house.boards:
+        if board.is_powered:
+            print(f"== {board.name}{' (downgraded)' if board.is_downgraded else ''}")
+            print(board.attempt("journalctl --unit 'solder*' --no-hostname --lines 60").stdout)
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+    with tempfile.TemporaryDirectory(prefix="maintenance-", dir="/var/tmp") as directory:
+        lab = Lab(Path(directory), arguments.debian_root)
+        house = House(lab)
+        try:
+            shutil.copy(arguments.current, lab.shared / "current.deb")
+            shutil.copy(arguments.previous, lab.shared / "previous.deb")
+            maintain(house, arguments)
+        except (Failure, subprocess.TimeoutExpired):
+            print_logs(house)
+            print(f"To repeat: tests/system/maintenance/run.sh {shlex.join(sys.argv[2:])}", flush=True)
+            raise
+        finally:
+            for board in house.boards:
+                if board.is_powered:
+                    board.cut_power()
+            lab.close()
+
+    print(f"test result: ok. {arguments.steps} passed; 0 failed")
+
+
+if __name__ == "__main__":
+    main()

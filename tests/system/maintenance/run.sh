@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Runs the installed package on three Debian machines through random maintenance: restores, config edits, upgrades,
+# downgrades, removals, power cuts and full disks. After each step, authentication must still be on, no output may be
+# wrongly on, every machine must have booted, and `solder status` must agree with what happened.
+#
+# Usage: tests/system/maintenance/run.sh PACKAGE.deb PREVIOUS.deb [--seed N] [--steps N] [--only STEP...]
+#
+# Requires root and loop devices. tests/tools/previous-package builds PREVIOUS.deb.
+set -euo pipefail
+here=$(dirname "$0")
+source "$here/../../tools/common.sh"
+[ $# -ge 2 ] || usage
+require_root
+require_programs python3 mkfs.ext4
+umask 022
+
+"$here/../../tools/debian-host" setup
+debian_root=${DEBIAN_HOST_DIR:-$cache_home/debian-host}/base
+exec unshare --mount --net python3 -B "$here/maintain.py" --debian-root="$debian_root" "$@"

@@ -1,0 +1,240 @@
+"""Maintenance steps. Each starts and ends with three serving boards. Typos and downgrades last into later steps."""
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+
+from house import CONFIG_FILE, Backup, Board, House, eventually
+from invariants import check_all, check_level, check_login_required, check_outputs, check_reports
+from machine import SHARED_DIR
+
+Step = Callable[[House, Board, Random], None]
+
+TYPOS = (
+    '[devices.lamp]\nline = "GPIO17"\ndirecton = "output"\n',
+    "[devices.lamp\n",
+    '[devices.pump]\ncommand = "/bin/true"\n',
+    'interval = "soon\n',
+)
+
+
+def use_house(house: House, board: Board, random: Random) -> None:
+    """Runs before every step, so that the step meets running outputs and recent writes."""
+    sender = random.choice(house.boards)
+    house.count(sender)
+
+    for output in ("heater", "pump"):
+        level = random.choice(("on", "on", "on", "off"))
+        if level == "on":
+            board.request(output)
+        else:
+            board.requested.discard(output)
+        sender.solder(f"gpio set {board.name}/{output} {level}")
+        check_level(board, output, level)
+
+    if random.random() < 0.3:
+        change_weather(house, not house.is_cold)
+    check_outputs(house)
+
+    if not house.backups or random.random() < 0.3:
+        file = f"{SHARED_DIR}/backup-{len(house.backups)}"
+        eventually(lambda: sender.solder(f"backup {file} --with-authority"))
+        house.backups.append(Backup(file, house.counter))
+
+
+def change_weather(house: House, is_cold: bool) -> None:
+    house.set_weather(is_cold)
+    for board in house.boards:
+        eventually(partial(check_level, board, "boiler", "on" if is_cold else "off"))
+
+
+def after_restart(house: House, board: Board) -> None:
+    """A restart ends the pump's run. A typo keeps the server from starting until someone fixes it."""
+    board.requested.discard("pump")
+    if board.config_before_typo is not None:
+        board.is_serving = False
+        check_all(house)
+        board.fix_typo()
+        board.run("systemctl restart solder")
+    board.is_serving = True
+
+
+def ensure_upgraded(house: House, board: Board) -> None:
+    """Prepares for a step that the previous release is known to get wrong."""
+    if board.is_downgraded:
+        board.install("current")
+        after_restart(house, board)
+        check_all(house)
+
+
+def save_typo(house: House, board: Board, random: Random) -> None:
+    ensure_upgraded(house, board)
+    board.fix_typo()
+    board.config_before_typo = board.config()
+    board.write(CONFIG_FILE, board.config() + random.choice(TYPOS))
+
+
+def stop_with_typo(house: House, board: Board, random: Random) -> None:
+    save_typo(house, board, random)
+    random.choice((restart, crash, cut_power))(house, board, random)
+
+
+def edit_config(house: House, board: Board, random: Random) -> None:
+    """Removes all devices from the file while they run, and then adds them again."""
+    ensure_upgraded(house, board)
+    board.fix_typo()
+    config = board.config()
+
+    board.write(CONFIG_FILE, config[: config.index("\n[devices.heater]")])
+    board.run("systemctl stop solder")
+    board.is_serving = False
+    check_outputs(house)
+
+    board.write(CONFIG_FILE, config)
+    restart(house, board, random)
+
+
+def restart(house: House, board: Board, random: Random) -> None:
+    board.attempt("systemctl restart solder")
+    after_restart(house, board)
+
+
+def crash(house: House, board: Board, random: Random) -> None:
+    signal = random.choice(("KILL", "ABRT", "QUIT", "USR1"))
+    board.run(f"systemctl kill --kill-whom=main --signal={signal} solder")
+    after_restart(house, board)
+
+
+def upgrade(house: House, board: Board, random: Random) -> None:
+    board = next((other for other in house.boards if other.is_downgraded), board)
+    board.install("current")
+    after_restart(house, board)
+
+
+def downgrade(house: House, board: Board, random: Random) -> None:
+    board.fix_typo()
+    board.install("previous")
+    after_restart(house, board)
+
+
+def cut_power(house: House, board: Board, random: Random) -> None:
+    board.cut_power()
+    board.is_serving = False
+    house.count(random.choice(house.others(board)))
+    check_all(house)
+
+    board.power_on()
+    after_restart(house, board)
+
+
+def cut_all_power(house: House, board: Board, random: Random) -> None:
+    """The first board to come back must boot without a quorum."""
+    ensure_upgraded(house, board)
+    for other in house.others(board):
+        other.fix_typo()
+    for other in house.boards:
+        other.cut_power()
+        other.is_serving = False
+
+    board.power_on()
+    check_outputs(house)
+    check_login_required(board)
+
+    for other in house.others(board):
+        other.power_on()
+        after_restart(house, other)
+    after_restart(house, board)
+
+
+def fill_disk(house: House, board: Board, random: Random) -> None:
+    """The rooms get warm while one board's disk is full. Every boiler must stop."""
+    ensure_upgraded(house, board)
+    change_weather(house, is_cold=True)
+    writer = random.choice(house.others(board))
+
+    def write_until_reported() -> None:
+        # The board has space left in the files that it has already allocated.
+        board.fill_disk()
+        writer.run("head -c 500000 /dev/zero | tr '\\0' x >/run/ballast")
+        writer.solder("put ballast </run/ballast")
+        check_reports(writer, "disk-full")
+
+    eventually(write_until_reported)
+    change_weather(house, is_cold=False)
+    check_login_required(board)
+    house.count(writer)
+    board.free_disk()
+
+
+def remove_member(house: House, board: Board, random: Random) -> None:
+    ensure_upgraded(house, board)
+    member = random.choice(house.others(board))
+    eventually(lambda: member.solder(f"member remove {board.name}"))
+    board.is_member = False
+    board.is_serving = False
+    board.requested.clear()
+    check_all(house)
+
+    board.fix_typo()
+    board.attempt("systemctl restart solder")
+    check_all(house)
+
+    if house.is_cold:
+        board.request("boiler")
+    board.join(member, "--fresh")
+    house.add_thermostats()
+
+
+def remove_package(house: House, board: Board, random: Random) -> None:
+    board.run("dpkg --remove solder")
+    board.is_serving = False
+    check_all(house)
+
+    board.install("current")
+    after_restart(house, board)
+
+
+def restore(house: House, board: Board, random: Random) -> None:
+    """Restores any earlier backup while the other boards run, and then joins them to the restored board."""
+    ensure_upgraded(house, board)
+    board.fix_typo()
+    backup = random.choice(house.backups)
+    board.run(f"solder restore {backup.file} --accesses all")
+    house.counter = backup.counter
+    board.requested -= {"heater", "pump"}
+    check_login_required(board)
+    check_outputs(house)
+
+    for other in house.boards:
+        if not other.is_downgraded:
+            eventually(partial(check_reports, other, "cluster-split"))
+
+    for other in house.others(board):
+        other.fix_typo()
+        other.join(board, "--fresh")
+        other.requested -= {"heater", "pump"}
+
+
+def reflash_and_restore(house: House, board: Board, random: Random) -> None:
+    board.cut_power()
+    board.set_up_new_card()
+    board.requested -= {"heater", "pump"}
+    check_outputs(house)
+    restore(house, board, random)
+
+
+STEPS: tuple[Step, ...] = (
+    save_typo,
+    stop_with_typo,
+    edit_config,
+    crash,
+    upgrade,
+    downgrade,
+    cut_power,
+    cut_all_power,
+    fill_disk,
+    remove_member,
+    remove_package,
+    restore,
+    reflash_and_restore,
+)
