@@ -29,6 +29,7 @@ mod render;
 mod restore;
 mod restore_access;
 mod restore_split;
+mod restored_outputs;
 mod running;
 mod scripted;
 mod secrets;

@@ -114,6 +114,9 @@ pub struct BoardList {
     /// Since 0.2.0: the board's member id, in hexadecimal.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub member: String,
+    /// Since 0.3.0: the random ID of the board's data directory, in hexadecimal.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub incarnation: String,
     /// Since 0.2.0: the current hostname, if the board was named after its host and the host has been renamed since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,

@@ -121,6 +121,7 @@ impl DeviceAgent {
         let list = BoardList {
             lines: lines.list(settings.devices.values().any(DeviceConfig::has_line)),
             member: cluster.id().to_string(),
+            incarnation: format!("{:x}", cluster.incarnation()),
             host: cluster.host_alias().unwrap_or_default(),
             located: settings.location.is_some(),
             sensors,
@@ -129,6 +130,7 @@ impl DeviceAgent {
         let config = Config {
             board: cluster.name(),
             start_number: cluster.start_number(),
+            has_always_stamped: cluster.has_always_stamped(),
             list,
             devices: settings.devices.iter().map(|(name, device)| (name.clone(), device.spec())).collect(),
             allows_free_lines: settings.allows_free_lines,

@@ -7,7 +7,7 @@ use solder_base::logging::Reminder;
 use solder_base::types::{Backoff, Error, KeyRange, Revision, scaled_timeout};
 use solder_client::rpc::conditions::DEVICES_NOT_RUNNING;
 use solder_control::device::controller::{is_relevant, remote_inputs_of};
-use solder_control::device::{DEVICES, KeyPart};
+use solder_control::device::{BoardList, DEVICES, KeyPart};
 use solder_core::store::RevRecord;
 use solder_node::member::{Cluster, WatchStream};
 
@@ -47,14 +47,39 @@ pub(super) async fn snapshot(cluster: Cluster, migration: KeyMigration) -> KeySn
 /// Reads this board's keys at the latest revision (`Revision(0)`), and at the same revision the reports of the other
 /// boards' devices that its automations read. Keys of renamed devices are moved first.
 async fn read(cluster: &Cluster, migration: &KeyMigration) -> Result<KeySnapshot, Error> {
+    // Until then, other boards would take this board's reports for reports from a backup.
+    cluster.wait_listed_as_started().await;
     migration.finish(cluster).await?;
     cluster.read_barrier().await?;
     let (board, all) = (cluster.name(), KeyRange::prefix(DEVICES.as_bytes()));
     let (mut rows, revision) =
         cluster.read_matching(all.clone(), Revision(0), |key| is_relevant(&board, key)).await?;
     for input in remote_inputs_of(&board, &rows) {
+        if has_orphaned_reports(cluster, &input.board, revision).await? {
+            continue;
+        }
         let report = KeyRange::single(input.key(&KeyPart::Info));
         rows.extend(cluster.read_matching(report, revision, |_| true).await?.0);
     }
     Ok((rows, cluster.watch_after(all, revision)?))
+}
+
+/// Returns whether no current member wrote the reports of `board`. A restore brings back the reports
+/// of all boards until their leases expire, and those old readings must not switch an output.
+async fn has_orphaned_reports(cluster: &Cluster, board: &str, revision: Revision) -> Result<bool, Error> {
+    let (rows, _) =
+        cluster.read_matching(KeyRange::single(BoardList::key(board)), revision, |_| true).await?;
+    let Some(list) = rows.first().and_then(|row| BoardList::parse(&row.value)) else { return Ok(false) };
+
+    // Older versions identify themselves less precisely.
+    let has_author = cluster.started_members().iter().any(|(id, name, incarnation)| {
+        if !list.incarnation.is_empty() {
+            list.incarnation == format!("{incarnation:x}")
+        } else if !list.member.is_empty() {
+            list.member == id.to_string()
+        } else {
+            name == board
+        }
+    });
+    Ok(!has_author)
 }

@@ -40,6 +40,32 @@ impl Cluster {
         self.0.engine.identity.starts.last().number
     }
 
+    /// The random ID of this member's data directory.
+    pub fn incarnation(&self) -> u64 {
+        self.0.engine.identity.incarnation
+    }
+
+    /// Returns whether all device state saved from this data directory carries its incarnation.
+    pub fn has_always_stamped(&self) -> bool {
+        self.0.engine.identity.has_always_stamped
+    }
+
+    /// The ID, name and incarnation of each member that has started in this cluster.
+    pub fn started_members(&self) -> Vec<(NodeId, String, u64)> {
+        self.0.engine.with_core(|core| {
+            let rows = core.membership().members().filter_map(|id| Some((id, core.member_table.row(id)?)));
+            let started = rows.filter(|(_, row)| row.has_served());
+            started.map(|(id, row)| (id, row.name.clone(), row.incarnation)).collect()
+        })
+    }
+
+    /// Waits until `started_members` includes this member, but no longer than a request may take.
+    pub async fn wait_listed_as_started(&self) {
+        let is_listed =
+            |core: &mut Core| core.member_table.row(core.id()).is_some_and(|row| row.has_served());
+        self.0.engine.wait_with_timeout(self.0.engine.request_timeout(), is_listed).await;
+    }
+
     pub fn name(&self) -> String {
         self.0.name()
     }

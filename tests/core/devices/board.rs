@@ -174,6 +174,7 @@ impl World {
         let board = &mut self.boards[at];
         let config = Config {
             board: format!("b{at}"),
+            has_always_stamped: false,
             start_number: board.run,
             list: BoardList::default(),
             devices: board.specs(),

@@ -82,6 +82,7 @@ impl Pair {
         board.starts += 1;
         let config = Config {
             board: board.name.to_owned(),
+            has_always_stamped: false,
             start_number: board.starts,
             list: BoardList::default(),
             devices: board.devices.clone(),

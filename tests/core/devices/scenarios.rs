@@ -57,6 +57,7 @@ impl Hall {
     fn start(&mut self, local: SavedOutputs) {
         let config = Config {
             board: "hall".to_owned(),
+            has_always_stamped: false,
             start_number: 1,
             list: BoardList {
                 lines: vec![ListedLine { name: "GPIO5".into(), ..ListedLine::default() }],

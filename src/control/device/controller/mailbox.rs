@@ -105,6 +105,11 @@ impl Controller {
         if is_late && is_leased {
             return Some(Outcome::Late);
         }
+        // A command that was pending when a backup was made must not run after the restore.
+        let is_unsafe = |safe| keys.action() != Some(Action::Level(safe));
+        if is_late && self.safe_level_if_inherited(name).is_some_and(is_unsafe) {
+            return Some(Outcome::Late);
+        }
         let parsed = Action::parse(&text).map_err(|error| format!("`set` is ignored: {error}"));
         let action = match parsed.and_then(|action| self.interpret(now, name, action)) {
             Ok(Action::Pulse) if is_late => return Some(Outcome::Late),

@@ -22,6 +22,7 @@
 //! | `publish`, `budget` | what is written to the cluster, and when |
 //! | `freshness` | when the reports of other boards cannot be trusted |
 //! | `saved`, `startup` | what survives a restart |
+//! | `inherited` | what does not survive a restore |
 //! | `sensor` | when sensors are read, and when their values expire |
 //!
 //! Terms:
@@ -37,6 +38,7 @@ mod budget;
 mod device;
 mod driver;
 mod freshness;
+mod inherited;
 mod input;
 mod keys;
 mod mailbox;
@@ -79,6 +81,8 @@ pub struct Config {
     pub board: String,
     /// Grows with each start of the board.
     pub start_number: u64,
+    /// No older version has used this data directory, so state without a stamp is inherited.
+    pub has_always_stamped: bool,
     /// The parts of `devices/<board>` that the controller does not derive from its devices.
     pub list: BoardList,
     pub devices: VecMap<String, DeviceSpec>,
@@ -173,7 +177,7 @@ impl Controller {
             inputs: AutomationInputs::default(),
             freshness: Freshness::default(),
             publisher: ReportPublisher::new(config.report_bytes_per_day),
-            persistence: Persistence::new(config.start_number, durable),
+            persistence: Persistence::new(&config, durable),
             pending_replies: Vec::new(),
             is_stopping: false,
             is_changed: true,

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use solder_base::collections::VecMap;
 
 use super::device::{Device, Urgency};
-use super::{Controller, Effect, input::Counter, timer::Deadlines};
+use super::{Config, Controller, Effect, input::Counter, timer::Deadlines};
 use crate::device::{Level, report::is_zero};
 
 /// The upper half of a version is an epoch. See [`Persistence::next_epoch`].
@@ -44,6 +44,9 @@ pub struct SavedState {
     pub seen: i64,
     /// Increases with each change. It is 0 in files written by Solder 0.2.0, which lack this field.
     pub version: u64,
+    /// The data directory from which an output's state was saved. See `inherited`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub incarnation: String,
     /// The revision of `set` that this write has claimed.
     #[serde(skip_serializing_if = "Option::is_none")]
     /// The revision of `set` that this write has claimed: the board has taken that command, and will execute it.
@@ -74,6 +77,7 @@ type Versions = VecMap<String, u64>;
 #[derive(Default)]
 pub(super) struct Persistence {
     start_number: u64,
+    incarnation: String,
     /// What the durable file holds.
     durable: Versions,
     /// A save is running. It writes these versions to the durable file, if any.
@@ -88,8 +92,14 @@ pub(super) struct Persistence {
 }
 
 impl Persistence {
-    pub(super) fn new(start_number: u64, durable: &SavedOutputs) -> Persistence {
-        Persistence { start_number, durable: versions(durable), is_dirty: true, ..Persistence::default() }
+    pub(super) fn new(config: &Config, durable: &SavedOutputs) -> Persistence {
+        Persistence {
+            start_number: config.start_number,
+            incarnation: config.list.incarnation.clone(),
+            durable: versions(durable),
+            is_dirty: true,
+            ..Persistence::default()
+        }
     }
 
     /// Returns the first version of a later epoch than that of `version`. The epoch is at least the number of times
@@ -113,7 +123,8 @@ impl Persistence {
         let is_decision = device.saved_decisions != output.decisions;
         device.saved_decisions = output.decisions;
         let (seen, version) = (device.mailbox.completed.0, device.saved.version);
-        let mut saved = SavedState { seen, version, ..output.to_saved() };
+        let incarnation = self.incarnation.clone();
+        let mut saved = SavedState { seen, version, incarnation, ..output.to_saved() };
         if !has_synced {
             // This board's own store may lack a wire.
             saved.wires = device.saved.wires.clone().into_iter().chain(saved.wires).collect();

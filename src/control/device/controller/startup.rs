@@ -37,9 +37,18 @@ impl Controller {
         self.restore_free_lines(Duration::ZERO);
         self.delete_removed_devices();
         self.restore_counters(&files);
+
+        // The file in /run outlives the data directory.
+        files.retain(|_, file| self.is_own_stamp(&file.incarnation));
         for name in self.device_names() {
+            let (mut stored, is_from_saved_key) = self.stored_state(&name);
+            if let Some(safe) = self.safe_level_if_inherited(&name) {
+                stored.version = stored.version.max(files.get(&name).map_or(0, |file| file.version));
+                self.restore_safe_level(&name, safe, &stored);
+                continue;
+            }
+
             let keys = self.keys.device(&name);
-            let (stored, is_from_saved_key) = self.stored_state(&name);
             let (set_revision, has_new_command) = (keys.revision(KeyPart::Set).0, keys.has_new_command());
 
             // Rule 1. A file of release 0.2.0 has no version to compare. It gets a version above that of the keys,
@@ -112,7 +121,7 @@ impl Controller {
     }
 
     /// Applies `saved` to an output, and marks all commands up to `saved.seen` as processed.
-    fn restore(&mut self, name: &str, saved: SavedState) {
+    pub(super) fn restore(&mut self, name: &str, saved: SavedState) {
         let keys = self.keys.device(name);
         // The keys show what switched the output only if `set` shows the restored level.
         let set_shows_level = keys.text(KeyPart::Set) == Some(saved.level().to_string());
@@ -121,12 +130,12 @@ impl Controller {
         let Some(output) = &mut device.output else { return };
         output.restore(&saved, by.filter(|_| set_shows_level));
         (device.mailbox.received, device.mailbox.completed) = (Revision(saved.seen), Revision(saved.seen));
-        device.saved = saved;
+        device.saved = SavedState { incarnation: self.config.list.incarnation.clone(), ..saved };
     }
 
     /// Applies `run-at-startup = false`: the hardware is assumed to have its level still, so it is not driven. That
     /// does not hold if a deadline was running, or if the output must have another level than before the restart.
-    fn skip_startup_run(&mut self, name: &str) {
+    pub(super) fn skip_startup_run(&mut self, name: &str) {
         let Some(device) = self.devices.get_mut(name) else { return };
         let Some(output) = &mut device.output else { return };
         let level = output.wanted();
@@ -175,7 +184,9 @@ impl Controller {
             let local_inputs: Vec<_> = local_inputs.cloned().collect();
             let version = device.saved.version.max(stored.version);
             let is_untouched = !output.is_decided && !output.has_attempt();
-            if !existing.contains(&name) || (is_newer && is_untouched) {
+            if let Some(safe) = self.safe_level_if_inherited(&name).filter(|_| is_untouched) {
+                self.restore_safe_level(&name, safe, &stored);
+            } else if !existing.contains(&name) || (is_newer && is_untouched) {
                 self.restore(&name, stored);
             }
             // Let the wires act on the current state of this board's inputs.
