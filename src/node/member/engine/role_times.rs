@@ -4,10 +4,11 @@
 //! change it. So that board remembers its timestamps, and publishes a correction if its clock is
 //! set later (see `requests::role_times`).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use smol::channel::{Receiver, Sender, bounded};
 use solder_base::types::NodeId;
 
 use super::core::Core;
@@ -18,6 +19,9 @@ const STAMPS_MAX: usize = 256;
 
 /// Belongs to the process, because a founder takes its timestamp before it has an engine.
 static STAMPS: Mutex<Vec<RoleStamp>> = Mutex::new(Vec::new());
+
+/// Wakes `wait_for_stamps`.
+static ISSUED: LazyLock<(Sender<()>, Receiver<()>)> = LazyLock::new(|| bounded(1));
 
 /// A timestamp that this board has issued.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +45,13 @@ pub(crate) fn stamps() -> MutexGuard<'static, Vec<RoleStamp>> {
     STAMPS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns once this board has a timestamp. Most boards never issue any.
+pub(crate) async fn wait_for_stamps() {
+    while stamps().is_empty() {
+        ISSUED.1.recv().await.expect("a static channel stays open");
+    }
+}
+
 /// Returns the Unix time for a role that begins now.
 pub(crate) fn issue_stamp() -> u64 {
     let now_s = clock::unix_time().as_secs();
@@ -50,6 +61,9 @@ pub(crate) fn issue_stamp() -> u64 {
         stamps.remove(0);
     }
     stamps.push(RoleStamp { issued_s: now_s, published_s: now_s, at: BootInstant::after(Duration::ZERO) });
+
+    // If the channel is full, a wake-up is already pending.
+    let _ = ISSUED.0.try_send(());
     now_s
 }
 

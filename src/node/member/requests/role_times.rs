@@ -15,7 +15,7 @@ use solder_base::types::{Error, LeaseId};
 use super::internal_keys::{delete_key, put};
 use crate::clock;
 use crate::member::engine::handle::Member;
-use crate::member::engine::role_times::{RoleStamp, stamps};
+use crate::member::engine::role_times::{RoleStamp, stamps, wait_for_stamps};
 use crate::member::engine::token_cache::ROLE_TIME_PREFIX;
 use crate::member::threads::token_feed::ACCESS_PREFIX;
 
@@ -29,6 +29,7 @@ impl Member {
         let text = path.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
         let mut saved: Vec<RoleStamp> = serde_json::from_slice(&text).unwrap_or_default();
         stamps().splice(..0, saved.iter().cloned());
+        wait_for_stamps().await;
 
         loop {
             let current = stamps().clone();
