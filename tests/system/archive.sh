@@ -68,6 +68,8 @@ create_root() {
     for command in systemctl udevadm; do
         printf '#!/bin/sh\necho "%s $*" >>/run/calls\n' "$command" | install /dev/stdin "$root/usr/local/sbin/$command"
     done
+    # The install script waits until the service is active.
+    echo 'case $* in *ActiveState*) echo ActiveState=active ;; esac' >>"$root/usr/local/sbin/systemctl"
     export PATH=/usr/local/sbin:/usr/sbin:/usr/bin:$PATH
 }
 
