@@ -626,6 +626,12 @@ fn every_profile_resolves() {
 }
 
 #[test]
+fn choosing_no_profile_differs_from_the_default() {
+    assert!(settings("--board none").has_explicit_board);
+    assert!(!settings("").has_explicit_board);
+}
+
+#[test]
 fn a_custom_profile() {
     let directory = TempDir::new().expect("a temporary directory");
     let path = file(&directory, "description = 'a box'\nmax-connections = 7\nflush-interval = '1m'\n");

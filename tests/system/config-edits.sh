@@ -99,6 +99,14 @@ run "sed -i '/devices.pump/,\$d' $config"
 power_cut
 expect_safe
 
+scenario 'removed devices whose program keeps failing, then a power cut'
+run "chmod 444 /var/lib/relay/heater; sed -i '/devices.pump/,\$d' $config"
+power_cut
+run 'systemctl start solder; systemctl restart solder'
+soon output-abandoned $cellar solder status -w json
+run 'chmod 644 /var/lib/relay/heater; rm /etc/solder/abandoned-outputs; systemctl restart solder'
+run 'solder get key; ! solder status -w json | grep output-abandoned'
+
 config=/etc/other.toml
 run "printf '[Service]\nExecStart=\nExecStart=/usr/bin/solder serve --config-file $config\n' >$drop_ins/path.conf"
 run 'mount --bind -o ro /etc/solder /etc/solder'

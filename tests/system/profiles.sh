@@ -59,6 +59,8 @@ on profile sh -c 'systemctl stop solder && truncate -s 200M /var/lib/solder/db/d
 upgrade_with ''
 has_setting 'board = "none"'
 soon no-profile profile solder status -w json
+on profile sh -c 'echo SOLDER_BOARD=none >/etc/default/solder && systemctl restart solder'
+has_no_warning
 on profile sh -c 'echo SOLDER_QUOTA_BACKEND_BYTES=300MiB >/etc/default/solder'
 upgrade_with ''
 has_setting 'board = "rpi-zero-2w"'

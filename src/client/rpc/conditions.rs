@@ -101,6 +101,7 @@ codes! {
         HTTPS_NO_CERTIFICATE = "https-no-certificate",
         HTTPS_NOT_LISTENING = "https-not-listening",
         NO_PROFILE = "no-profile",
+        OUTPUT_ABANDONED = "output-abandoned",
         CLOCK_NOT_SET = "clock-not-set",
         AUTOMATION_BROKEN = "automation-broken",
         ALERT_FAILED = "alert-failed",
@@ -156,7 +157,7 @@ impl Condition {
         Condition { subject: name, member: id.to_string(), ..self }
     }
 
-    /// Converts a status note to a condition. Version 0.2.0 and older report only such sentences.
+    /// Converts a status note to a condition. Early 0.2.0 and older report only such sentences.
     #[doc(hidden)]
     pub fn from_note(note: &str) -> Condition {
         let known = [

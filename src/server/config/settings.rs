@@ -77,6 +77,8 @@ pub struct Settings {
     pub log: logging::Options,
     /// The profile's name.
     pub board: Option<String>,
+    /// The operator has set `board`, even if the value selects no profile.
+    pub has_explicit_board: bool,
     pub resources: ResourceLimits,
     /// How much can be written to a new SD card before it wears out. `None` if unknown.
     pub card_endurance_bytes: Option<u64>,

@@ -13,6 +13,7 @@
 //! It also starts the background tasks (services, devices, HTTPS, alerts, mDNS, the watchdog), and reports startup
 //! warnings and readiness.
 
+pub mod abandoned_outputs;
 mod addresses;
 mod admission;
 mod bootstrap;
@@ -184,10 +185,16 @@ fn startup_warnings(settings: &Settings, start: &Bootstrap) -> Vec<Condition> {
             .with(details, "remove the setting, then run `sudo systemctl restart solder`")
     });
     let other_data = || starts_alone.then(|| stray_data_dir::warning(settings)).flatten();
-    [storage::warning(&settings.data_dir), other_data(), profile::warning(settings), forced]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        storage::warning(&settings.data_dir),
+        other_data(),
+        profile::warning(settings),
+        abandoned_outputs::warning(),
+        forced,
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// Returns a warning if other machines can reach this board over plain HTTP.

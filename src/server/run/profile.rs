@@ -10,7 +10,7 @@ use crate::config::Settings;
 const REASON_FILE: &str = "/etc/solder/no-profile";
 
 pub(super) fn warning(settings: &Settings) -> Option<Condition> {
-    if settings.board.is_some() || !super::notify::has_service_manager() {
+    if settings.has_explicit_board || !super::notify::has_service_manager() {
         return None;
     }
 
@@ -22,7 +22,6 @@ pub(super) fn warning(settings: &Settings) -> Option<Condition> {
         ),
         "add `board = \"auto\"` at the top of /etc/solder/solder.toml, run `sudo solder check-config`, and \
          restart Solder. If the database is large, first shrink it with `solder compaction` and `solder \
-         defrag`, or set `quota-backend-bytes`. To keep the defaults, set `board = \"none\"` and delete \
-         /etc/solder/no-profile",
+         defrag`, or set `quota-backend-bytes`. To keep the defaults, set `board = \"none\"`",
     ))
 }

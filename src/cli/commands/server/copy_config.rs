@@ -70,11 +70,22 @@ fn read_configuration() -> Result<(ConfigCopy, ProgramSettings), String> {
 /// Drives the outputs that `new` removes or redefines to their safe level, if they may still be on.
 #[cfg(feature = "gpio")]
 fn retire_outputs(old: ProgramSettings, new: &ProgramSettings) {
+    use solder_server::run::abandoned_outputs;
+
     // Without the socket, the programs would run as root.
     let Some(devices) = old.devices.filter(|devices| devices.command_socket.is_some()) else { return };
 
     for (name, result) in solder_edge::devices::retire_programs(&devices, new.devices.as_ref(), &old.data_dir)
     {
+        // The server takes over a redefined output, and reports its failures.
+        let successor = new.devices.as_ref().and_then(|new| new.devices.get(&name));
+        if result.is_err()
+            && successor.is_none()
+            && let Err(error) = abandoned_outputs::record(&name)
+        {
+            errln!("Warning: cannot write {}: {error}", abandoned_outputs::FILE);
+        }
+
         match result {
             Ok(level) => outln!("{name} is {level}"),
             Err(error) => errln!("Warning: {name} was removed or redefined, and may still be on: {error}"),

@@ -1,0 +1,42 @@
+//! Warns about outputs that were removed from the configuration and may still be on.
+//!
+//! `solder copy-config` lists them in a file, one name per line. Solder no longer controls these
+//! outputs, so the file stays until the operator deletes it.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use solder_base::system::{if_exists, write_atomic};
+use solder_client::rpc::{Condition, conditions::OUTPUT_ABANDONED};
+
+pub const FILE: &str = "/etc/solder/abandoned-outputs";
+
+/// Adds an output to the file. The caller must be root.
+pub fn record(name: &str) -> io::Result<()> {
+    let listed = if_exists(fs::read_to_string(FILE))?.unwrap_or_default();
+    let names: BTreeSet<&str> = listed.lines().chain([name]).collect();
+    let text = Vec::from_iter(names).join("\n") + "\n";
+
+    write_atomic(Path::new(FILE), &text)?;
+    fs::set_permissions(FILE, Permissions::from_mode(0o644))
+}
+
+pub(super) fn warning() -> Option<Condition> {
+    if !super::notify::has_service_manager() {
+        return None;
+    }
+
+    let names = match if_exists(fs::read_to_string(FILE)) {
+        Ok(listed) => Vec::from_iter(listed?.lines()).join(", "),
+        // A power cut may have left the file readable only by root.
+        Err(_) if Path::new(FILE).exists() => format!("see {FILE}"),
+        Err(_) => return None,
+    };
+    Some(OUTPUT_ABANDONED.with(
+        format!("outputs that were removed from the config file may still be on: {names}"),
+        format!("switch them off by hand, then delete {FILE} and restart Solder"),
+    ))
+}
