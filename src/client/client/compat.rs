@@ -1,4 +1,4 @@
-//! Client methods for programs that were written for version 0.1, and for servers of version 0.2.0 or earlier.
+//! Client methods for programs that were written for version 0.1, and for servers of early 0.2.0 or earlier.
 
 use super::{Client, error::Result};
 use crate::rpc::{self, Call, Condition, conditions::NO_LEADER};
@@ -23,7 +23,7 @@ impl Client {
         self.call_target(rpc::AccessEndRequest::TARGET, request).await
     }
 
-    /// Derives the conditions from the status. etcd, and Solder up to 0.2.0, have no call for conditions.
+    /// Derives the conditions from the status. etcd, and Solder up to early 0.2.0, have no call for conditions.
     pub(super) async fn conditions_from_status(&self) -> Result<Vec<Condition>> {
         let status = self.status().await?;
         let mut conditions: Vec<_> = status.notes.iter().map(|note| Condition::from_note(note)).collect();

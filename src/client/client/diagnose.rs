@@ -37,7 +37,7 @@ impl Client {
         }
     }
 
-    /// Returns the conditions that the first reachable member knows of. For etcd and for Solder 0.2.0 or earlier,
+    /// Returns the conditions that the first reachable member knows of. For etcd and for early 0.2.0 or earlier,
     /// derives them from the status.
     pub async fn conditions(&self) -> Result<Vec<Condition>, ClientError> {
         match self.call(&ConditionsRequest {}).await {

@@ -50,7 +50,7 @@ message! {
         errors: Vec<String> = 8,
         db_size_in_use: i64 = 9 "dbSizeInUse",
         is_learner: bool = 10 "isLearner",
-        /// The member's conditions as sentences, for clients of version 0.2.0 or earlier. Solder extension.
+        /// The member's conditions as sentences, for clients of early 0.2.0 or earlier. Solder extension.
         notes: Vec<String> = 1001,
         /// How much the board writes to its SD card. Absent until it has run long enough to measure. Solder extension.
         wear: Option<Wear> = 1002,

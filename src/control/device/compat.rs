@@ -1,4 +1,4 @@
-//! Reads the board lists that versions 0.1 and 0.2.0 write.
+//! Reads the board lists that versions 0.1 and early 0.2.0 write.
 
 use super::{BoardList, ListedLine};
 
@@ -16,7 +16,7 @@ impl BoardList {
         devices.filter(|(name, _)| !name.is_empty())
     }
 
-    /// Boards of version 0.2.0 and older execute commands without claiming them.
+    /// Boards of early 0.2.0 and older execute commands without claiming them.
     pub fn claims_commands(&self) -> bool {
         self.protocol >= 1
     }

@@ -26,7 +26,7 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a board may take to execute a claimed command, including programs and interlock pauses.
 pub(super) const EXECUTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the result from a board of version 0.2.0 or older may still be in transit after a withdrawal.
+/// How long the result from a board of early 0.2.0 or older may still be in transit after a withdrawal.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a client waits for the result of a safe command while the store is full.
@@ -106,7 +106,7 @@ impl RemoteCommand {
                     format!("{board} did not respond within {timeout_s} s, so the command was withdrawn");
                 NextStep::GiveUp(Outcome::Failed(error))
             }
-            // Version 0.2.0 and older act without claiming.
+            // Early 0.2.0 and older act without claiming.
             Withdrawal::Unclaimed => NextStep::Wait(GRACE_PERIOD),
             Withdrawal::TooLate => NextStep::Wait(EXECUTION_TIMEOUT),
             Withdrawal::Failed => self.give_up(),

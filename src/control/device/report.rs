@@ -1,7 +1,7 @@
 //! The JSON values that a board publishes about its devices.
 //!
 //! Missing fields default to empty or zero. Fields marked "Since 0.2.0" are unknown to version 0.1. Fields marked
-//! "After 0.2.0" are unknown to version 0.2.0 too.
+//! "After early 0.2.0" are unknown to early 0.2.0 too.
 
 use serde::{Deserialize, Serialize};
 use solder_base::collections::VecMap;
@@ -23,22 +23,22 @@ pub struct Report {
     /// How often an input has come on since its board started.
     #[serde(skip_serializing_if = "is_zero")]
     pub presses: u64,
-    /// After 0.2.0: counts the reports whose presses were old when they were published. Wires do not act on such
+    /// After early 0.2.0: counts the reports whose presses were old when they were published. Wires do not act on such
     /// presses.
     #[serde(skip_serializing_if = "is_zero")]
     pub late: u64,
-    /// After 0.2.0: how many short, long and double presses there were. They are counted only while a wire uses
+    /// After early 0.2.0: how many short, long and double presses there were. They are counted only while a wire uses
     /// one of them.
     #[serde(skip_serializing_if = "is_zero")]
     pub gestures: [u64; 3],
-    /// After 0.2.0: the thresholds and the schedule of an output, by `KeyPart::automation_id`.
+    /// After early 0.2.0: the thresholds and the schedule of an output, by `KeyPart::automation_id`.
     #[serde(skip_serializing_if = "VecMap::is_empty")]
     pub progress: VecMap<String, AutomationStatus>,
     pub changes: u64,
     /// The newest revision of `set` that the board has processed.
     #[serde(skip_serializing_if = "is_zero")]
     pub set: u64,
-    /// After 0.2.0: the results of commands, by their revision. Each result appears in at least one report.
+    /// After early 0.2.0: the results of commands, by their revision. Each result appears in at least one report.
     #[serde(skip_serializing_if = "VecMap::is_empty")]
     pub answers: VecMap<u64, Outcome>,
     /// Since 0.2.0: the requested level, if the hardware has a different level.
@@ -60,7 +60,7 @@ pub struct Report {
     /// Since 0.2.0: a problem that does not affect the state, such as an ignored wire.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub note: String,
-    /// After 0.2.0: the device changes so often that its reports or its wires are delayed.
+    /// After early 0.2.0: the device changes so often that its reports or its wires are delayed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub throttled: bool,
     /// When the report was made, if the board knows the time.
@@ -123,13 +123,13 @@ pub struct BoardList {
     /// Since 0.2.0. `None` means that the board runs version 0.1, which does not list its devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub devices: Option<VecMap<String, ListedDevice>>,
-    /// After 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
+    /// After early 0.2.0: [`BoardList::PROTOCOL`] of the board's version.
     #[serde(skip_serializing_if = "is_zero")]
     pub protocol: u64,
-    /// After 0.2.0: the board has the setting `location`.
+    /// After early 0.2.0: the board has the setting `location`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub located: bool,
-    /// After 0.2.0: the sensors that the kernel had when Solder started.
+    /// After early 0.2.0: the sensors that the kernel had when Solder started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sensors: Vec<String>,
 }
@@ -184,13 +184,13 @@ pub struct ListedDevice {
     /// It has levels between off and on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dims: bool,
-    /// After 0.2.0: it is an output that only pulses.
+    /// After early 0.2.0: it is an output that only pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub momentary: bool,
-    /// After 0.2.0: it is a sensor that counts pulses.
+    /// After early 0.2.0: it is a sensor that counts pulses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub counter: bool,
-    /// After 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
+    /// After early 0.2.0: the device's class in Home Assistant, such as `light` or `door`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub class: String,
     /// Since 0.3.0: the safe level of an output, unless that is "off".

@@ -66,7 +66,7 @@ struct OutgoingCommand<'a> {
 enum Delivery {
     /// On a lease. The board claims and answers the command.
     Claimed,
-    /// On a lease, for version 0.2.0, which does not claim commands.
+    /// On a lease, for early 0.2.0, which does not claim commands.
     Leased,
     /// Without a lease, and withdrawn if the board does not respond.
     Unleased,

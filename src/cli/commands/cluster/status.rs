@@ -114,7 +114,7 @@ pub(crate) async fn run(session: &Session) -> CliResult {
     let text = session.client.page_of_led("GET", "/page/overview", session.client.options().command_timeout);
     let invalid = |error| CliError::other(format_args!("the server's response is invalid: {error}"));
     let mut json = Value::Object(serde_json::from_str(&text.await.map_err(to_cli_error)?).map_err(invalid)?);
-    // A server of version 0.2.0 sends no conditions.
+    // A server of early 0.2.0 sends no conditions.
     if json["conditions"].is_null() {
         summarize(&mut json);
     }

@@ -42,7 +42,7 @@ pub struct SavedState {
     pub timed: bool,
     /// The last revision of the command key `set` that has a result.
     pub seen: i64,
-    /// Increases with each change. It is 0 in files written by Solder 0.2.0, which lack this field.
+    /// Increases with each change. It is 0 in files written by early 0.2.0, which lack this field.
     pub version: u64,
     /// The data directory from which an output's state was saved. See `inherited`.
     #[serde(skip_serializing_if = "String::is_empty")]

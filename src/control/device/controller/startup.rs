@@ -12,7 +12,7 @@
 //!   running (`timed`), the last revision of `set` that has a result (`seen`), and a `version`.
 //! - `info` holds the board's last report.
 //!
-//! "Version" always means `SavedState::version`, a counter that grows with each change. Solder 0.2.0 and older are
+//! "Version" always means `SavedState::version`, a counter that grows with each change. Early 0.2.0 and older are
 //! called "releases". The files and keys that they leave behind have no version, which reads as 0.
 
 use std::time::Duration;
@@ -51,7 +51,7 @@ impl Controller {
             let keys = self.keys.device(&name);
             let (set_revision, has_new_command) = (keys.revision(KeyPart::Set).0, keys.has_new_command());
 
-            // Rule 1. A file of release 0.2.0 has no version to compare. It gets a version above that of the keys,
+            // Rule 1. A file of early 0.2.0 has no version to compare. It gets a version above that of the keys,
             // unless `set` holds a new command that the file has not seen.
             let mut file = files.remove(&name);
             let is_current_0_2_0 =
@@ -72,7 +72,7 @@ impl Controller {
                     (saved.millionths, saved.timed, saved.seen) =
                         (level.as_millionths(), false, set_revision);
                 }
-                // Nothing records whether release 0.2.0 or older has executed the command, so mark it as done.
+                // Nothing records whether early 0.2.0 or older has executed the command, so mark it as done.
                 _ if !is_seen_recorded => saved.seen = set_revision,
                 // The command stays pending until the keys have been read from the cluster.
                 _ => {}
@@ -100,7 +100,7 @@ impl Controller {
     /// - otherwise from the config's `initial`.
     fn stored_state(&self, name: &str) -> (SavedState, bool) {
         let (keys, list) = (self.keys.device(name), self.keys.list.as_deref().and_then(BoardList::parse));
-        // `list` is the device list that this board published last. If it shows release 0.2.0 or older, which neither
+        // `list` is the device list that this board published last. If it shows early 0.2.0 or older, which neither
         // claims commands nor updates `saved`, then `saved` may be stale.
         if let Some(saved) = keys.saved.clone().filter(|_| list.is_none_or(|list| list.claims_commands())) {
             return (SavedState { claimed: None, ..saved }, true);

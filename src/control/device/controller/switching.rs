@@ -234,7 +234,7 @@ impl Controller {
         for (name, device) in &mut self.devices {
             let Some(output) = &mut device.output else { continue };
             let results = std::mem::take(&mut output.results);
-            // Version 0.2.0 and older consider a command done if a report with its revision shows its level.
+            // Early 0.2.0 and older consider a command done if a report with its revision shows its level.
             if let Some(Waiter::Remote(revision)) = output.pulse_waiters.first()
                 && *revision > device.mailbox.completed
             {

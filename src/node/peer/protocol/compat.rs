@@ -2,7 +2,7 @@
 //!
 //! | the peer runs | it lacks | what this board does |
 //! |---|---|---|
-//! | 0.2 or older | `PeerRequest::Conditions` | replies in the peer's place (`fallback_reply`) |
+//! | early 0.2.0 or older | `PeerRequest::Conditions` | replies in the peer's place (`fallback_reply`) |
 //! | 0.2 or older | `PeerRequest::HasRetention` | replies in the peer's place that it has none |
 //! | 0.2 or older | the greeting's last fields | reads them as 0 (`Greeting::decode`) |
 //! | 0.1 | relay messages | drops them |

@@ -69,7 +69,7 @@ pub(super) fn own_status(api: &Api) -> Value {
     })
 }
 
-/// Formats conditions as text for `solder status` of version 0.2.0, which does not support conditions.
+/// Formats conditions as text for `solder status` of early 0.2.0, which does not support conditions.
 fn compat_notes(conditions: &[Condition]) -> Vec<String> {
     conditions.iter().map(Condition::to_string).collect()
 }
@@ -181,7 +181,7 @@ fn board_status(
         }
         Err(unknown) => (Value::Null, Some(unknown.reason)),
     };
-    // Conditions do not arrive over the peer connections from version 0.2.0 or earlier, or while there is no leader.
+    // Conditions do not arrive over the peer connections from early 0.2.0 or earlier, or while there is no leader.
     // In those cases, take them from the polled status.
     let is_old_or_unknown = known["conditions"].is_null();
     let is_leaderless_peer = leader.is_none() && info.id != api.member.id();

@@ -1,5 +1,5 @@
 //! Adds the headline and the list of all conditions to an overview.
-//! `solder status` also applies this to overviews from version 0.2.0, which have no conditions.
+//! `solder status` also applies this to overviews from early 0.2.0, which have no conditions.
 //!
 //! An overview is a JSON object with the status of the cluster, its boards, devices and services, and the failed
 //! background tasks (`troubles`). In it, "away" means offline. A condition is a problem or notice with a code, a
@@ -41,7 +41,7 @@ pub fn summarize(overview: &mut Value) {
     overview["conditions"] = json!(all);
 }
 
-/// The conditions of the cluster or of one board. Version 0.2.0 sends only notes.
+/// The conditions of the cluster or of one board. Early 0.2.0 sends only notes.
 pub(super) fn conditions_of(part: &Value) -> Vec<Condition> {
     Vec::deserialize(&part["conditions"]).unwrap_or_else(|_| {
         let offline = (part["state"] == "away").then(|| conditions::BOARD_OFFLINE.with("offline", ""));

@@ -20,7 +20,7 @@ fn lacks_device_api(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { message, .. } if message.starts_with("the server answered 404"))
 }
 
-/// Whether the server is too old for timed commands and pulses. Version 0.2.0 has `/devices`, but rejects them as
+/// Whether the server is too old for timed commands and pulses. Early 0.2.0 has `/devices`, but rejects them as
 /// invalid levels.
 fn lacks_timed_commands(error: &ClientError) -> bool {
     lacks_device_api(error)
