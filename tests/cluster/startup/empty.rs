@@ -78,3 +78,16 @@ fn a_missing_listen_address_delays_nothing() {
     let board = Server::with(&["--listen-metrics-urls=http://192.0.2.20:2381"]);
     assert_reports(&board, &board.wait_for_condition("address-missing"), "not serving at 192.0.2.20:2381");
 }
+
+#[test]
+fn a_store_with_users_ignores_another_clusters_url() {
+    let mut board = Server::fresh();
+    let user = json!({"name": "alice", "options": {"no_password": true}});
+    board.client().call("/v3/auth/user/add", &user).expect("the user is added");
+
+    board.kill();
+    board.set_args(&[&invitation()]);
+    board.start();
+
+    assert_reports(&board, &board.wait_for_condition("discovery-ignored"), "it has users or roles");
+}

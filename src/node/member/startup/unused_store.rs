@@ -5,6 +5,7 @@
 //! - The cluster has, or ever had, another member.
 //! - A client has written a key, even if the key was deleted later.
 //! - A client has a lease.
+//! - The store has users or roles.
 //! - Boards have registered with a discovery token that this board serves.
 //!
 //! Solder's own keys do not count. These are invitations, discovery tokens without registered boards, and the keys that
@@ -21,6 +22,7 @@ use solder_control::device::{DEVICES, DeviceName, KeyPart};
 use solder_core::snapshot::{self, SnapshotError};
 use solder_core::store::{ReadError, RevRecord, SliceLimits, Store};
 
+use super::cluster_identity::ClusterSummary;
 use crate::member::board::data_dir::member_name;
 
 /// Prefixes of the client-visible keys that Solder writes for discovery tokens.
@@ -61,9 +63,18 @@ pub fn find_store_use(data_dir: &Path, token: &str) -> Result<Option<StoreUse>, 
     }
     // The WAL can have changes that are not in the database yet.
     let is_complete = snapshot::replay(&mut store, &data_dir.join("wal"))?;
-    let found = use_in_store(&store, own)?;
+    if let Some(found) = use_in_store(&store, own)? {
+        return Ok(Some(found));
+    }
     // Entries that were not replayed may add a member.
-    Ok(found.or_else(|| (!is_complete).then_some(StoreUse::OtherMembers)))
+    if !is_complete {
+        return Ok(Some(StoreUse::OtherMembers));
+    }
+
+    // Users and roles create no revisions, so the history does not show them.
+    let auth = ClusterSummary::new(store.cluster(), store.applied().index, &store.members()?).auth;
+    let has_auth = auth.is_enabled || !auth.users.is_empty() || !auth.roles.is_empty();
+    Ok(has_auth.then(|| StoreUse::Standalone("it has users or roles".into())))
 }
 
 /// A file in the directory that Solder did not make.
