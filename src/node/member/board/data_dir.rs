@@ -282,8 +282,20 @@ pub fn incarnation(data_dir: &Path) -> Option<u64> {
 /// process fail.
 pub fn is_in_use(data_dir: &Path) -> bool {
     let Ok(lock) = fs::metadata(data_dir.join(LOCK)) else { return false };
-    let (locks, inode) = (fs::read_to_string("/proc/locks").unwrap_or_default(), format!(":{}", lock.ino()));
-    locks.lines().any(|line| line.contains("FLOCK") && line.split(' ').any(|word| word.ends_with(&inode)))
+    let locks = fs::read_to_string("/proc/locks").unwrap_or_default();
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let device = (rustix::fs::major(lock.dev()), rustix::fs::minor(lock.dev()));
+    lists_lock(&locks, &mounts, device, lock.ino())
+}
+
+/// Returns whether `locks` has an flock on a file. `locks` and `mounts` identify a file system by
+/// the same device number. On btrfs and overlayfs, `stat` can report a number that no mount has, and
+/// then only the inode is compared.
+fn lists_lock(locks: &str, mounts: &str, (major, minor): (u32, u32), inode: u64) -> bool {
+    let device = format!("{major}:{minor}");
+    let is_mounted = mounts.lines().any(|line| line.split(' ').nth(2) == Some(device.as_str()));
+    let file = if is_mounted { format!(" {major:02x}:{minor:02x}:{inode} ") } else { format!(":{inode} ") };
+    locks.lines().any(|line| line.contains("FLOCK") && line.contains(&file))
 }
 
 /// Is this the name of a file that belongs in a data directory?
@@ -473,5 +485,19 @@ mod tests {
         drop(dir);
         assert_eq!(names(&path), [LOCK, BOARD_FILES[0]]);
         lock_data_dir(&path).expect("a board that only has services can become a member");
+    }
+
+    #[test]
+    fn ignores_locks_on_other_file_systems() {
+        let mounts = "20 1 179:3 / /data rw - ext4 /dev/mmcblk0p3 rw\n21 1 0:30 / / rw - btrfs /dev/sda rw";
+        let partition_lock = "1: FLOCK  ADVISORY  WRITE 500 b3:03:12 0 EOF";
+        let btrfs_lock = "1: FLOCK  ADVISORY  WRITE 500 00:1e:12 0 EOF";
+        let partition = (179, 3);
+        let subvolume = (0, 31);
+
+        assert!(lists_lock(partition_lock, mounts, partition, 12));
+        assert!(!lists_lock(btrfs_lock, mounts, partition, 12));
+        assert!(lists_lock(btrfs_lock, mounts, subvolume, 12));
+        assert!(!lists_lock(btrfs_lock, mounts, subvolume, 1));
     }
 }
