@@ -387,3 +387,25 @@ fn errors_of_etcds_gateway_name_the_fix() {
         server.join().expect("no panic");
     }
 }
+
+#[test]
+fn clusters_with_the_same_id_form_a_chain_but_no_cycle() {
+    let boards = [(); 4].map(|()| Board::new());
+    boards[0].ok(&["put", "s/a", "1"]);
+
+    // The second round resumes each mirror.
+    for _ in 0..2 {
+        for pair in boards.windows(2) {
+            pair[1].ok(&["mirror", &url(&pair[0]), "--once", "--prefix=s/"]);
+        }
+    }
+    assert_eq!(values(&boards[3]), "s/a 1 ");
+
+    let last = url(&boards[3]);
+    for board in &boards[..3] {
+        assert_has(
+            &board.refused(&["mirror", &last, "--once", "--prefix=s/", "--overwrite"]),
+            "only one source",
+        );
+    }
+}

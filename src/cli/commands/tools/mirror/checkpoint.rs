@@ -22,6 +22,9 @@ pub(super) const FOREIGN_MAX: usize = 32;
 pub(super) struct Checkpoint {
     /// The source's cluster ID, followed by the IDs of the clusters that the source mirrors these keys from.
     pub(super) sources: Vec<String>,
+    /// Identifies the clusters in `sources` after the first. Older versions do not record this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) upstream: Vec<HistoryMark>,
     /// The target has all changes up to this revision of the source. It is 0 until the first comparison completes.
     pub(super) revision: i64,
     /// How many events of the next revision the target also has, if that revision is too large for one transaction.
@@ -48,8 +51,18 @@ pub(super) struct Checkpoint {
     pub(super) stored_at: i64,
 }
 
+/// A point in a cluster's history, which tells it from other clusters with the same ID. `Checkpoint`
+/// describes the fields.
+#[derive(Clone, Deserialize, Serialize)]
+pub(super) struct HistoryMark {
+    pub(super) revision: i64,
+    pub(super) term: u64,
+    pub(super) sample: Option<Sample>,
+    pub(super) is_doubted: bool,
+}
+
 /// Identifies one copied value by its key, mod revision and CRC.
-#[derive(PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 pub(super) struct Sample {
     /// In base64.
     key: String,
@@ -73,6 +86,22 @@ pub(super) fn key(prefix: &[u8]) -> Bytes {
 }
 
 impl Checkpoint {
+    pub(super) fn source_mark(&self) -> HistoryMark {
+        HistoryMark {
+            revision: self.revision,
+            term: self.term,
+            sample: self.sample.clone(),
+            is_doubted: self.is_doubted,
+        }
+    }
+
+    /// The marks of the source and of the clusters behind it, as far as they are recorded.
+    pub(super) fn marks(&self) -> Vec<HistoryMark> {
+        let mut marks = vec![self.source_mark()];
+        marks.extend_from_slice(&self.upstream);
+        marks
+    }
+
     /// Builds a transaction that applies `success` and stores the checkpoint, if the stored checkpoint is unchanged.
     pub(super) fn txn(&self, prefix: &[u8], mut success: Vec<RequestOp>) -> TxnRequest {
         success.push(store::put(key(prefix), serde_json::to_vec(self).expect("texts and numbers"), 0));

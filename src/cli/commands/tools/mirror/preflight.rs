@@ -15,7 +15,7 @@ use solder_client::rpc::{
 };
 use solder_node::auth::MIRROR_PREFIX;
 
-use super::checkpoint::{self, Checkpoint, Sample};
+use super::checkpoint::{self, Checkpoint, HistoryMark, Sample};
 use super::{MirrorError, MirrorResult, OnSide as _, Route, Side, describe_keys, is_copied};
 use crate::{go, store};
 
@@ -42,13 +42,18 @@ pub(super) async fn check(
     let stored = stored_checkpoint(route).await?;
     let source = route.source.header(&route.range).await?;
     let target = route.target.header(&route.range).await?;
-    let chain = source_chain(route, &source, &target, should_warn).await?;
+    let (chain, upstream) = source_chain(route, stored.as_ref(), &source, &target, should_warn).await?;
     let obstacle = match stored.as_ref().and_then(Checkpoint::parse) {
         _ if existing == ExistingKeys::Overwrite => None,
         Some(checkpoint) => match mismatch(route, &checkpoint, &source).await? {
             None => {
-                let checkpoint =
-                    Checkpoint { sources: chain, term: source.raft_term, is_doubted: false, ..checkpoint };
+                let checkpoint = Checkpoint {
+                    sources: chain,
+                    upstream,
+                    term: source.raft_term,
+                    is_doubted: false,
+                    ..checkpoint
+                };
                 return Ok((checkpoint, false));
             }
             reason
@@ -82,7 +87,8 @@ pub(super) async fn check(
     let written = if existing == ExistingKeys::Merge { 0 } else { target.revision };
     let stored_at = stored.map_or(0, |kv| kv.mod_revision);
     let term = source.raft_term;
-    let checkpoint = Checkpoint { sources: chain, term, written, stored_at, ..Checkpoint::default() };
+    let checkpoint =
+        Checkpoint { sources: chain, upstream, term, written, stored_at, ..Checkpoint::default() };
     Ok((Checkpoint { is_comparing: true, ..checkpoint }, true))
 }
 
@@ -133,13 +139,14 @@ async fn stored_checkpoint(route: &Route) -> MirrorResult<Option<KeyValue>> {
 }
 
 /// Returns the IDs of the source and of the clusters that it mirrors these keys from. Fails if the target is among the
-/// latter, which would be a cycle.
+/// latter, which would be a cycle. Also returns the marks of the latter.
 async fn source_chain(
     route: &Route,
+    stored: Option<&KeyValue>,
     source: &ResponseHeader,
     target: &ResponseHeader,
     should_warn: bool,
-) -> MirrorResult<Vec<String>> {
+) -> MirrorResult<(Vec<String>, Vec<HistoryMark>)> {
     let mirrors = mirrors_into(&route.source, &route.prefix).await?;
     if mirrors.is_none() && should_warn {
         errln!(
@@ -148,29 +155,67 @@ async fn source_chain(
             route.source.name
         );
     }
+
     let mut chain = vec![cluster_id(source)];
-    for (kv, upstream) in mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?))) {
-        let Some((direct, further)) = upstream.sources.split_first() else { continue };
-        // The upstream cluster has the target's ID but not its history, so it is a different cluster.
-        let is_lookalike =
-            source.cluster_id == target.cluster_id && !has_history(&route.target, &upstream, target).await?;
-        if (*direct == cluster_id(target) && !is_lookalike) || further.contains(&cluster_id(target)) {
-            return Err(conflict(&route.source, kv, &format!("via a mirror from {}", route.target.name)));
-        }
+    let mut marks = Vec::new();
+    for upstream in mirrors.iter().flatten().filter_map(Checkpoint::parse) {
+        marks.extend(upstream.marks());
         chain.extend(upstream.sources);
     }
     chain[1..].compact_sort();
-    Ok(chain)
+
+    // A copy can resemble the original's history, so an accepted chain is not checked again. A cycle
+    // would make the chain longer.
+    if let Some(accepted) = stored.and_then(Checkpoint::parse)
+        && accepted.sources == chain
+        && mismatch(route, &accepted, source).await?.is_none()
+    {
+        return Ok((chain, marks));
+    }
+
+    for (kv, upstream) in mirrors.iter().flatten().filter_map(|kv| Some((kv, Checkpoint::parse(kv)?))) {
+        if comes_from_target(route, &upstream, source, target).await? {
+            return Err(conflict(&route.source, kv, &format!("via a mirror from {}", route.target.name)));
+        }
+    }
+    Ok((chain, marks))
 }
 
-/// Whether `side` can be the cluster whose history `checkpoint` was copied from.
+/// Whether the target can be among the sources of `upstream`, which is a mirror into the source.
+async fn comes_from_target(
+    route: &Route,
+    upstream: &Checkpoint,
+    source: &ResponseHeader,
+    target: &ResponseHeader,
+) -> MirrorResult<bool> {
+    let id = cluster_id(target);
+    if !upstream.sources.contains(&id) {
+        return Ok(false);
+    }
+
+    // The ID decides, unless several clusters are known to share it and their marks are recorded.
+    let marks = upstream.marks();
+    let lacks_marks = marks.len() < upstream.sources.len() && upstream.sources[1..].contains(&id);
+    if source.cluster_id != target.cluster_id || lacks_marks {
+        return Ok(true);
+    }
+
+    for mark in &marks {
+        if has_history(&route.target, mark, target).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether `side` can be the cluster whose history has `mark`.
 ///
 /// Its revision and term must not have gone back, and it must have the sample. If reading the sample is denied, the
 /// answer is yes. If the sample's revision was compacted, the current value decides if it is not newer than the sample.
 /// Otherwise the answer is yes unless an earlier check has failed (`is_doubted`).
-async fn has_history(side: &Side, checkpoint: &Checkpoint, now: &ResponseHeader) -> MirrorResult<bool> {
-    let Some(sample) = &checkpoint.sample else { return Ok(now.revision >= checkpoint.revision) };
-    if now.revision < checkpoint.revision.max(sample.revision) || now.raft_term < checkpoint.term {
+async fn has_history(side: &Side, mark: &HistoryMark, now: &ResponseHeader) -> MirrorResult<bool> {
+    let Some(sample) = &mark.sample else { return Ok(now.revision >= mark.revision) };
+    if now.revision < mark.revision.max(sample.revision) || now.raft_term < mark.term {
         return Ok(false);
     }
     match store::get(&side.client, &sample.key(), sample.revision).await {
@@ -179,7 +224,7 @@ async fn has_history(side: &Side, checkpoint: &Checkpoint, now: &ResponseHeader)
             let newest = store::get(&side.client, &sample.key(), 0).await.on(side)?;
             Ok(match newest {
                 Some(kv) if kv.mod_revision <= sample.revision => Sample::new(&kv) == *sample,
-                _ => !checkpoint.is_doubted,
+                _ => !mark.is_doubted,
             })
         }
         found => Ok(found.on(side)?.is_some_and(|kv| Sample::new(&kv) == *sample)),
@@ -193,7 +238,7 @@ async fn mismatch(route: &Route, stored: &Checkpoint, now: &ResponseHeader) -> M
         let keys = describe_keys(&route.prefix);
         return Ok(Some(format!("{target} has a copy of {keys} from a cluster other than {source}")));
     }
-    let is_same = has_history(&route.source, stored, now).await?;
+    let is_same = has_history(&route.source, &stored.source_mark(), now).await?;
     Ok((!is_same).then(|| {
         format!("{source} was restored or replaced, and is missing changes that were copied to {target}")
     }))
