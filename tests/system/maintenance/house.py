@@ -18,6 +18,9 @@ RELAY_PROGRAM = f"""#!/bin/sh
 echo "$2" >>{HARDWARE_DIR}/$1
 """
 
+# Every command logs in, so use the cheapest password hash.
+SETTINGS = "bcrypt-cost = 4\n"
+
 # People switch the heater and the pump. Each boiler follows the temperature that another board measures.
 OUTPUTS = ("heater", "pump", "boiler")
 DEVICES = f"""
@@ -51,7 +54,7 @@ def eventually(check: Callable[[], object]) -> None:
         except Failure:
             if time.monotonic() > deadline:
                 raise
-            time.sleep(0.5)
+            time.sleep(1)
 
 
 def require(condition: object, problem: str) -> None:
@@ -113,7 +116,7 @@ class Board(Machine):
 
         self.path("/usr/local/bin/relay").touch(0o755)
         self.write("/usr/local/bin/relay", RELAY_PROGRAM)
-        self.write(CONFIG_FILE, self.config() + DEVICES)
+        self.write(CONFIG_FILE, SETTINGS + self.config() + DEVICES)
         self.run("systemctl restart solder")
 
     def join(self, member: "Board", flags: str = "") -> None:
@@ -148,7 +151,7 @@ class House:
         first.run("solder user add root:secret; solder user grant-role root root; solder user add guest:visit")
         first.run("solder auth enable")
         for board in self.others(first):
-            board.join(first, "--fresh")
+            board.join(first)
 
         self.token_url = first.solder("access new phone").split()[-1]
         self.add_thermostats()

@@ -112,10 +112,22 @@ fn use_in_store(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<StoreUse>
 fn use_in_history(store: &Store, own: OwnKeyFilter<'_>) -> Result<Option<String>, ReadError> {
     let (_, mut cursor) = store.export()?;
     let mut own_revisions = BTreeSet::from([INITIAL_REVISION]);
+    let mut last_reason = None;
     loop {
         let slice = store.export_slice(&mut cursor, SLICE_LIMITS)?;
         for record in &slice.records {
-            if let Some(found) = use_in_record(record, own) {
+            // When the board itself switches an output, as at a shutdown, it writes `reason` and
+            // then `set` in one revision.
+            let mut is_own_switch = false;
+            match DeviceName::from_key(&record.key) {
+                Some((device, KeyPart::Reason)) => last_reason = Some((device, record.rev.main)),
+                Some((device, KeyPart::Set)) => {
+                    is_own_switch = last_reason == Some((device, record.rev.main))
+                }
+                _ => {}
+            }
+
+            if !is_own_switch && let Some(found) = use_in_record(record, own) {
                 let keys = format!("{found} (revision {})", store.revision());
                 return Ok(Some(keys));
             }
