@@ -188,15 +188,15 @@ part_packages() { step tests/system/packages.sh target/ci-packages; }
 part_previous_package() { step tests/tools/previous-package; }
 
 part_maintenance() {
-    local previous packages=target/maintenance-packages
+    local previous package_dir=target/maintenance-packages
     previous=$(tests/tools/previous-package)
     # A package of its own lets this part start before the ARM packages are built.
-    rm -rf "$packages"
-    step env SOLDER_BINARY="$release_binary" SOLDER_PACKAGE_DIR="$packages" DPKG_DEB_COMPRESSOR_LEVEL=0 packaging/build amd64
+    rm -rf "$package_dir"
+    step env SOLDER_BINARY="$release_binary" SOLDER_PACKAGE_DIR="$package_dir" DPKG_DEB_COMPRESSOR_LEVEL=0 packaging/build amd64
 
-    step tests/system/config-edits.sh "$packages"/*.deb "$previous"
-    step tests/system/profiles.sh "$packages"/*.deb
-    step tests/system/maintenance/run.sh "$packages"/*.deb "$previous"
+    step tests/system/config-edits.sh "$package_dir"/*.deb "$previous"
+    step tests/system/profiles.sh "$package_dir"/*.deb
+    step tests/system/maintenance/run.sh "$package_dir"/*.deb "$previous"
 }
 
 # Tests on an emulated ARMv6 processor

@@ -14,7 +14,7 @@ def check_all(house: House) -> None:
         if board.is_powered:
             board.run("systemctl is-active multi-user.target")
         if board.is_serving:
-            check_login_required(board)
+            require(board.attempt("solder get counter").returncode != 0, f"{board.name} needs no login")
             eventually(partial(check_data, house, board))
             eventually(partial(check_status, house, board))
     check_outputs(house)

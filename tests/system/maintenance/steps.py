@@ -211,6 +211,10 @@ def restore(house: House, board: Board, random: Random) -> None:
 
     for other in house.others(board):
         other.fix_typo()
+        if other.is_downgraded:
+            # The manual requires this, because the previous release takes its outputs' levels from the backup.
+            other.run("systemctl stop solder")
+            other.install("current")
         other.join(board, "--fresh")
         other.requested -= {"heater", "pump"}
 
