@@ -57,14 +57,19 @@ pub(crate) fn normalize_dashes(args: impl Iterator<Item = OsString>, command: &C
 /// etcdctl's switches can have a value: `--prefix=true` becomes `--prefix`, and `--prefix=false` is dropped.
 pub(crate) fn normalize_switches(args: impl Iterator<Item = OsString>, command: &Command) -> Vec<OsString> {
     let mut switches = BTreeSet::new();
-    collect_names(command, &mut switches, |argument| matches!(argument.get_action(), ArgAction::SetTrue));
+    collect_names(command, &mut switches, is_switch);
+
     let mut plain = Vec::new();
     let mut after_separator = false;
+    let mut chosen = command;
     for argument in args {
         after_separator |= argument == "--";
+        chosen = chosen.find_subcommand(&argument).unwrap_or(chosen);
+
         let text = String::from_utf8_lossy(argument.as_bytes());
         let switch = text.strip_prefix("--").and_then(|text| text.split_once('='));
-        let switch = switch.filter(|(name, _)| !after_separator && switches.contains(*name));
+        let switch = switch
+            .filter(|(name, _)| !after_separator && switches.contains(*name) && !takes_value(chosen, name));
         match switch.and_then(|(name, value)| Some((name, input::parse_bool(value)?))) {
             Some((name, true)) => plain.push(format!("--{name}").into()),
             Some((_, false)) => {}
@@ -72,6 +77,15 @@ pub(crate) fn normalize_switches(args: impl Iterator<Item = OsString>, command: 
         }
     }
     plain
+}
+
+fn is_switch(flag: &Arg) -> bool {
+    matches!(flag.get_action(), ArgAction::SetTrue)
+}
+
+/// A name such as `--check` can be a switch of one command, and take a value in another command.
+fn takes_value(command: &Command, name: &str) -> bool {
+    command.get_arguments().any(|flag| flag.get_long() == Some(name) && !is_switch(flag))
 }
 
 /// Adds the names of flags, long and short, without dashes.
@@ -93,4 +107,21 @@ pub(crate) fn etcdctl_environment(command: Command) -> Command {
             None => argument,
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_kept_if_only_another_command_has_a_switch_of_that_name() {
+        let prefix = || Arg::new("prefix").long("prefix");
+        let command = Command::new("solder")
+            .subcommand(Command::new("get").arg(prefix().action(ArgAction::SetTrue)))
+            .subcommand(Command::new("access").subcommand(Command::new("new").arg(prefix())));
+        let normalize = |line: &str| normalize_switches(line.split(' ').map(OsString::from), &command);
+
+        assert_eq!(normalize("solder get --prefix=off"), ["solder", "get"]);
+        assert_eq!(normalize("solder access new --prefix=off"), ["solder", "access", "new", "--prefix=off"]);
+    }
 }
