@@ -102,7 +102,7 @@ test_archive() {
         "$(inside stat -c '%U:%G %a' /etc/solder /etc/solder/solder.toml /var/lib/solder)"
     check 'the service user can run the binary' "$("$binary" version)" "$(as solder /usr/bin/solder version)"
     check 'the service user is in the group gpio' 'solder gpio' "$(inside id -Gn solder)"
-    check 'the udev rules are applied and the service is started' 2 "$(grep -c '^udevadm trigger\|^systemctl restart' "$root/run/calls")"
+    check 'the udev rules are applied and the service is started' 2 "$(grep -c '^udevadm trigger\|^systemctl restart solder.service' "$root/run/calls")"
 
     echo '# edited' >"$root/etc/solder/solder.toml"
     inside chown alice /usr/bin/solder /usr/share/solder

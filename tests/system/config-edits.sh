@@ -74,6 +74,14 @@ END
 chmod 644 /root/valid.toml
 SETUP
 
+scenario 'stopping the command socket together with the service'
+run "systemctl stop solder.service solder-command.socket || true"
+expect_safe
+
+scenario 'a relay that fails once while the service stops'
+run 'touch /var/lib/relay/pump.fail-once /var/lib/relay/heater.fail-once; systemctl stop solder'
+expect_safe
+
 scenario 'a typo, then kill -9'
 add_typo
 expect 'is off' $cellar solder gpio set cellar/heater off

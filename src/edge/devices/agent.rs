@@ -112,7 +112,7 @@ impl DeviceAgent {
         let (reader, names) = (files.clone(), plan.names);
         let ((local, durable), sensors) = unblock(move || {
             // From now on, a crash can leave outputs on.
-            reader.mark_stopped(false);
+            reader.mark_running();
             history::rename(&data_dir, &names);
             (reader.read(&names), sensor_names())
         })
@@ -397,11 +397,11 @@ impl DeviceAgent {
         }
         if let Some(stopped) = self.waiters.stopping.take_if(|_| self.controller.has_stopped()) {
             self.waiters.has_stopped = true;
-            let mut reports = self.controller.reports(self.now()).into_values();
-            let is_safe =
-                reports.all(|report| report.device.direction != "output" || report.error.is_empty());
+            let mut reports = self.controller.reports(self.now());
+            reports.retain(|_, report| report.device.direction == "output" && !report.error.is_empty());
+            let failed = reports.into_keys().collect();
             let files = self.files.clone();
-            self.spawn(unblock(move || files.mark_stopped(is_safe)), move |_, _, ()| drop(stopped));
+            self.spawn(unblock(move || files.mark_stopped(failed)), move |_, _, ()| drop(stopped));
         }
     }
 }

@@ -5,11 +5,11 @@
 //! output is driven if either rule applies:
 //!
 //! 1. It was *timed*: a deadline or an automation of the dead server would have switched it off.
-//! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`. The exception is an output with
-//!    `run-at-startup = false` that is recorded at its safe level already.
+//! 2. It *needs supervision*: its config has `failsafe`, `longest-on` or `pulse`, or a [`Marker`] says
+//!    that its last run was timed. The exception is an output with `run-at-startup = false` that is
+//!    recorded at its safe level and has not failed.
 //!
-//! All other outputs are left alone. After a power cut the file is missing, and a [`Marker`] tells
-//! whether rule 1 applies.
+//! All other outputs are left alone. After a power cut the file is missing, so only rule 2 applies.
 
 use std::time::{Duration, Instant};
 use std::{collections::BTreeMap, path::Path, thread};
@@ -86,10 +86,15 @@ fn unsafe_outputs(settings: &DeviceSettings, data_dir: &Path) -> BTreeMap<String
 
     devices.retain(|name, device| {
         let saved = recorded.outputs.get(name);
-        let is_timed = saved.map_or_else(|| Marker::timed(data_dir, name).is_set(), |saved| saved.timed);
+        let is_timed = saved.is_some_and(|saved| saved.timed);
+        let is_on = saved.is_some_and(|saved| saved.level().is_on());
+        // The file records the end of a timer before the hardware has followed.
+        let was_timed = !is_on && Marker::timed(data_dir, name).is_set();
+
         let is_at_safe_level = saved.is_some_and(|saved| saved.level() == device.rules.safe_level());
-        let is_exempt = !device.rules.runs_at_startup && is_at_safe_level;
-        device.is_output() && (is_timed || (device.rules.needs_supervision() && !is_exempt))
+        let is_exempt = !device.rules.runs_at_startup && is_at_safe_level && !recorded.failed.contains(name);
+        let needs_supervision = was_timed || device.rules.needs_supervision();
+        device.is_output() && (is_timed || (needs_supervision && !is_exempt))
     });
     devices
 }

@@ -47,7 +47,11 @@ pub(super) struct LiveFile {
     boot: String,
     member: String,
     /// The server has stopped, and all outputs that need it are at their safe level.
+    /// `systemd/gpio.conf` reads this field too.
     pub(super) is_safe: bool,
+    /// The outputs whose driver had failed when the server stopped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) failed: Vec<String>,
     pub(super) outputs: SavedOutputs,
 }
 
@@ -124,14 +128,20 @@ impl StateFiles {
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
 
-    /// Records whether the outputs are safe. If they are, `solder fail-safe` has nothing to do.
-    pub(super) fn mark_stopped(&self, is_safe: bool) {
+    pub(super) fn mark_running(&self) {
         if let Some(live) = self.read_live() {
-            self.write_live(&LiveFile { is_safe, ..live }, true);
+            self.write_live(&LiveFile { is_safe: false, ..live }, true);
         }
     }
 
-    /// Like `mark_stopped(true)`, but also works if no server has written the file since the boot.
+    /// Records the outputs that have failed. If there are none, `solder fail-safe` has nothing to do.
+    pub(super) fn mark_stopped(&self, failed: Vec<String>) {
+        if let Some(live) = self.read_live() {
+            self.write_live(&LiveFile { is_safe: failed.is_empty(), failed, ..live }, true);
+        }
+    }
+
+    /// Records that all outputs are safe, even if no server has written the file since the boot.
     pub(super) fn mark_safe(&self) {
         // The server could not write to a file that `sudo solder fail-safe` has created.
         let dir = self.live.parent().and_then(|dir| fs::metadata(dir).ok());

@@ -119,6 +119,11 @@ class Board(Machine):
         self.write(CONFIG_FILE, SETTINGS + self.config() + DEVICES)
         self.run("systemctl restart solder")
 
+    def shut_down(self) -> None:
+        self.attempt("systemctl poweroff")
+        eventually(lambda: require(self.attempt("true").returncode != 0, f"{self.name} does not shut down"))
+        self.sync()
+
     def join(self, member: "Board", flags: str = "") -> None:
         url = member.solder("invite").strip()
         self.run(f"solder join {flags} '{url}'")

@@ -14,7 +14,7 @@ from random import Random
 from house import House
 from invariants import check_all
 from machine import Failure, Lab
-from steps import STEPS, Step, use_house
+from steps import STEPS, use_house
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -35,10 +35,11 @@ def maintain(house: House, arguments: argparse.Namespace) -> None:
     house.set_up()
     check_all(house)
 
-    # Drawing from a shuffled deck gives even a short run every kind of step.
-    deck: list[Step] = []
+    # The first round has every kind of step once, so that a short run covers them all.
+    deck = random.sample(kinds, len(kinds))
+    weights = [STEPS[kind] for kind in kinds]
     for number in range(1, arguments.steps + 1):
-        deck = deck or random.sample(kinds, len(kinds))
+        deck = deck or random.sample(kinds, sum(weights), counts=weights)
         step = deck.pop()
         board = random.choice(house.boards)
         print(f"{time.monotonic() - started:5.0f} s  step {number}: {step.__name__} on {board.name}", flush=True)

@@ -86,7 +86,7 @@ def edit_config(house: House, board: Board, random: Random) -> None:
     config = board.config()
 
     board.write(CONFIG_FILE, config[: config.index("\n[devices.heater]")])
-    board.run("systemctl stop solder")
+    board.attempt(random.choice(("systemctl stop solder", "systemctl stop solder solder-command.socket")))
     board.is_serving = False
     check_outputs(house)
 
@@ -123,6 +123,16 @@ def cut_power(house: House, board: Board, random: Random) -> None:
     house.count(random.choice(house.others(board)))
     check_all(house)
 
+    board.power_on()
+    after_restart(house, board)
+
+
+def reboot(house: House, board: Board, random: Random) -> None:
+    board.shut_down()
+    board.is_serving = False
+    check_outputs(house)
+
+    board.cut_power()
     board.power_on()
     after_restart(house, board)
 
@@ -186,6 +196,7 @@ def remove_member(house: House, board: Board, random: Random) -> None:
 
 
 def remove_package(house: House, board: Board, random: Random) -> None:
+    ensure_upgraded(house, board)
     board.run("dpkg --remove solder")
     board.is_serving = False
     check_all(house)
@@ -227,18 +238,20 @@ def reflash_and_restore(house: House, board: Board, random: Random) -> None:
     restore(house, board, random)
 
 
-STEPS: tuple[Step, ...] = (
-    save_typo,
-    stop_with_typo,
-    edit_config,
-    crash,
-    upgrade,
-    downgrade,
-    cut_power,
-    cut_all_power,
-    fill_disk,
-    remove_member,
-    remove_package,
-    restore,
-    reflash_and_restore,
-)
+# How often each step is drawn. The slow steps are rarer.
+STEPS: dict[Step, int] = {
+    save_typo: 6,
+    stop_with_typo: 5,
+    edit_config: 5,
+    crash: 6,
+    upgrade: 5,
+    downgrade: 5,
+    reboot: 2,
+    cut_power: 3,
+    cut_all_power: 2,
+    fill_disk: 1,
+    remove_member: 3,
+    remove_package: 2,
+    restore: 3,
+    reflash_and_restore: 2,
+}
