@@ -108,8 +108,13 @@ async fn serve(shared: Rc<Shared>, id: u64, socket: Async<TcpStream>, address: S
 /// - An authenticated caller knows this board with another *incarnation* (the random ID of its data directory).
 /// - The caller belongs to the cluster from whose data an operator recovered or restored this board.
 async fn serve_member(shared: &Rc<Shared>, mut stream: PeerStream, theirs: Greeting, address: SocketAddr) {
-    let is_restored =
-        greeting_check::is_split_by_restore(&theirs, shared.cluster, &shared.former_incarnations);
+    let has_same_ca = shared.key_dir().is_some() && stream.peer_keys().is_some();
+    let is_restored = greeting_check::is_split_by_restore(
+        &theirs,
+        shared.cluster,
+        &shared.former_incarnations,
+        has_same_ca,
+    );
     let refusal =
         if is_restored { Some(PeerRejection::Restored) } else { shared.check_caller(&theirs, &stream) };
     if refusal.is_none()

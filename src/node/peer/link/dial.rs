@@ -231,13 +231,15 @@ pub(crate) async fn connect(
         };
         if !shared.key_matches(peer.id, &stream) {
             let other = shared.member_with_key(stream.peer_keys());
+            let error = match other {
+                Some(other) => DialError::OtherMember(other),
+                None if Box::pin(is_restored(shared, peer, purpose, &mut stream)).await => {
+                    DialError::Restored
+                }
+                None => DialError::WrongKey,
+            };
             stream::close_quietly(stream).await;
-            if let Some(other) = other {
-                return Err(DialError::OtherMember(other));
-            }
-
-            let departure = Box::pin(probe_departure(shared, peer, purpose, addresses)).await;
-            return Err(departure.unwrap_or(DialError::WrongKey));
+            return Err(error);
         }
         let ours = shared.greeting(peer.id, purpose, None);
         write_greeting(&mut stream, &ours).await?;
@@ -256,6 +258,19 @@ pub(crate) async fn connect(
         }
     };
     within(shared.limits.greeting_timeout, handshake).await.ok_or(DialError::TimedOut)?
+}
+
+/// Asks a board with this cluster's CA but an unknown key whether it was restored from a backup.
+async fn is_restored(shared: &Shared, peer: &Peer, purpose: Purpose, stream: &mut PeerStream) -> bool {
+    // The greeting names no receiver, so that no board accepts it as a member's connection.
+    let mut ours = shared.greeting(NodeId(0), purpose, None);
+    ours.your_incarnation = peer.incarnation.get();
+    if write_greeting(stream, &ours).await.is_err() {
+        return false;
+    }
+
+    let response = read_greeting(stream).await;
+    response.is_ok_and(|theirs| theirs.refusal == Some(PeerRejection::Restored))
 }
 
 /// Checks whether a board with an unexpected certificate has left this cluster. A board that was

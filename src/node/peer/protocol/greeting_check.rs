@@ -75,13 +75,16 @@ pub(crate) fn is_split_by_recovery(caller: &Greeting, callee: &Greeting) -> bool
 
 /// Whether the caller belongs to the cluster from whose backup the callee was restored. `former` has
 /// the incarnations of that cluster's members. Either board may have joined after the backup.
+/// If both did, as after an earlier restore, only their common CA shows that they belong together.
 pub(crate) fn is_split_by_restore(
     caller: &Greeting,
     callee_cluster: ClusterId,
     former: &BTreeSet<u64>,
+    has_same_ca: bool,
 ) -> bool {
     let is_known = former.contains(&caller.incarnation) || former.contains(&caller.your_incarnation);
-    is_known && caller.cluster != callee_cluster
+    let is_related = is_known || (has_same_ca && !former.is_empty());
+    is_related && caller.cluster != callee_cluster
 }
 
 /// Checks the greeting that the dialled member sent in response.
