@@ -62,7 +62,7 @@ const THROTTLED_TIME: Duration = Duration::from_secs(30);
 
 const THROTTLED_ADVICE: &str = "devices that report too often wear out SD cards. See --device-report-bytes";
 
-const ERROR_STORE_FULL: &str = "its state is not published while the store is full. Run `solder status`";
+const ERROR_STORE_FULL: &str = "its state is not published while the store is full";
 
 /// These limits keep a transaction below `limits::TXN_OPS_MAX`.
 const TXN_DEVICES_MAX: usize = 20;

@@ -92,6 +92,16 @@ impl HealthHandle<'_> {
         })
     }
 
+    /// Returns whether a command can select this member by its name.
+    pub fn has_unique_name(self, id: NodeId) -> bool {
+        self.engine.with_core(|core| {
+            let name = core.member_table.name(id);
+            let namesakes =
+                core.membership().members().filter(|other| core.member_table.name(*other) == name);
+            !name.is_empty() && namesakes.count() == 1
+        })
+    }
+
     /// Describes the failed connection attempts to a member: the address, the error and the duration. Returns `None` if
     /// the member is reachable, or if this board needs no connection to it.
     pub fn describe_unreachable(self, id: NodeId) -> Option<String> {

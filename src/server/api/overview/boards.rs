@@ -170,7 +170,10 @@ fn board_status(
     let unreached = if is_offline { api.member.health().describe_unreachable(info.id) } else { None };
     let (known, unknown) = match known {
         _ if is_offline => {
-            own.push(offline_condition(&name, unreached.as_deref(), leader.is_some()));
+            // A board that has joined again shares its name with the member that it was before.
+            let selector =
+                if api.member.health().has_unique_name(info.id) { name.clone() } else { info.id.to_string() };
+            own.push(offline_condition(&selector, unreached.as_deref(), leader.is_some()));
             (Value::Null, None)
         }
         Ok(known) => (known, None),
@@ -215,10 +218,10 @@ fn board_status(
     })
 }
 
-fn offline_condition(name: &str, how: Option<&str>, has_leader: bool) -> Condition {
+fn offline_condition(name_or_id: &str, how: Option<&str>, has_leader: bool) -> Condition {
     let details = how.map_or("offline".to_owned(), |how| format!("offline ({how})"));
     let remove = if has_leader {
-        format!(". If it is lost for good, run `solder member remove {name}`")
+        format!(". If it is lost for good, run `solder member remove {name_or_id}`")
     } else {
         String::new()
     };

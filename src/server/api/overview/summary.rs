@@ -21,7 +21,11 @@ pub fn summarize(overview: &mut Value) {
     let is_offline =
         |name: &Value| boards.iter().any(|board| board["name"] == *name && board["state"] == "away");
     let (devices, services) = (items(&overview["devices"]), items(&overview["services"]));
-    all.extend(devices.iter().filter(|item| !is_offline(&item["board"])).filter_map(device_condition));
+    let has_alarm =
+        all.iter().any(|one| one.is(conditions::ALARM_NOSPACE) || one.is(conditions::ALARM_CORRUPT));
+    for device in devices.iter().filter(|item| !is_offline(&item["board"])) {
+        all.extend(device_condition(device, has_alarm));
+    }
     all.extend(services.iter().filter_map(|item| service_condition(item, is_offline(&item["board"]))));
     all.extend(items(&overview["troubles"]).iter().map(|item| {
         let (host, reason) = (text(&item["host"]), text(&item["why"]));
@@ -85,7 +89,7 @@ fn fault_tolerance(boards: &[Value], is_blocked: bool) -> String {
 
 /// Returns a device's most important problem: a failure, then a broken automation, then throttling. An offline device
 /// has no separate condition.
-fn device_condition(item: &Value) -> Option<Condition> {
+fn device_condition(item: &Value, has_alarm: bool) -> Option<Condition> {
     let (device, name) = (&item["device"], format!("{}/{}", text(&item["board"]), text(&item["name"])));
     let reason = text(&device["reason"]);
     // `wanted` is a requested level that the device has not reached. If the device's problem is the cause, the device
@@ -93,11 +97,13 @@ fn device_condition(item: &Value) -> Option<Condition> {
     let is_stuck = !reason.is_empty() && device["wanted"]["why"] == reason;
     let condition = match text(&device["health"]) {
         "away" => return None,
+        "failed" if has_alarm => conditions::DEVICE_FAILED.with(reason, "clear the cluster's alarm first"),
         health if health == "failed" || is_stuck => conditions::DEVICE_FAILED
             .with(reason, "check its wiring, and its entry in the board's config file"),
         _ if item["broken"].is_string() => conditions::AUTOMATION_BROKEN.with(
             text(&item["broken"]),
-            "create the automation again, or remove it. See `solder gpio automations`",
+            "if a board is missing, let it join again. Otherwise create the automation again, or remove \
+             it. See `solder gpio automations`",
         ),
         _ if device["throttled"] == true => conditions::DEVICE_THROTTLED
             .with("throttled: it changes too often, so its reports or wires are delayed", ""),

@@ -126,14 +126,16 @@ impl Core {
                 let rejected =
                     if self.replica.node().is_blocked_by_full_disk() { "all writes" } else { "puts" };
                 let remove = if self.has_others() {
-                    format!(". `solder member remove {member}` also clears the alarm")
+                    format!(
+                        ". If that board is lost for good, `solder member remove {member}` also clears the alarm"
+                    )
                 } else {
                     String::new()
                 };
                 let fix = format!(
                     "if the disk is full, free some space, and the alarm clears automatically. If the store \
-                     has reached its quota, run `solder compaction REVISION`, `solder defrag` and `solder \
-                     alarm disarm`{remove}"
+                     has reached its quota, delete keys, and then run `solder compaction REVISION`, \
+                     `solder defrag` and `solder alarm disarm`{remove}"
                 );
                 ALARM_NOSPACE.with(format!("{alarm}. All members reject {rejected}"), fix)
             }

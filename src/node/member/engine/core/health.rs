@@ -178,8 +178,9 @@ impl Core {
             let details = format!(
                 "the cluster is split. {name} was {departure} into a new cluster, and both sides accept writes"
             );
+            // Once the board has joined again, its name would select the new, healthy member.
             let fix = format!(
-                "to keep the data of {name}, {rejoin}. To keep this side's data, run `solder member remove {name}`, and let {name} join again"
+                "to keep the data of {name}, {rejoin}. To keep this side's data, run `solder member remove {id}`, and let {name} join again"
             );
             conditions::CLUSTER_SPLIT.with(details, fix)
         })
