@@ -612,6 +612,7 @@ fn every_profile_resolves() {
             let settings = Settings {
                 is_default_name: false,
                 has_explicit_timeouts: true,
+                is_retention_explicit: true,
                 autopilot: chosen,
                 ..settings
             };

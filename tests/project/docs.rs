@@ -314,6 +314,7 @@ fn flags_that_the_pages_name_exist() {
             "systemd-",
             "--etcd-",
             "k3s",
+            "maintenance/run.sh ",
             "--leader-elect-",
         ]
         .iter()

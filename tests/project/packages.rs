@@ -51,7 +51,8 @@ fn unit_scripts_and_settings_agree() {
     assert!(read("packaging/debian/postinst").contains(&format!("settings=/etc/{etc}/solder.toml\n")));
     let purge = read("packaging/debian/postrm");
     for trace in [
-        format!("rm -rf /etc/{etc} /var/lib/{state}"),
+        format!("rm -rf /etc/{etc} "),
+        format!("purge_data /var/lib/{state}\n"),
         " /etc/default/solder\n".into(),
         format!("userdel {user}"),
     ] {
