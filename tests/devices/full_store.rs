@@ -143,6 +143,31 @@ fn other_boards_can_command_only_the_safe_level() {
 }
 
 #[test]
+fn a_put_can_command_only_the_safe_level() {
+    if skip_on_etcd() {
+        return;
+    }
+    let cluster = start_cluster();
+    gpio(&cluster, 0, "set m0/pump on").expect("a local command");
+    gpio(&cluster, 0, "set m0/fan off").expect("a local command");
+    is(&cluster, "devices/m0/pump", "on");
+    is(&cluster, "devices/m0/fan", "off");
+    fill(&cluster);
+
+    assert!(cluster.client(2).put(b"devices/m0/pump/set", b"off").is_ok());
+    is(&cluster, "devices/m0/pump", "off");
+
+    let mut connection = Connection::open(cluster.address(2)).expect("a connection");
+    let mut put = |path: &str, value: &[u8]| connection.send("PUT", path, &[], value).status;
+    assert_eq!(put("/kv/devices/m0/fan/set", b"on"), 200);
+    is(&cluster, "devices/m0/fan", "on");
+
+    assert_eq!(put("/kv/devices/m0/pump/set", b"on"), 429);
+    assert_eq!(put("/kv/devices/m0/missing/set", b"off"), 429);
+    assert_eq!(put("/kv/devices/m0/pump/label", b"off"), 429);
+}
+
+#[test]
 fn repeated_commands_are_bounded_and_leave_space_for_a_needed_command() {
     if skip_on_etcd() {
         return;

@@ -120,6 +120,14 @@ impl View {
         Ok(waits && self.restore_previous(device, set).await?)
     }
 
+    /// Returns the reserve that a command may use while the store is full, if it is known to be a
+    /// command for the safe level.
+    pub async fn reserve_for(&self, device: &DeviceName, action: Action) -> Option<ReservePurpose> {
+        let (registry, _) = self.read_board(device).await.ok()?;
+        let (_, purpose) = safe_action(&registry, device, &Command::Action(action))?;
+        Some(purpose)
+    }
+
     /// Reads the keys of a device's board. Also returns the revision of the device's `set`.
     async fn read_board(&self, device: &DeviceName) -> Result<(DeviceRegistry, Revision), Error> {
         self.cluster().read_barrier().await?;

@@ -59,11 +59,20 @@ impl Cluster {
         })
     }
 
-    /// Waits until `started_members` includes this member, but no longer than a request may take.
+    /// Waits, with a timeout, until other members can find this member in `started_members`.
     pub async fn wait_listed_as_started(&self) {
         let is_listed =
             |core: &mut Core| core.member_table.row(core.id()).is_some_and(|row| row.has_served());
-        self.0.engine.wait_with_timeout(self.0.engine.request_timeout(), is_listed).await;
+        let engine = &self.0.engine;
+        if engine.with_core(|core| is_listed(core) || core.membership().members().eq([core.id()])) {
+            return;
+        }
+
+        // The engine would propose this only at its next tick, which also retries after a failure.
+        if let Some(update) = engine.with_core(|core| core.next_member_update()) {
+            let _ = engine.propose(&update).await;
+        }
+        engine.wait_with_timeout(engine.request_timeout(), is_listed).await;
     }
 
     pub fn name(&self) -> String {
@@ -207,7 +216,7 @@ impl Cluster {
             result => return result,
         }
 
-        let txn = expect_txn(self.0.engine.propose_from_reserve(request, purpose).await?.outcome);
+        let txn = expect_txn(self.0.engine.propose_from_reserve(request, purpose, None).await?.outcome);
         Ok(Committed { revision: txn.revision, succeeded: txn.succeeded })
     }
 

@@ -344,7 +344,7 @@ impl Api {
     async fn propose(&self, command: Command) -> ApiResult<Applied> {
         store::check(&command)?;
         calls::check_size(&command, self.options.request_bytes_max)?;
-        self.member.propose(command).await.map_err(ApiError::from_write)
+        devices::propose(self, command).await.map_err(ApiError::from_write)
     }
 
     /// Like [`Api::propose`], for a transaction.

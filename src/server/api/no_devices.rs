@@ -1,7 +1,9 @@
 //! Replaces the `devices` module in builds without the `gpio` feature. It has no devices, and its paths do not exist.
 
 use serde_json::Value;
+use solder_base::types::{Command, Error};
 use solder_control::device::ChangeSet;
+use solder_node::member::Applied;
 
 use super::codec::HandlerResult;
 use super::codec::prometheus::MetricsWriter;
@@ -34,6 +36,10 @@ pub(crate) async fn put_without_quorum(
     _: &mut Exchange<'_>,
 ) -> HandlerResult<bool> {
     Ok(false)
+}
+
+pub(super) async fn propose(api: &Api, command: Command) -> Result<Applied, Error> {
+    api.member.propose(command).await
 }
 
 pub(super) async fn list_json(_: &Api, _: &Caller) -> Value {

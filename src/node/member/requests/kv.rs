@@ -6,7 +6,9 @@
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use solder_base::types::{AlarmKind, Bytes, Command, Error, RangeRequest, Revision, TxnOp, TxnRequest};
+use solder_base::types::{
+    AlarmKind, Bytes, Command, Error, OpOutcome, Outcome, RangeRequest, Revision, TxnOp, TxnRequest,
+};
 use solder_base::{budget::BudgetPermit, signal::within};
 use solder_control::device::ReservePurpose;
 use solder_core::store::{self, RangeCursor, ReadError};
@@ -83,16 +85,20 @@ impl Engine {
     /// time the command is applied, the command is rejected.
     async fn propose_at(&self, command: &Command, auth_revision: Option<u64>) -> Result<Applied, Error> {
         self.check_serving()?;
-        let has_users = self.with_core(|core| core.member_table.cluster.level >= Command::AUTH_LEVEL);
-        let data = match auth_revision.filter(|_| has_users) {
-            Some(at) => command.encode_authorized(at),
-            None => command.encode(),
-        };
+        let data = self.encode(command, auth_revision);
         // etcd checks the quota before anything else.
         if needs_quota(command) {
             self.check_quota(command, data.len() as u64)?;
         }
         self.propose_encoded(command, data).await
+    }
+
+    fn encode(&self, command: &Command, auth_revision: Option<u64>) -> Bytes {
+        let has_users = self.with_core(|core| core.member_table.cluster.level >= Command::AUTH_LEVEL);
+        match auth_revision.filter(|_| has_users) {
+            Some(at) => command.encode_authorized(at),
+            None => command.encode(),
+        }
     }
 
     /// Proposes a transaction although the store is full. Fails with `NoSpace` once the reserve is
@@ -101,6 +107,7 @@ impl Engine {
         &self,
         mut txn: TxnRequest,
         purpose: ReservePurpose,
+        auth_revision: Option<u64>,
     ) -> Result<Applied, Error> {
         self.check_serving()?;
 
@@ -111,7 +118,7 @@ impl Engine {
             branch.push(TxnOp::Txn(Box::new(nested)));
         }
         let command = Command::Txn(txn);
-        let data = command.encode();
+        let data = self.encode(&command, auth_revision);
         let bytes = data.len() as u64;
 
         let is_allowed = self.with_core(|core| {
@@ -127,7 +134,7 @@ impl Engine {
         if let Err(Error::NoSpace | Error::Corrupt | Error::TooManyRequests | Error::LeaseNotFound) = result {
             self.with_core(|core| core.storage.quota.reserve.refund(purpose, bytes));
         }
-        result
+        Ok(result?.map(unnest))
     }
 
     async fn propose_encoded(&self, command: &Command, data: Bytes) -> Result<Applied, Error> {
@@ -169,6 +176,16 @@ impl Engine {
             Err(Error::NoSpace)
         })
     }
+}
+
+/// Removes the level of nesting that `propose_from_reserve` has added.
+fn unnest(mut outcome: Outcome) -> Outcome {
+    if let Outcome::Txn(txn) = &mut outcome
+        && let Some(OpOutcome::Txn { parts, .. }) = txn.parts.pop()
+    {
+        txn.parts = parts;
+    }
+    outcome
 }
 
 /// How long a write waits for missing founding boards. It is short, so that the client receives an error with the
@@ -218,6 +235,15 @@ impl Member {
             self.engine.wait_formed().await?;
         }
         self.engine.propose_at(command, self.auth_revision.get()).await
+    }
+
+    /// Proposes a client's device command although the store is full.
+    pub async fn propose_from_reserve(
+        &self,
+        txn: TxnRequest,
+        purpose: ReservePurpose,
+    ) -> Result<Applied, Error> {
+        self.engine.propose_from_reserve(txn, purpose, self.auth_revision.get()).await
     }
 
     pub fn header(&self) -> Header {

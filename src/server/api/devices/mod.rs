@@ -5,6 +5,7 @@
 //!   rest      /devices                              --.
 //!   web_ui    /page/device, and the event stream    --+--> send_command --> View::command
 //!   (here)    PUT /kv/.. without a quorum           --'
+//!   reserve   puts to `set` while the store is full
 //!   history   /page/past
 //!   metrics   the device metrics of /metrics
 //! ```
@@ -15,6 +16,7 @@
 
 mod history;
 mod metrics;
+mod reserve;
 mod rest;
 #[cfg(feature = "page")]
 mod web_ui;
@@ -31,7 +33,7 @@ use solder_node::auth::Need;
 
 #[cfg(feature = "page")]
 pub(super) use self::web_ui::{DeviceFeed, handle_page_post};
-pub(super) use self::{history::handle_history, metrics::write_metrics, rest::handle};
+pub(super) use self::{history::handle_history, metrics::write_metrics, reserve::propose, rest::handle};
 use super::codec::{ApiError, ApiResult, Code, HandlerError, HandlerResult};
 use super::{Api, auth::Caller, codec::text::bad_request, key_rules::client_name};
 use crate::http::Exchange;

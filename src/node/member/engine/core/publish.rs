@@ -75,7 +75,7 @@ impl Core {
         self.peers.published.proposed_at = None;
     }
 
-    fn next_member_update(&self) -> Option<Command> {
+    pub(crate) fn next_member_update(&self) -> Option<Command> {
         let member = self.id();
         if !self.membership().contains(member) {
             return None;

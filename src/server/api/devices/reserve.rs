@@ -1,0 +1,54 @@
+//! Lets a put to an output's `set` key command the safe level while the store is full.
+
+use solder_base::types::{Command, Error, TxnOp, TxnRequest};
+use solder_control::device::{Action, DeviceName, KeyPart};
+use solder_node::member::Applied;
+
+use crate::api::Api;
+
+/// A write that does nothing but command one output.
+struct CommandPut {
+    device: DeviceName,
+    action: Action,
+    txn: TxnRequest,
+}
+
+/// Proposes a client's command. A put that has used the reserve has the outcome of a transaction.
+pub(crate) async fn propose(api: &Api, command: Command) -> Result<Applied, Error> {
+    let put = CommandPut::recognize(&command);
+    match (api.member.propose(command).await, put) {
+        // Boxed, so that this rare case does not enlarge the future of every write.
+        (Err(Error::NoSpace), Some(put)) => Box::pin(put.propose_from_reserve(api)).await,
+        (result, _) => result,
+    }
+}
+
+impl CommandPut {
+    fn recognize(command: &Command) -> Option<CommandPut> {
+        // `key_rules::companion_op` may have added a put of the client's name.
+        let (companion, put) = match command {
+            Command::Put(put) => (None, put),
+            Command::Txn(txn) if txn.compare.is_empty() => match &txn.success[..] {
+                [TxnOp::Put(put)] => (None, put),
+                [TxnOp::Put(companion), TxnOp::Put(put)] => (Some(companion), put),
+                _ => return None,
+            },
+            _ => return None,
+        };
+
+        let (device, KeyPart::Set) = DeviceName::from_key(&put.key)? else { return None };
+        if companion.is_some_and(|companion| companion.key != device.key(&KeyPart::Asked)) {
+            return None;
+        }
+        let action = Action::parse(str::from_utf8(&put.value).ok()?).ok()?;
+
+        let success = companion.into_iter().chain([put]).cloned().map(TxnOp::Put).collect();
+        Some(CommandPut { device, action, txn: TxnRequest { success, ..TxnRequest::default() } })
+    }
+
+    async fn propose_from_reserve(self, api: &Api) -> Result<Applied, Error> {
+        let devices = api.devices.as_ref().ok_or(Error::NoSpace)?;
+        let purpose = devices.reserve_for(&self.device, self.action).await.ok_or(Error::NoSpace)?;
+        api.member.propose_from_reserve(self.txn, purpose).await
+    }
+}
