@@ -205,7 +205,7 @@ fn a_removed_board_switches_off_and_never_on_again() {
     });
     assert_eq!(calls(cluster.server(0)), before);
 
-    // As a cluster of its own, the board controls its outputs again.
+    // As a separate cluster, the board controls its outputs again.
     cluster.kill(0);
     cluster.set_environment(0, "SOLDER_FORCE_NEW_CLUSTER", "true");
     start_with_outputs_on(cluster.server_mut(0));

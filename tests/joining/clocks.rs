@@ -1,5 +1,5 @@
 //! Tests boards whose clocks are corrected. libfaketime shifts each server's clock, and a directory
-//! stands in for the files that tell it about boots and NTP.
+//! replaces the files that tell it about boots and NTP.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;

@@ -74,7 +74,7 @@ pub fn boot_id() -> &'static str {
     &ID
 }
 
-/// A directory that stands in for `/`, so that a test can simulate reboots and NTP.
+/// A directory that replaces `/`, so that a test can simulate reboots and NTP.
 fn test_root() -> Option<PathBuf> {
     if cfg!(feature = "testing") {
         std::env::var_os("SOLDER_TEST_CLOCK_ROOT").map(PathBuf::from)

@@ -312,7 +312,7 @@ impl Listeners {
                 notify::stopping();
                 log::info!("stopping: finishing requests in progress");
             }
-            // systemd is not told, because the process may go on to wait for the operator.
+            // systemd is not told, because the process may still wait for the operator.
             Cause::FatalError => stop.trigger(),
         }
         drop((watchdog, announcement, https, wear, alerts));

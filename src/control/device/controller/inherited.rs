@@ -38,7 +38,7 @@ impl Controller {
     }
 
     /// Starts an output at its `safe` level instead of the `inherited` state. Its wires and
-    /// automations forget their past, and act on their current inputs.
+    /// automations discard their saved state, and act on their current inputs.
     pub(super) fn restore_safe_level(&mut self, name: &str, safe: Level, inherited: &SavedState) {
         if self.link.has_synced && inherited.level() != safe {
             log::warn!(

@@ -45,7 +45,7 @@ pub(super) struct IdentityRow {
     pub(super) ancestors: BTreeMap<u64, Index>,
     /// The fingerprint of the backup that this cluster was restored from.
     pub(super) backup: Option<u64>,
-    /// The backup's access tokens that the restore left out, although nobody had revoked or
+    /// The backup's access tokens that the restore left out, although no operator had revoked or
     /// rejected them. Another restore of that backup may bring them back.
     pub(super) undecided_tokens: Vec<String>,
 }
@@ -125,7 +125,7 @@ impl ClusterSummary {
         self.restored_from != ClusterId(0) || self.boards.iter().any(|board| !board.key.is_empty())
     }
 
-    /// The access tokens of `backup` that the last restore left out, although nobody had rejected
+    /// The access tokens of `backup` that the last restore left out, although no operator rejected
     /// them. In any other backup, the same names could belong to revoked tokens.
     pub fn undecided_tokens(&self, backup: &ClusterSummary) -> &[String] {
         match &self.row {

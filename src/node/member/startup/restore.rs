@@ -29,7 +29,7 @@ pub struct RestoreConfig<'a> {
     pub ca: Option<&'a CaBackup>,
     /// The access tokens and invitations for the new cluster. `None` keeps those in the snapshot.
     pub inherited: Option<&'a InheritedTokens>,
-    /// The snapshot's access tokens that are left out, although nobody has revoked or rejected them.
+    /// The snapshot's access tokens that are left out, although they were not revoked or rejected.
     pub undecided_tokens: &'a [String],
     /// The users and roles for the new cluster. `None` keeps those in the snapshot.
     pub auth: Option<&'a AuthState>,

@@ -86,7 +86,7 @@ pub(super) fn choose_auth(saved: &AuthState, current: Option<&CurrentData>) -> A
 /// The access tokens and invitations of the restored cluster.
 pub(super) struct ChosenTokens {
     pub(super) kept: InheritedTokens,
-    /// The backup's tokens that are left out, although nobody has revoked or rejected them.
+    /// The backup's tokens that are left out, although they were not revoked or rejected.
     pub(super) undecided: Vec<String>,
 }
 

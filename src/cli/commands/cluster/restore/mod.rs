@@ -114,7 +114,7 @@ struct RestoredBoard<'a> {
     keys: u64,
     /// Other boards must be restored from the same snapshot before the cluster can serve.
     awaits_quorum: bool,
-    /// The backup has tokens that were left out only because nobody chose them.
+    /// The backup has tokens that were left out only because the operator made no choice.
     has_unchosen_tokens: bool,
 }
 
